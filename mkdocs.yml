@@ -70,6 +70,7 @@ nav:
       - how-to/prove.md
       - how-to/traces.md
       - how-to/clusters.md
+      - how-to/runs.md
       - how-to/plan.md
       - how-to/fitting.md
       - how-to/visualise.md

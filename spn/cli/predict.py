@@ -43,7 +43,7 @@ class Predict(TraceCommand):
     Examples:
       spn predict trace.json.gz --workers 1..16 --bandwidth 25Gbit/s
       spn predict rank0.json rank1.json nccl-tests.txt -p bucket=5MiB -o report.html
-      spn predict --mechanism async-ps --measured runs.csv -p size=100MB
+      spn predict -p size=440MB -p per_node=4 --measured 4=533ms --measured 16=1.8s
     """
 
     files: Annotated[
@@ -57,7 +57,9 @@ class Predict(TraceCommand):
     cluster: Annotated[
         str | None, option("A TOML file, or a preset such as h100-infiniband.", "NAME")
     ] = None
-    bandwidth: Annotated[str | None, option("Link rates of a node: 25Gbps,100Gbps.", "RATE")] = None
+    bandwidth: Annotated[
+        str | None, option("Nominal link rates of a node: 25Gbps,100Gbps.", "RATE")
+    ] = None
     parameter: Annotated[
         list[str] | None,
         option(
@@ -71,11 +73,11 @@ class Predict(TraceCommand):
         Literal["fine", "coarse"], option("Model operations, or only whole steps.")
     ] = "fine"
     measured: Annotated[
-        str | None,
+        list[str] | None,
         option(
-            "CSV of runs to compare with and fit to: workers, and step_time in seconds or "
-            "steps_per_s summed over all workers.",
-            "FILE",
+            "A run to learn from, as in 8=910ms, 8=35samples/s or 8=72000tokens/s; or a CSV file "
+            "of runs, or a recording. Repeatable.",
+            "RUN",
         ),
     ] = None
     output: Annotated[

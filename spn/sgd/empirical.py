@@ -20,12 +20,45 @@ CONTENTION_ERROR = 0.09
 # The error of a mean that rests on one recorded step.
 SINGLE_STEP_ERROR = 0.15
 
-# The error of a measured run to which parameters are fitted.
-MEASUREMENT_ERROR = 0.03
+# The least error of a measured run. It is smaller than RUN_ERROR, since no profiler is involved.
+MEASUREMENT_ERROR = 0.01
+
+# The errors of a link's rate from the user's benchmark, from a preset of another cluster of the same
+# kind, and from a default.
+BENCHMARK_ERROR = 0.1
+PRESET_ERROR = 0.25
+GUESS_ERROR = 1.5
+
+# The mean and the standard deviation of the logit of the share of its nominal rate that a link
+# delivers, between nodes and within one. These and the next two priors were learnt from the
+# "scaling series" of docs/validation.md, which also scores them on other sources.
+LINK_SHARE = (0.2, 1.9)
+LOCAL_SHARE = (0.35, 1.4)
+
+# How much the rate of a fast link changes when the nodes double. It was chosen with the scaling
+# series in view.
+RATE_DRIFT = 0.2
+
+# The coefficient of variation of a step without a trace, and the deviation of its logit.
+SPREAD = 0.018
+SPREAD_DEVIATION = 1.0
+
+# What a distributed step adds to the computation of one device, as a share of that; likewise.
+OVERHEAD = 0.013
+OVERHEAD_DEVIATION = 1.0
+
+# Any host fills a link of up to 1 Gbit/s. TCP's payload is 1,448 of the 1,514 bytes of a frame.
+SLOW_LINK = 125e6  # bytes/s
+SLOW_LINK_SHARE = (3.1, 0.6)
+
+# The wait in a server's queue lies anywhere from none to twice that of docs/theory/server-links.md.
+QUEUE_DEVIATION = 2.5
 
 # Seconds of computation that a GPU loses per second of a concurrent collective. This is the mean
 # of four traces on V100, A800 and H100 (docs/how-to/clusters.md).
 CONTENTION = 0.175
+CONTENTION_DEVIATION = 1.6  # of its logit, from the scaling series
+MIN_CONTENTION = 0.03  # A job below it hardly uses its device.
 
 # The layers of a job whose own are unknown, as many as BERT-base and the smallest GPT-2 have.
 COARSE_LAYERS = 12

@@ -105,6 +105,17 @@ def list_predictions():
     )
     for name in FAMILIES:
         yield name, [EXAMPLE, f"--mechanism={name}", "--workers=2,4,8", "--bandwidth=1Gbit/s"]
+    job = ["-p", "compute=455ms", "-p", "size=440MB", "-p", "per_node=4", "--bandwidth", "50Gbit/s"]
+    pairs = {
+        "all-reduce without a trace": (job, ROOT / "tests/bench/all_reduce_runs.csv"),
+        "async-ps from a trace": (
+            [trace, "--mechanism=async-ps", "--bandwidth=50Mbit/s"],
+            ROOT / "tests/bench/async_ps_runs.csv",
+        ),
+    }
+    for label, (arguments, file) in pairs.items():
+        yield f"{label}, 1 to 64 workers", arguments
+        yield "the same with two runs", [*arguments, "--measured", file]
     inception = ROOT / "examples/papers/traces/inceptionv3-1ps-800mbit.tar.gz"
     yield "InceptionV3 on a TensorFlow server, 1 to 64 workers", [inception]
     if RESNET.exists():  # third-party

@@ -137,10 +137,11 @@ LAYERS = {"workers": 2, "layers": 4, "compute": 36, "bandwidth": 1}
         ("all_reduce", {**SMALL, "algorithm": "tree", "delay": 1}, 1 + 6 * 9),
         ("all_reduce", {**SMALL, "algorithm": "halving_doubling", "delay": 1}, 1 + 14 + 6),
         (
-            "all_reduce",
+            "hierarchical",
             {**SMALL, "per_node": 4, "local_bandwidth": 4, "oversubscription": 2},
             1 + 3 + 16,
         ),
+        ("all_reduce", {**SMALL, "per_node": 4, "local_bandwidth": 4}, 1 + 14),
         ("diloco", {**SMALL, "size": 4e9, "bandwidth": "1 Gbit/s"}, 1.56),
     ],
 )

@@ -87,7 +87,7 @@ def test_only_given_times_count(mechanism, given):
 
 def test_assumed_values_are_listed():
     inputs = inputs_of(predict(mechanism="hierarchical", workers=8, params={"compute": 2}))
-    for name, value in {"update": 0, "spread": 0.08, "per_node": 4}.items():
+    for name, value in {"update": 0, "spread": 0.018, "per_node": 4}.items():
         assert inputs[name] == (value, "assumed")
 
 

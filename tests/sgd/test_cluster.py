@@ -25,13 +25,13 @@ def test_a_preset_reproduces_its_times(file):
 
 
 def test_a_file_of_rates(tmp_path):
-    """Rings of 4 devices and of 2 nodes send 1.5 and 1 times the payload, the second in 2 hops."""
+    """Rings of 4 and 8 devices send 1.5 and 1.75 times the payload, the second with 2 slow hops."""
     (file := tmp_path / "lab.toml").write_text(
         'memory = "24 GB"\nnode = { devices = 4, bandwidth = "10 GB/s" }\n'
         'network = { bandwidth = "8 Gbit/s", latency = "1 ms" }'
     )
     assert spn.read_cluster(file).memory == 24e9
-    assert time_all_reduce(1e8, range(4, 9), cluster=file) == pytest.approx([0.015, 0.117], 0.01)
+    assert time_all_reduce(1e8, range(4, 9), cluster=file) == pytest.approx([0.015, 0.177], 0.01)
 
 
 @pytest.mark.parametrize(

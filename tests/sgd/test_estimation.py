@@ -1,4 +1,4 @@
-"""The estimators behind a prediction: fits to runs, networks, and variation between steps."""
+"""The estimators behind a prediction: measured runs, networks, and variation between steps."""
 
 from pathlib import Path
 
@@ -9,33 +9,10 @@ import spn
 from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.variation import expected_wait, sample_steps
 from spn.sgd.mechanism import find_mechanism
-from spn.sgd.prediction.measured import fit_parameters, read_runs
+from spn.sgd.prediction.measured import read_runs
 
 ROOT = Path(__file__).parents[2]
 IPERF = "[ ID] Interval  Transfer  Bitrate\n[  5] 0.00-10.00 sec  1.1 GBytes  {} receiver\n"
-
-
-def fit_bottleneck_model(workers):
-    """Fit the asymptotic bounds of a closed network: 300 ms alone, and a server of 20 per second."""
-
-    def step_times(values):
-        return np.maximum(values[:, :1] + 1 / values[:, 1:], np.array(workers) / values[:, 1:])
-
-    measured = step_times(np.array([[0.3, 20.0]]))
-    bounds = np.array([[0, 0], [np.inf, np.inf]])
-    return fit_parameters(lambda x: step_times(x) / measured, np.array([2.0, 5000.0]), bounds)
-
-
-def test_a_saturated_run_identifies_the_capacity():
-    best, alternatives = fit_bottleneck_model([1, 2, 16])
-    assert best == pytest.approx([0.3, 20], rel=0.03)
-    assert np.abs(alternatives / best - 1).max() < 0.15
-
-
-def test_unsaturated_runs_only_bound_the_capacity():
-    _, alternatives = fit_bottleneck_model([1, 2])
-    assert alternatives[:, 1].min() == pytest.approx(2 / 0.35, rel=0.2)
-    assert alternatives[:, 1].max() > 1000
 
 
 @pytest.mark.parametrize(
@@ -45,7 +22,7 @@ def test_unsaturated_runs_only_bound_the_capacity():
         "workers\n2",
         "workers,value\n2,-1",
         "workers,value\nx,1",
-        "mechanism,workers,value\nssp,2,1",
+        "mechanism,workers,value\nunheard,2,1",
     ],
 )
 def test_invalid_runs(tmp_path, text):

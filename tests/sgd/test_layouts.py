@@ -36,8 +36,10 @@ def test_invalid_layout(tmp_path, layout):
 
 
 def test_missing_stage():
-    with pytest.raises(spn.SpnError, match="one rank of each stage"):
-        spn.read_profile(RECORDED / "data_pipeline_r0.json.gz")
+    alone = spn.read_profile(RECORDED / "data_pipeline_r0.json.gz")
+    whole = spn.read_profile(sorted(RECORDED.glob("data_pipeline_r*")))
+    assert (alone.layout, alone.mechanism) == (whole.layout, whole.mechanism)
+    assert any("one rank of each stage" in str(note) for note in alone.notes)
 
 
 def test_tensor_group_is_one_worker(tmp_path):

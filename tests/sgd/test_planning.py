@@ -103,7 +103,7 @@ def test_a_slow_rank_is_named(tmp_path):
 
 def test_deadline_and_budget():
     """4, 8 and 16 workers take 61.1, 33.3 and 17.4 h, and cost 733, 800 and 833."""
-    tight = plan(RUN, deadline="34 h")
+    tight = plan(RUN | {"exact": "all"}, deadline="34 h")
     assert (tight["best"]["workers"], tight["best"]["cost"]) == (8, pytest.approx(800))
     assert "does not hold at the slow end" in tight["summary"][-1]
     plans = spn.plan(params=RUN, budget=790, workers=[2, 4, 8], mechanism="ddp", **QUICK)

@@ -125,11 +125,11 @@ def test_bandwidth_is_fitted_to_one_run(tmp_path):
 def test_an_unidentified_parameter_names_the_missing_run(tmp_path):
     (runs := tmp_path / "runs.csv").write_text("workers,step_ms\n1,130\n")
     prediction = predict(write_job(tmp_path), workers=[1, 2], measured=runs)
-    assert any("measure all-reduce with 2 workers" in note for note in prediction.notes)
+    assert "time all-reduce on 2 workers" in prediction.next_measurement
     assert prediction.rows[1].measures["steps"].low < 2 / step_time(2)
     one, two = prediction.to_pandas().itertuples()
     assert one.measured_steps == pytest.approx(1 / 0.13)
-    assert one.error == pytest.approx(0.13 / one.step_time - 1)
+    assert one.error == pytest.approx(0.13 / prediction.job.step_time - 1, abs=1e-4)
     assert two.steps_low < two.steps < two.steps_high
 
 

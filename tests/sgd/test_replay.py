@@ -18,7 +18,7 @@ def test_replay_does_not_confirm_another_network(tmp_path):
     assert (replay.measured, replay.modelled) == pytest.approx([step_time(2)] * 2, rel=0.005)
     assert replay.on_given_network == pytest.approx(step_time(2, bandwidth=25e9), rel=0.005)
     assert "traced 2 Gbit/s" in str(replay)
-    assert "would FAIL" in str(replay)
+    assert "not the network of the trace" in str(replay)
     assert replace(replay, modelled=100 * replay.measured).misfit == pytest.approx(
         math.log(100), rel=0.001
     )

@@ -108,7 +108,7 @@ def test_data_frame_of_runs(tmp_path):
     )
     frame.to_csv(tmp_path / "runs.csv", index=False)
     for measured in (tmp_path / "runs.csv", frame, frame.set_index("workers")):
-        runs = predict(params=CONSTANT, measured=measured).runs
+        runs = predict(params=CONSTANT | {"exact": "all"}, measured=measured).runs
         assert [predicted / run.value for run, predicted in runs] == pytest.approx([1, 1])
 
 
@@ -142,9 +142,10 @@ def test_batch_of_each_worker(batch):
 @pytest.mark.parametrize(("mechanism", "contention"), [("all-reduce", 0), ("async-ps", 0.09)])
 def test_width_of_the_interval(mechanism, contention):
     """The errors are those in docs/theory/prediction.md. Eight workers are three doublings."""
-    (row,) = predict(mechanism=mechanism, params=CONSTANT | {"layers": 1}, precision=0.01).rows
+    params = CONSTANT | {"layers": 1, "exact": "all"}
+    (row,) = predict(mechanism=mechanism, params=params, precision=0.01).rows
     exposed, load = 1 - row.result["efficiency"], row.result["link_load"]
-    deviation = math.hypot(0.025, 0.07 * exposed, 0.01 * 3, contention * load**2)
+    deviation = math.hypot(0.01, 0.07 * exposed, 0.01 * 3, contention * load**2)
     steps = row.measures["steps"]
     assert math.log(steps.value / steps.low) == pytest.approx(1.645 * deviation, rel=0.01)
     to_capacity = 1.645 * 0.025 - math.log(load) if contention else math.inf

@@ -13,7 +13,7 @@ from pathlib import Path
 import numpy as np
 
 import spn
-from tests.validation import gpu, plans, public_models, published, reading, recordings
+from tests.validation import gpu, plans, public_models, published, reading, recordings, scaling
 from tests.validation.recordings import cluster_series
 
 HERE = Path(__file__).parent
@@ -64,6 +64,17 @@ def accuracy():
         "pairs ranked correctly",
     )
     return table(titles, rows)
+
+
+def rank_zero():
+    rows = []
+    for name, group in recordings.RANK_ZERO.items():
+        for rate in (None, "100 Mbit/s"):
+            s = score(group, bandwidth=rate)
+            covered = ((s.low <= s.measured) & (s.measured <= s.high)).sum()
+            errors = mean_error(s.error), f"{max(s.error, key=abs):+.0%}", mean_error(s.baseline)
+            rows.append((name, rate or "none", *errors, f"{covered} of {len(s)}"))
+    return table(("job", "given rate", "mean error", "worst", "formula", "in the interval"), rows)
 
 
 def mean_value_analysis():
@@ -153,6 +164,10 @@ SECTIONS = {
     f.__name__: f
     for f in (architectures, accuracy, mean_value_analysis, contention, order, traces, branches)
 }
+SECTIONS["rank_zero"] = rank_zero
+SECTIONS["scaling"] = lambda: table(
+    scaling.TITLES, [scaling.summarise(title, scaling.score(title)) for title in scaling.TASKS]
+)
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))
 SECTIONS["collectives"] = lambda: table(

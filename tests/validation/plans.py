@@ -14,7 +14,6 @@ from tests.validation.recordings import DATA
 QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
 VOCABULARY = 51200  # Megatron's for GPT; the sources do not state it
 # Parameters and hidden size of the Llama models with these names; the source has only the names.
-LLAMAS = {"1B": (1.34e9, 2048), "8B": (8.86e9, 4096)}
 
 
 def predict_row(mechanism, workers, params, **options):
@@ -143,22 +142,6 @@ def read_vtrain(file):
         )
 
 
-def read_nanotron():
-    for r in read_table("nanotron_3d_h100.csv"):
-        if r.model in LLAMAS:
-            parameters, hidden = LLAMAS[r.model]
-            rate = 1e9 * like(r, "nodes", file="nanotron_collectives_h100.csv").gb_per_s
-            yield Run(
-                **vars(r),
-                gpus=8 * r.nodes,
-                size=4 * parameters,
-                width=4096 * hidden,
-                seconds=r.global_batch * 4096 / r.tokens_per_s,
-                bandwidth=rate,
-                local=436e9,
-            )
-
-
 def count_slots(run):
     """Return the length of a step in passes, by the pipeline formula."""
     return (run.global_batch / run.micro_batch / run.dp + run.pp - 1) / run.pp
@@ -187,6 +170,7 @@ def choose_layout(runs):
             "size": [f"{r.size / r.tp} B" for r in group],
         }
         params = {"global_batch": first.global_batch, "samples": first.global_batch, "price": 1}
+        params["exact"] = "all"  # Only the choice is scored.
         params |= {"spread": 0, "per_node": 8, "local_bandwidth": first.local, "memory": "100 TB"}
         if first.pp > 1:
             mechanism = "1f1b"
@@ -212,7 +196,7 @@ def choose_layout(runs):
     return best
 
 
-def score_sweep(runs, holds_out=True, max_stages=math.inf):
+def score_sweep(runs, holds_out=True):
     """Yield for each group the excess time of the chosen layout, and of the formula's choice."""
     scored = []
     for series in group_by(runs, lambda r: (r.model, r.micro_batch, r.tp)):
@@ -223,10 +207,9 @@ def score_sweep(runs, holds_out=True, max_stages=math.inf):
             scored += [Run(**vars(r), compute=compute) for r in others]
     for group in group_by(scored, lambda r: (r.model, r.gpus, r.global_batch)):
         if len(group) > 1:
-            allowed = [r for r in group if r.pp <= max_stages]
-            formula = min(allowed, key=lambda r: r.compute * count_slots(r) + time_ring(r))
+            formula = min(group, key=lambda r: r.compute * count_slots(r) + time_ring(r))
             fastest = min(r.seconds for r in group)
-            yield choose_layout(allowed).seconds / fastest - 1, formula.seconds / fastest - 1
+            yield choose_layout(group).seconds / fastest - 1, formula.seconds / fastest - 1
 
 
 def score_own_cluster():
@@ -247,8 +230,6 @@ def tabulate_choices():
     sweeps = {
         "vTrain, one node": score_sweep(read_vtrain("vtrain_3d_one_node.csv")),
         "vTrain, many nodes": score_sweep(read_vtrain("vtrain_3d_many_nodes.csv"), holds_out=False),
-        "nanotron": score_sweep(read_nanotron()),
-        "nanotron, choosing no pipeline": score_sweep(read_nanotron(), max_stages=1),
         "our test cluster": score_own_cluster(),
     }
     rows = []

@@ -21,9 +21,10 @@ from types import SimpleNamespace as Row
 from scipy.optimize import brentq
 
 import spn
+from spn.sgd.empirical import SPREAD
 
 DATA = Path(os.environ.get("SPN_PUBLISHED_DATA", Path(__file__).parents[3] / "shared" / "data"))
-DEFAULTS = {"spread": 0, "update": 0, "apply": "det(update)"}
+DEFAULTS = {"spread": SPREAD, "update": 0, "apply": "det(update)"}
 SECONDS_PER_BYTE = (1e-13, 1e-7)  # step times are nearly linear in the inverse of a bandwidth
 
 

@@ -133,6 +133,14 @@ SHARDED = {
         *(_gloo(case, f"{case}_w2", **_WIRE) for case in ("gpipe", "1f1b")),
     ]
 }
+RANK_ZERO = {
+    name: [Series(f"torch_gloo/{case}_w2_r0*", "torch_gloo.csv", {"case": case}) for case in cases]
+    for name, cases in {
+        "DDP and local SGD": _VARIANTS,
+        "ZeRO-1 and FSDP": ("zero1", "fsdp2"),
+        "GPipe and 1F1B": ("gpipe", "1f1b"),
+    }.items()
+}
 PARAMETER_SERVER = {
     "socket server, 200 Mbit/s": [
         Series(f"own_cluster/{m}-n1.json", "own_cluster.csv", {"mechanism": m}, {"mechanism": m})

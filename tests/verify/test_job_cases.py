@@ -11,6 +11,13 @@ from spn.cli.main import main
 
 FOLDER = Path(os.environ.get("SPN_JOB_CASES", Path(__file__).parents[3] / "shared/cases/jobs"))
 CASES = sorted({file.parent.name for file in FOLDER.glob("*/case.json")})
+PLANNING = (
+    "steady-language-model",
+    "fit-within-one-node",
+    "link-given-by-its-rate",
+    "measured-tokens-per-second",
+)
+CASES += [f"../planning/{name}" for name in PLANNING if (FOLDER / "../planning" / name).exists()]
 
 
 def list_strings(data):
@@ -39,6 +46,7 @@ def test_case(name, monkeypatch, capsys):
         "any:seconds": first.get("duration"),
         "step_time:8 slow": first["step_time"],
         "step_time:8 fast": data["rows"][-1]["step_time"],
+        "row:step_time": data["rows"][-1]["step_time"],
         "best_gain": max((change["gain"] for change in data["changes"]), default=0),
     }
     for key, (low, high) in case["values"].items():

@@ -74,7 +74,7 @@ class Cluster:
         """Return the cluster as one device of each tensor-parallel group sees it."""
         sharing = min(tensor, self.per_node)  # exchanges that run side by side on a node's link
         network = self.network
-        if network and sharing > 1:
+        if network and network.is_capacity:
             network = replace(network, bandwidth=network.bandwidth / sharing)
         return replace(self, per_node=self.per_node // sharing, network=network)
 
@@ -237,7 +237,7 @@ def _convert_level(tables: Mapping[str, Any], key: str, source: str, base: Path)
     else:
         raise ValueError(f"[{key}] needs a bandwidth, a benchmark or all_reduce times")
     if bandwidth:
-        level = replace(level, bandwidth=bandwidth, origin="given")
+        level = replace(level, bandwidth=bandwidth, is_capacity=True, origin="given")
     return level if latency is None else replace(level, latency=latency)
 
 

@@ -40,6 +40,10 @@ class Level:
         Those of them that are known to share a node.
     bandwidth : float
         Payload bytes per second in large transfers.
+    error : float or None
+        The standard deviation of its logarithm, if a trace shows it.
+    is_capacity : bool
+        Whether it is what all links of a node carry together, and not what one ring achieves.
     latency : float or None
         Seconds per message.
     curve : tuple of (float, float)
@@ -53,6 +57,8 @@ class Level:
     size: int = 0
     per_node: int = 1
     bandwidth: float
+    error: float | None = None
+    is_capacity: bool = False
     latency: float | None = None
     curve: tuple[tuple[float, float], ...] = ()
     origin: Origin = "measured"
@@ -234,7 +240,7 @@ def _read_iperf_text(text: str, file: Path) -> Level:
 def _iperf_link(rate: float, file: Path) -> Level:
     if not 0 < rate < math.inf:
         raise _error(file, "has no completed TCP test", "run iperf3 -c HOST to the end, without -u")
-    return Level(bandwidth=rate, source=f"iperf3 in {file.name}")
+    return Level(bandwidth=rate, is_capacity=True, source=f"iperf3 in {file.name}")
 
 
 def _error(file: Path, problem: str, help: str) -> SpnError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -12,7 +13,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from spn.core.distributions.base import Floats
-from spn.sgd.hardware.network import Level, collective_cost, fit_link
+from spn.sgd.hardware.network import Level, collective_cost, fit_link, weighted_rate
 from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, Step, Transfer
 from spn.traces.records import Collective, Flags
 
@@ -201,7 +202,8 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats
     The duration of a collective is not its service time. Concurrent collectives share the links,
     so they are timed together as one burst. Every rank but the last to arrive waits for the others,
     so the shortest duration on any rank is used, which needs no common clock. If some ranks were
-    not traced, waiting for them remains in the durations, and the faster bursts give the bandwidth.
+    not traced, waiting for them remains in the durations. The faster bursts then give the bandwidth,
+    and the rest of the time counts as overhead.
     """
     if world == 1 or not schedule.patterns:
         return None, np.zeros(len(schedule.patterns))
@@ -218,30 +220,38 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats
     bursts = [
         b for spans in rounds.values() if len(spans) == ranks for b in _find_bursts(np.array(spans))
     ]
+    # The root of a broadcast can return before its bytes have arrived.
+    is_mutual = ~np.isin(schedule.patterns, ("broadcast", "tree_broadcast"))
+    is_timed = schedule.payloads > MAX_SCALAR_BYTES
+    if ranks < world and (is_timed & is_mutual).any():
+        is_timed &= is_mutual
     sized = [
         (volumes[b].sum(), messages[b].sum(), t.sum())
         for b, t in bursts
-        if t.sum() > 0 and schedule.payloads[b].max() > MAX_SCALAR_BYTES
+        if t.sum() > 0 and is_timed[b].any()
     ]
     link, modelled = None, np.zeros(len(volumes))
     if sized:
         sent, counts, seconds = np.array(sized).T
         link = fit_link(sent, counts, seconds, f"collectives on {ranks} of {world} ranks")
-        link = replace(link, size=world)
-        if ranks < world:
-            # Waiting only lengthens a transfer, so the fastest large one is closest to the truth.
-            rate = (sent / seconds)[sent >= sent.max() / 4].max()
-            source = f"{link.source}; a lower bound, since they may include waiting"
-            link = Level(size=world, bandwidth=float(rate), origin="estimated", source=source)
+        slow, fast = (weighted_rate(sent, seconds, level) for level in (0.16, 0.84))
+        scatter = math.log(fast / slow) / 2
+        link = replace(link, size=world, error=scatter / math.sqrt(len(rounds)))
+        if ranks < world:  # More steps do not average out the waiting.
+            source = f"{link.source}, which may include waiting"
+            link = Level(
+                size=world, bandwidth=fast, error=scatter, origin="estimated", source=source
+            )
         modelled = volumes / link.bandwidth + messages * (link.latency or 0.0)
     excess = []
     for burst, service in bursts:
         slower = np.maximum(service - modelled[burst], 1e-12)
         excess.append((service - modelled[burst]).sum() * slower / slower.sum())
-    # The model generates waiting itself, so count as little of it as the trace allows.
-    level = 0.5 if ranks >= world else 0.25
-    overheads = np.quantile(np.concatenate(excess).reshape(-1, len(volumes)), level, axis=0)
-    return link, np.maximum(overheads, 0.0)
+    excesses = np.concatenate(excess).reshape(-1, len(volumes))
+    overheads = np.maximum(np.median(excesses, axis=0), 0.0)
+    if ranks < world and overheads.any():  # What one collective gains, a later one waits for.
+        overheads *= max(0.0, np.median(excesses.sum(axis=1))) / overheads.sum()
+    return link, overheads
 
 
 def _find_bursts(spans: Floats) -> list[tuple[slice, Floats]]:

@@ -29,7 +29,7 @@ from spn.experiments.runner import Point
 from spn.io.loading import Setting, open_source
 from spn.lang.source.format import format_source
 from spn.lang.syntax import ast
-from spn.sgd.empirical import COARSE_LAYERS, CONTENTION
+from spn.sgd.empirical import COARSE_LAYERS, CONTENTION, SPREAD
 from spn.sgd.hardware.cluster import CURVE_SIZES
 from spn.sgd.job.profile import (
     DEFAULT_BUCKET,
@@ -571,12 +571,13 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
     defaults: dict[str, Setting] = {}
     if cluster.name or cluster.per_node > 1:
         values["per_node"] = cluster.per_node
-        # A measurement over all devices already includes the links within nodes.
-        values["pipelined"] = bool(cluster.network and cluster.network.size)
     if cluster.contention is not None:
         values["contention"] = cluster.contention
-    elif mechanism.traits.isdisjoint({Trait.PIPELINE, Trait.LOCAL_STEPS}) and (job or cluster.name):
-        defaults["contention"] = choose_contention(job) if job else CONTENTION
+    elif mechanism.traits.isdisjoint({Trait.PIPELINE, Trait.LOCAL_STEPS}):
+        if job:
+            defaults["contention"] = choose_contention(job)
+        elif inputs.settings.spread != 0:  # That describes an ideal job, to be checked by hand.
+            defaults["contention"] = CONTENTION
     if job and job.shows_passes and not job.steps[0].on_device and not cluster.name:
         defaults["backend"] = "gloo"
     if job and (loader := find_loader(job)) and not loader.has_caught_up:
@@ -584,8 +585,10 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
         values["loading"] = float(f"{loader.period / passes:.6g}")
     if Trait.SERVER in mechanism.traits:
         defaults["sharing"] = "tcp"
+        if Trait.BARRIER in mechanism.traits and inputs.per_node > 1:
+            defaults["node_sum"] = True
     if inputs.job is None:
-        defaults |= {"update": 0, "apply": "det(update)"}
+        defaults |= {"update": 0, "apply": "det(update)", "spread": SPREAD}
         can_overlap = mechanism.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}
         if can_overlap:
             defaults["layers"] = COARSE_LAYERS

@@ -14,7 +14,7 @@ from spn.sgd.hardware.cluster import Cluster, assemble_cluster, parse_quantity, 
 from spn.sgd.hardware.network import Level, read_benchmark
 from spn.sgd.job.profile import Profile, Recording
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.settings import Settings, is_sequence
+from spn.sgd.model.settings import NODES, Settings, is_sequence
 from spn.sgd.model.terms import Terms
 from spn.sgd.reading.read import list_paths, read_profile
 from spn.sgd.reading.servers import attribute_pauses
@@ -40,6 +40,7 @@ class Inputs:
     given_terms: Terms = field(default_factory=Terms)
     slow_link: tuple[str, float, float] | None = None
     coarse: bool = False
+    exact: frozenset[str] = frozenset()  # inputs of which the user is certain
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with further given values."""
@@ -116,9 +117,20 @@ class Inputs:
             replicas /= self.get_count("stages", workers // self.tensor)
         return global_batch / (self.batch * replicas)
 
+    def count_samples(self, values: Mapping[str, float]) -> float:
+        """Return the samples per device and step of a net with these parameter values."""
+        passes = values.get("accumulation")
+        if passes is None or "steps_per_cycle" in values:  # One pass of the net is a recorded step.
+            passes = self.job.settings["accumulation"] if self.job else 1
+        return self.batch * passes / (self.tensor * values.get("stages", 1))
+
     def specialise(self, mechanism: Mechanism, workers: int) -> Inputs:
         """Add the values that follow from the mechanism and from the global batch."""
         inputs = self.with_defaults(mechanism.presets)
+        if inputs.params.get("shards") == NODES:
+            inputs = inputs.with_params({"shards": math.ceil(workers / self.per_node)})
+            if "colocated" in mechanism.parameters:
+                inputs = inputs.with_defaults({"colocated": True})
         values: dict[str, Setting] = {}
         is_hybrid = Trait.SHARDED_PARAMETERS in mechanism.traits and "shards" in mechanism.own_names
         if is_hybrid and inputs.settings.shards is None:

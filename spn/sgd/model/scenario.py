@@ -130,3 +130,10 @@ def list_throughputs(results: Sequence[Result | None]) -> Floats:
 def parameter_values(result: Result) -> dict[str, float]:
     """Return the parameters of the model behind a result, in base units."""
     return dict(result.provenance.parameters) if result.provenance else {}
+
+
+def local_time(values: Mapping[str, float]) -> float:
+    """Return the mean seconds that a worker computes in a step, or NaN if that is unknown."""
+    get = values.get
+    work = get("compute", math.nan) * get("accumulation", 1) + get("update", 0)
+    return work / get("steps_per_cycle", 1) / get("stages", 1)

@@ -17,6 +17,8 @@ from spn.lang.parameters import type_problem
 from spn.sgd.hardware.cluster import parse_parameter
 from spn.simulation.options import require
 
+NODES = "nodes"  # as the value of `shards`, one server for each node
+
 
 def declare(kind: str) -> Any:
     """Return an optional field of a record, whose values have this type of the model language."""
@@ -44,6 +46,7 @@ class Settings:
     """
 
     compute: float | None = declare("time")
+    spread: float | None = declare("number")
     update: float | None = declare("time")
     size: float | None = declare("bytes in 1 B..1000 TB")
     bucket: float | None = declare("bytes in 0 B..1000 TB")
@@ -69,6 +72,8 @@ class Settings:
         for name, value in values.items():
             if name == "slowdown":
                 parsed[name] = parse_numbers(value, name)
+            elif name == "shards" and value == NODES:
+                parsed[name] = None
             elif name in SETTINGS and name in self.redefined:
                 with suppress(ModelError):
                     parsed[name] = _parse_setting(name, value)

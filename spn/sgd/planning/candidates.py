@@ -59,9 +59,17 @@ class Candidate:
             and self.plan.mechanism.list_changes(mechanism) == {"reshard"}
         )
 
+    @property
+    def relaxed_work(self) -> float:
+        """The mean seconds that a worker computes from one barrier to the next."""
+        return self.values["compute"] * self._count_passes()
+
+    def _count_passes(self) -> float:
+        return 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
+
     def relax(self) -> Plan:
         """Return a plan that only computes from one barrier to the next. Many candidates share it."""
-        passes = 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
+        passes = self._count_passes()
         replicas = self.plan.workers // int(self.values.get("stages", 1))
         plan = Plan(find_mechanism("all-reduce"), replicas, coarse=True)
         idle = {"update": 0, "loading": 0, "per_node": 1}

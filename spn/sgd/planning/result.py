@@ -11,6 +11,7 @@ from spn.core.formatting import count
 from spn.core.result import value_to_json
 from spn.core.result_table import Row
 from spn.core.table import Table
+from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.result import (
     Prediction,
     convert_row,
@@ -107,11 +108,14 @@ class Recommendation(Prediction):
         The best plan or, if none is feasible, the one that comes closest. ``focus`` is its model.
     violated : sequence of str
         Which of "deadline", "budget" and "memory" it exceeds.
+    trials : tuple of Row
+        If the choice depends on an uncertain input, the best plan for each of up to three values.
     """
 
     goal: Goal
     nearest: Row
     violated: Sequence[str]
+    trials: tuple[Row, ...] = ()
 
     @property
     def best(self) -> Row | None:
@@ -132,6 +136,9 @@ class Recommendation(Prediction):
         front = self.front
         yield "front", [row in front for row in self.rows]
         yield "best", [row is self.best for row in self.rows]
+
+    def _list_other_runs(self) -> list[tuple[Run, float]]:
+        return list(self.runs)
 
     def _format_table(self, verbose: bool) -> Table:
         front = self.front
@@ -177,5 +184,6 @@ class Recommendation(Prediction):
             "best": self.best and nearest,
             "nearest": nearest,
             "violated": self.violated,
+            "trials": [dict(row.coordinates) for row in self.trials],
         }
         return Prediction.to_dict(self) | dict(value_to_json(extra))

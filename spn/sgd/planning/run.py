@@ -11,10 +11,13 @@ from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+import numpy as np
+
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count
 from spn.core.keywords import convert_mapping
+from spn.core.result import Result
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
@@ -23,16 +26,18 @@ from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
-from spn.sgd.model.scenario import Plan, try_plans
+from spn.sgd.model.scenario import Plan, list_parameters, try_plans
 from spn.sgd.model.settings import is_sequence, list_values
 from spn.sgd.model.terms import expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
-from spn.sgd.planning.result import Goal, Recommendation, get_time_and_cost
-from spn.sgd.planning.search import Search
+from spn.sgd.planning.result import Goal, Recommendation, describe_plan, get_time_and_cost
+from spn.sgd.planning.search import FRONT_TOLERANCE, SCREENING_PRECISION, Search
 from spn.sgd.prediction import request
 from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.breakdown import break_down
+from spn.sgd.prediction.intervals import summarise_result
 from spn.sgd.prediction.measured import Run, read_runs
+from spn.sgd.prediction.priors import Prior
 from spn.sgd.prediction.result import Assumption, format_bytes, format_quantity
 from spn.sgd.prediction.run import (
     Basis,
@@ -46,6 +51,7 @@ from spn.sgd.prediction.run import (
     take_workers,
     with_unknowns,
 )
+from spn.sgd.prediction.sensitivity import Effects, find_dominant, measure_effects
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.options import require
 
@@ -244,15 +250,13 @@ def _list_all(
         basis = _fit_profile(
             first, searched, counts, with_unknowns(first, params), measured, context
         )
-        fitted = {n: v for n, v in basis.inputs.params.items() if v is not first.params.get(n)}
+        aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
             cluster = replace(inputs.cluster, memory=inputs.cluster.memory or USUAL_MEMORY)
-            tuning = replace(
-                basis.tuning, inputs=replace(inputs.with_params(fitted), cluster=cluster)
-            )
-            own = replace(basis, tuning=tuning, assumes_memory=inputs.capacity == math.inf)
-            if inputs is not first:
-                own = replace(own, runs=())
+            given = replace(inputs.with_params(aligned), job=basis.given.job, cluster=cluster)
+            own = replace(basis.move(given), assumes_memory=inputs.capacity == math.inf)
+            if inputs is first:
+                own = replace(own, posterior=basis.posterior)
             if batches := _list_batches(inputs, reference, workers):
                 candidates += list_candidates(own, name, searched, batches)
     if not candidates:
@@ -302,7 +306,7 @@ def _fit_profile(
     runs: list[Run] = []
     warnings: list[str] = []
     if measured is not None:
-        runs, warnings = read_runs(measured, [default], request.list_declared(mechanisms))
+        runs, warnings = read_runs(measured, [default], request.list_declared(mechanisms), inputs)
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
     warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
     plans = [Plan(m, n) for m in unstaged for n in counts]
@@ -377,12 +381,13 @@ def _recommend(
     search = Search(context, goal)
     fitting = [c for c in candidates if c.memory <= c.basis.inputs.capacity]
     shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
+    effects = _measure_finalists(search, _find_finalists(search, candidates, fitting))
     rows = {
         c: Row(
             _describe_candidate(c, shows_batch),
-            add_interval(c.basis, c.plan, search.results[c], 0.0),
+            add_interval(c.basis, c.plan, search.results[c], effects[c]),
         )
-        for c in _find_finalists(search, candidates, fitting)
+        for c in effects
     }
     best = min(rows, key=lambda c: goal.rank(*get_time_and_cost(rows[c])))
     inputs = best.basis.inputs
@@ -401,6 +406,18 @@ def _recommend(
         is_exhausted = inputs.terms.global_batch is not None and best.values["accumulation"] == 1
         advice = "More need a larger global batch" if is_exhausted else "Give --workers to try more"
         summary.append(f"The search ended at {count(largest, 'worker')}. {advice}.")
+    trials: list[Row] = []
+    if best.memory <= inputs.capacity and (prior := find_dominant(effects[best])):
+        for candidate, value, outcome in _list_rivals(search, fitting, best, prior):
+            trials.append(Row(_describe_candidate(candidate, shows_batch), outcome))
+            summary.append(
+                f"With {prior.name} at {value}, the best is {describe_plan(trials[-1])}."
+            )
+        if trials:
+            summary.append(
+                f"So the choice depends on {prior.name}: these {len(trials) + 1} plans are worth a trial."
+            )
+            trials.insert(0, rows[best])
     assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
@@ -420,7 +437,52 @@ def _recommend(
     )
     inherited = {field.name: getattr(prediction, field.name) for field in fields(prediction)}
     inherited["units"] = {"bucket": ("MiB", 2**20)}
-    return Recommendation(**inherited, goal=goal, nearest=rows[best], violated=violated)
+    return Recommendation(
+        **inherited, goal=goal, nearest=rows[best], violated=violated, trials=tuple(trials)
+    )
+
+
+def _measure_finalists(search: Search, finalists: Sequence[Candidate]) -> dict[Candidate, Effects]:
+    effects = {}
+    for basis in dict.fromkeys(c.basis for c in finalists):
+        results = {c.plan: search.results[c] for c in finalists if c.basis is basis}
+        outcomes = {plan: summarise_result(basis.inputs, plan, x) for plan, x in results.items()}
+        effects[basis] = measure_effects(basis.tuning, outcomes, search.context)
+    return {c: effects[c.basis][c.plan] for c in finalists}
+
+
+def _list_rivals(
+    search: Search, candidates: Sequence[Candidate], best: Candidate, prior: Prior
+) -> Iterator[tuple[Candidate, str, Result]]:
+    """Search again with two other values of an input, and yield the plans that then beat `best`."""
+    tuning = best.basis.tuning
+    fast, slow = tuning.extremes[prior]
+    low, high = tuning.ranges[prior.name]
+    if not low < tuning.values[prior.name] < high:  # The estimate is already at the fast end.
+        fast = {prior.name: math.sqrt(low * high)}
+    seen = {(best.cluster, best.plan)}
+    for values in (fast, slow):
+        inputs = tuning.inputs.with_params(values)
+        basis = replace(best.basis, tuning=replace(tuning, inputs=inputs))
+        parameters = list_parameters(inputs, [best.plan])
+        changed = {name: float(parameters[name].value) for name in values if name in parameters}
+        moved = {
+            c: replace(c, basis=basis, values={**c.values, **changed})
+            for c in (best, *candidates)
+            if c.basis is best.basis
+        }
+        again = Search(search.context, search.goal, wants_front=False)
+        again.evaluate([moved[best]], SCREENING_PRECISION)
+        again.screen(list(moved.values()))
+        if moved[best] not in again.feasible:
+            continue
+        winner = min((c for c in moved.values() if c in again.feasible), key=again.rank)
+        # The rank starts with the excess over the goal, and then has what is to be least.
+        gains = np.divide(again.rank(moved[best]), again.rank(winner))[:2]
+        if gains.max() > 1 + FRONT_TOLERANCE and (winner.cluster, winner.plan) not in seen:
+            seen.add((winner.cluster, winner.plan))
+            value = format_quantity(values[prior.name], prior.parameter.dimension, 2)
+            yield winner, value, add_interval(basis, winner.plan, again.results[winner], {})
 
 
 def _list_doubts(search: Search, best: Candidate, row: Row) -> Iterator[Note]:

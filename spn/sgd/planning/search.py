@@ -32,6 +32,7 @@ class Search:
 
     context: Context
     goal: Goal
+    wants_front: bool = True  # or only the best plan
     rows: dict[Case, Row] = field(default_factory=dict)
     results: dict[Candidate, Result] = field(default_factory=dict)
     feasible: set[Candidate] = field(default_factory=set)  # fit in memory according to their nets
@@ -91,10 +92,7 @@ class Search:
         # Pipelines have the largest nets, and their bubble alone often rules them out.
         pipelines = [c for c in candidates if Trait.PIPELINE in c.traits]
         self._explore([c for c in candidates if Trait.PIPELINE not in c.traits])
-        bounds = {
-            c: c.duration * c.bound_step_time(c.values["compute"] * c.values["accumulation"])
-            for c in pipelines
-        }
+        bounds = {c: c.duration * c.bound_step_time(c.relaxed_work) for c in pipelines}
         self._explore(self._prune(pipelines, bounds))
         groups = defaultdict(list)
         for candidate in (c for c in candidates if c in self.feasible):
@@ -112,6 +110,9 @@ class Search:
         return self.goal.rank(duration, duration * candidate.price)
 
     def _explore(self, candidates: Sequence[Candidate]) -> None:
+        if not self.wants_front:  # The computation alone rules out most, without any simulation.
+            work = {c: c.duration * c.bound_step_time(c.relaxed_work) for c in candidates}
+            candidates = self._prune(list(candidates), work)
         bounds = self._bound_durations(candidates)
         waiting = sorted(candidates, key=lambda c: bounds[c] * c.price)
         while waiting := self._prune(waiting, bounds):
@@ -129,7 +130,7 @@ class Search:
             bound = bounds[c]
             is_close = self.rank(c, bound) < best
             passes = c.values.get("stages", 1) * c.values.get("microbatches", 1)
-            if passes > MAX_FRONT_PASSES and not is_close:
+            if not is_close and (passes > MAX_FRONT_PASSES or not self.wants_front):
                 return True
             for rival, duration in known.items():
                 if c.hardware == rival.hardware:

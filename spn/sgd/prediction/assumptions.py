@@ -25,7 +25,10 @@ from spn.sgd.model.configuration import (
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
+from spn.sgd.prediction.fitting import Tuning
+from spn.sgd.prediction.priors import UNKNOWN, Prior
 from spn.sgd.prediction.result import Assumption, format_bytes, format_quantity, format_time
+from spn.sgd.prediction.sensitivity import describe_range
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
 _LISTED = (
@@ -41,14 +44,14 @@ _NEUTRAL = {
 }  # fmt: skip
 
 
-def list_assumptions(
-    inputs: Inputs, plans: Sequence[Plan], fitted: Mapping[str, str]
-) -> Iterator[Assumption]:
-    """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks.
+def list_assumptions(inputs: Inputs, plans: Sequence[Plan], tuning: Tuning) -> Iterator[Assumption]:
+    """Yield the inputs of the models with their origins and uncertainties.
 
     An input that differs between the mechanisms has one entry for each of its values.
     """
     job = inputs.job
+    priors = {prior.name: prior for prior in tuning.extremes}
+    fitted = {name: _describe_fit(prior) for name, prior in priors.items() if name in tuning.fitted}
     if job:
         # A log of several workers is fitted as a run of the first mechanism.
         is_fitted_log = job.logged_workers > 1 and "compute" in fitted
@@ -56,10 +59,23 @@ def list_assumptions(
     is_sharded = any(Trait.SHARDED_OPTIMIZER in plan.mechanism.traits for plan in plans)
     listed = {plan.mechanism: _list_values(inputs, plan, fitted, is_sharded) for plan in plans}
     for name in dict.fromkeys(name for entries in listed.values() for name in entries):
-        yield from _merge_entries(name, listed)
+        for entry in _merge_entries(name, listed):
+            if name in priors:
+                low, high = tuning.ranges[name]
+                yield replace(
+                    entry, low=low, high=high, interval=describe_range(tuning, priors[name])
+                )
+            else:
+                yield entry
     for name, value, text, note in inputs.recording.list_facts():
         is_given = name == "unprofiled step" and not inputs.recording.source
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def _describe_fit(prior: Prior) -> str:
+    if prior.deviation == UNKNOWN:
+        return "from the measured runs alone"
+    return f"{format_quantity(prior.stated, prior.parameter.dimension)} before the measured runs"
 
 
 def _merge_entries(
@@ -141,7 +157,9 @@ def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
         listed["per_node"] = replace(
             entry, value=inputs.per_node, text=str(inputs.per_node), note=""
         )
-    if (entry := listed.get("bandwidth")) and entry.origin != "assumed":
+    network = inputs.cluster.network
+    is_divided = inputs.settings.bandwidth or (network and network.is_capacity)
+    if (entry := listed.get("bandwidth")) and is_divided:
         rate = float(entry.value) * min(inputs.tensor, inputs.per_node)
         listed["bandwidth"] = replace(entry, value=rate, text=format_quantity(rate, BANDWIDTH))
 
@@ -186,6 +204,8 @@ def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tup
     if inputs.terms.global_batch is not None:
         origins["accumulation"] = "given", "by the global batch"
     origins["sharing"] = "assumed", ""
+    if inputs.per_node > 1:
+        origins["node_sum"] = "assumed", "with false, each worker sends its own gradients"
     origins["backend"] = "assumed", "gloo for a trace without a GPU"
     origins |= _describe_cluster(inputs)
     if inputs.cluster.contention is not None:
@@ -195,7 +215,8 @@ def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tup
         if job and find_contention(job) is not None:
             origins["contention"] = "measured", "compute lost per overlap"
     for name in inputs.params:
-        origins[name] = "given", "taken as the payload rate" if name == "bandwidth" else ""
+        note = "the estimate takes it as the payload rate" if name == "bandwidth" else ""
+        origins[name] = "given", note
     return origins
 
 

@@ -27,6 +27,7 @@ from spn.sgd.model.scenario import (
     Plan,
     choose_precision,
     list_throughputs,
+    local_time,
     parameter_values,
     try_plans,
 )
@@ -49,13 +50,6 @@ SAMPLED_STEPS = 2000
 MAX_SAMPLE_FIRINGS = 2_000_000
 MAX_UNFOLDED = 256
 MAX_UNFOLDED_NODES = 100_000
-
-
-def local_time(values: Mapping[str, float]) -> float:
-    """Return the mean seconds that a worker computes in a step, or NaN if that is unknown."""
-    get = values.get
-    work = get("compute", math.nan) * get("accumulation", 1) + get("update", 0)
-    return work / get("steps_per_cycle", 1) / get("stages", 1)
 
 
 def explain_prediction(

@@ -72,7 +72,7 @@ def _check_network(
 ) -> Iterator[Caveat]:
     if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
         message = (
-            "the network was not measured, and the intervals hold only if it has "
+            "the network was not measured, so the estimate assumes "
             f"{assumed['bandwidth']}: give --cluster or --bandwidth, or add the output of nccl-tests or iperf3"
         )
         yield Caveat(message, "W0803", exposed)

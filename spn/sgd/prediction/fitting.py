@@ -1,47 +1,432 @@
-"""Adjustment of the inputs of a prediction to measured runs."""
+"""Learning the uncertain inputs of a prediction from measured runs.
+
+The most probable values minimise the squared errors of the runs' log step times plus the squared
+scores of the priors. A step time is nearly linear in the *demand* of each input, which is its value,
+or the inverse of a rate. So the net is linearised in the demands, that cheap model is fitted, and
+both steps are repeated until the net confirms the fit. See docs/theory/prediction.md.
+"""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from itertools import compress
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.errors import ModelError, make_error
-from spn.core.formatting import count, join_names
-from spn.core.model import Parameter
-from spn.core.result import Result
+from spn.core.errors import DataError, make_error
+from spn.core.formatting import count
 from spn.experiments.runner import Context
-from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat, Note
-from spn.sgd.empirical import MEASUREMENT_ERROR
+from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import DEFAULT_BANDWIDTH, configure
+from spn.sgd.model.configuration import configure
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, list_parameters, list_throughputs, try_plans
-from spn.sgd.prediction.measured import Run, fit_parameters
-from spn.sgd.prediction.result import format_quantity, format_time
+from spn.sgd.model.scenario import Plan, evaluate, list_parameters, list_throughputs, try_plans
+from spn.sgd.prediction.intervals import Z, estimate_run_error, summarise_result
+from spn.sgd.prediction.measured import Run
+from spn.sgd.prediction.priors import MAX_SCORE, QUEUE, UNKNOWN, Prior
+from spn.sgd.prediction.result import format_time
 
-MAX_AMBIGUITY = 1.2  # ratio between predictions that fit the measured runs equally well
+MAX_ROUNDS = 8
+MAX_HALVINGS = 2  # of a move that makes the fit worse
+RESTART = 2.0  # the score from which a hidden bottleneck is sought
+INSIGNIFICANT = 1.0  # as a difference between sums of squared scores
+NARROWED = 0.9  # Runs bear on an input if they leave less of its deviation than this,
+MOVED = 0.25  # or if they move its score further than this.
+MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the model
+MAX_FIRINGS = 200_000  # of a trial
+STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
+SMALL_CHANGE = 0.1  # of a step time, for which the linear model is trusted without a check
+
+Values = dict[str, float]
+Scores = Mapping[Prior, float]
 
 
 @dataclass(frozen=True, slots=True)
 class Tuning:
-    """Inputs with fitted values, and how well the runs determine them.
+    """Inputs with their fitted values, and what remains uncertain about them.
 
-    ``ranges`` describes the plausible values of each fitted parameter. ``ambiguity`` says how much
-    higher and lower the log throughput of a plan is with them. ``warnings`` is empty if that is little.
-    ``queues`` has the values for other queues at a server that remain possible.
+    Attributes
+    ----------
+    values : dict
+        The value of each uncertain input in the estimate.
+    fitted : frozenset of str
+        Those on which the runs bear.
+    ranges : dict
+        The ends of a 90 % interval for each.
+    extremes : dict
+        For each prior, the changes to `values` at its fast and its slow end. Other inputs move
+        along as far as the runs tie them to it.
     """
 
     inputs: Inputs
-    ranges: dict[str, str] = field(default_factory=dict)
-    ambiguity: dict[Plan, Floats] = field(default_factory=dict)
-    warnings: tuple[Caveat, ...] = ()
-    queues: Sequence[Mapping[str, Setting]] = ()
+    values: Values = field(default_factory=dict)
+    fitted: frozenset[str] = frozenset()
+    ranges: dict[str, list[float]] = field(default_factory=dict)
+    extremes: dict[Prior, list[Values]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Posterior:
+    """What the runs have shown.
+
+    Attributes
+    ----------
+    list_priors : callable
+        Returns the uncertain inputs of a request.
+    scores, deviations : mapping
+        The most probable score of each input on which the runs bear, and its standard deviation.
+    extremes : mapping
+        The scores of all these inputs at both ends of the 90 % interval along each.
+    runs : tuple of (Run, float)
+        Each run with the throughput that is predicted without it, or NaN if there is none.
+    misfit : float
+        The log error of the worst run if the model cannot explain it, and otherwise 0.
+    """
+
+    list_priors: Callable[[Inputs], list[Prior]]
+    scores: Scores = field(default_factory=dict)
+    deviations: Scores = field(default_factory=dict)
+    extremes: Mapping[Prior, Sequence[Scores]] = field(default_factory=dict)
+    runs: tuple[tuple[Run, float], ...] = ()
+    misfit: float = 0.0
+    warnings: tuple[Note, ...] = ()
+
+    def tune(self, inputs: Inputs) -> Tuning:
+        """Apply the results to a request, which may be for another network than the runs."""
+        priors = self.list_priors(inputs)
+        # Another nominal link is expected to reach the same share, but stays as uncertain.
+        shares = {(p.name, p.centre): z for p, z in self.scores.items() if p.shape == "share"}
+        alike = {p: shares[p.name, p.centre] for p in priors if (p.name, p.centre) in shares}
+        fitted = _assign(priors, {**alike, **self.scores})
+        ranges = {}
+        extremes = {}
+        for prior in priors:
+            score = self.scores.get(prior, 0.0)
+            reach = Z * self.deviations.get(prior, 1.0)
+            ranges[prior.name] = sorted(prior.compute_value(score + x) for x in (-reach, reach))
+            ends = self.extremes.get(prior, [{prior: -Z}, {prior: Z}])
+            if prior not in self.scores:
+                ranges[prior.name] = sorted(prior.compute_value(end[prior]) for end in ends)
+            extremes[prior] = [_assign(priors, scores) for scores in ends]
+        values = {prior.name: prior.stated for prior in priors} | fitted
+        return Tuning(inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes)
+
+
+def _assign(priors: Sequence[Prior], scores: Scores) -> Values:
+    return {p.name: float(f"{p.compute_value(scores[p]):.5g}") for p in priors if p in scores}
+
+
+def compare_variants(
+    inputs: Inputs, trials: Sequence[tuple[Plan, Values]], context: Context
+) -> Floats:
+    """Return the factor by which each change of values lengthens the step of its plan.
+
+    Both sides use the same random numbers. TCP makes a net slow and noisy, so it is left out
+    unless the change concerns its queue. The factor of an invalid plan is 1.
+    """
+    pairs = []
+    for plan, changes in trials:
+        base = plan
+        if Trait.SERVER in plan.mechanism.traits and QUEUE not in changes:
+            base = plan.with_params({"sharing": "ideal"})
+        pairs.append((base, base.with_params(changes)))
+    plans = list(dict.fromkeys(plan for pair in pairs for plan in pair))
+    results = try_plans(inputs, plans, context, MAX_FIRINGS) if plans else []
+    rates = dict(zip(plans, list_throughputs(results), strict=True))
+    factors = np.array([rates[base] / rates[changed] for base, changed in pairs])
+    return np.where(np.isnan(factors), 1.0, factors)
+
+
+def fit_runs(
+    inputs: Inputs,
+    runs: Sequence[Run],
+    list_priors: Callable[[Inputs], list[Prior]],
+    context: Context,
+) -> Posterior:
+    """Update the priors with the runs. Raise SpnError if the model cannot describe one of them."""
+    if not runs:
+        return Posterior(list_priors)
+    runs = [replace(run, is_comparable=_has_same_values(inputs, run)) for run in runs]
+    fit = _Fit(inputs, runs, list_priors, context)
+    fit.search()
+    fit.release_unaffected()
+    covariance = fit.estimate_covariance()
+    errors = np.log(fit.times / fit.measured)
+    warnings: list[Note] = []
+    misfit = 0.0
+    worst = int(np.argmax(abs(errors) / fit.noise))
+    if abs(errors[worst]) > MAX_RESIDUAL * fit.noise[worst]:
+        misfit = abs(errors[worst])
+        warnings.append(_warn_unexplained(runs[worst], fit.times[worst]))
+    held_out = [run.workers / time for run, time in zip(runs, fit.hold_out(), strict=True)]
+    return Posterior(
+        list_priors,
+        fit.name(fit.scores),
+        dict(zip(fit.list_free(), np.sqrt(np.diag(covariance)).tolist(), strict=True)),
+        fit.find_extremes(covariance),
+        tuple(zip(runs, held_out, strict=True)),
+        misfit,
+        tuple(warnings),
+    )
+
+
+def _warn_unexplained(run: Run, modelled: float) -> Caveat:
+    message = (
+        f"no plausible inputs explain all measured runs, so the intervals are wide: {run.mechanism} "
+        f"with {count(run.workers, 'worker')} took {format_time(run.step_time)} per step, and the "
+        f"closest model takes {format_time(modelled)}. Check that run and the given values, or "
+        "free one of them, as in -p compute=fit"
+    )
+    return Caveat(message, "W0809", abs(modelled / run.step_time - 1))
+
+
+class _Fit:
+    """The step times of n runs as a linear function of the demands of k inputs.
+
+    `times` are those of the net at `scores`. `slopes` has shape (n, k), and `noise` holds the
+    standard deviation of each run's log step time. An input that is not `free` has its stated value
+    at a score of 0.
+    """
+
+    def __init__(
+        self,
+        inputs: Inputs,
+        runs: Sequence[Run],
+        list_priors: Callable[[Inputs], list[Prior]],
+        context: Context,
+    ) -> None:
+        self.inputs = inputs
+        self.runs = runs
+        self.context = context
+        listed = {p: list_priors(inputs.with_params(dict(p))) for p in {run.params for run in runs}}
+        self.own = [[p for p in listed[run.params] if p.affects(run.plan)] for run in runs]
+        self.priors = list(dict.fromkeys(prior for own in self.own for prior in own))
+        self.measured = np.array([run.step_time for run in runs])
+        self.all_runs = np.ones(len(runs))
+        self.scores = np.zeros(len(self.priors))
+        self.free = np.ones(len(self.priors), dtype=bool)
+        self.slopes = np.zeros((len(runs), len(self.priors)))
+        self.times, self.noise = self._simulate(self.scores)
+
+    def name(self, scores: Floats) -> dict[Prior, float]:
+        """Return the scores of the inputs that do not have their stated values."""
+        entries = zip(self.priors, scores.tolist(), self.free, strict=True)
+        return {prior: score for prior, score, is_free in entries if is_free or score}
+
+    def list_free(self) -> list[Prior]:
+        return list(compress(self.priors, self.free))
+
+    def search(self) -> None:
+        """Move to the most probable scores.
+
+        A bottleneck has no slope until it is reached. So if a run is slower than the model can
+        explain, the search starts again from the slow end of each input that is only a guess.
+        """
+        self._converge()
+        for k, prior in enumerate(self.priors):
+            is_too_fast = (np.log(self.measured / self.times) > MAX_RESIDUAL * self.noise).any()
+            is_open = prior.deviation == GUESS_ERROR or (prior.is_rate and prior.shape == "share")
+            if is_too_fast and is_open and self.scores[k] < RESTART:
+                best = self.scores, self.times, self.noise, self.slopes.copy()
+                cost = self._compute_cost(self.scores)
+                self.scores = np.where(np.arange(len(self.priors)) == k, RESTART, self.scores)
+                self.times, self.noise = self._simulate(self.scores)
+                self._converge()
+                if self._compute_cost(self.scores) > cost:
+                    self.scores, self.times, self.noise, self.slopes = best
+
+    def release_unaffected(self) -> None:
+        """Return the inputs of which the runs say nothing to their stated values, and fit the rest."""
+        deviations = np.sqrt(np.diag(self.estimate_covariance()))
+        is_unknown = np.array([prior.deviation == UNKNOWN for prior in self.priors], dtype=bool)
+        free = is_unknown | (deviations < NARROWED) | (abs(self.scores) > MOVED)
+        if not free.all():
+            self.free = free
+            self.scores = np.where(free, self.scores, 0.0)
+            self.times, self.noise = self._simulate(self.scores)
+            self._converge(has_slopes=True)
+
+    def _converge(self, has_slopes: bool = False) -> None:
+        for attempt in range(MAX_ROUNDS if self.free.any() else 0):
+            if attempt or not has_slopes:
+                self._measure_slopes()
+            scores = self._minimise(self.all_runs)
+            cost = self._compute_cost(self.scores)
+            for halvings in range(MAX_HALVINGS + 1):
+                times, noise = self._simulate(scores)
+                errors = np.log(times / self.measured) / self.noise
+                if errors @ errors + scores @ scores < cost + INSIGNIFICANT:
+                    break
+                if halvings == MAX_HALVINGS:
+                    return
+                scores = (scores + self.scores) / 2
+            is_confirmed = (abs(np.log(times / self._extrapolate(scores))) < noise / 2).all()
+            is_weighed = np.allclose(noise, self.noise, rtol=0.5)
+            self.scores = scores
+            self.times = times
+            self.noise = noise
+            if is_confirmed and is_weighed and not halvings:
+                return
+
+    def estimate_covariance(self) -> Floats:
+        """Return the covariance matrix of the free scores, by Laplace's approximation."""
+        steps = 1e-3 * np.eye(len(self.scores))[self.free]
+        base = self._list_residuals(self.scores, self.all_runs)
+        changes = [self._list_residuals(self.scores + step, self.all_runs) - base for step in steps]
+        jacobian = 1e3 * np.reshape(changes, (len(steps), len(base)))
+        return np.asarray(np.linalg.inv(jacobian @ jacobian.T), dtype=float)
+
+    def find_extremes(self, covariance: Floats) -> dict[Prior, list[Scores]]:
+        """Go along each independent direction, both ways, as far as the runs and priors allow."""
+        variances, vectors = np.linalg.eigh(covariance)
+        # Of all square roots, the symmetric one keeps each direction closest to its own input.
+        root = vectors * np.sqrt(variances) @ vectors.T
+        directions = root @ np.eye(len(self.priors))[self.free]
+        ends = {}
+        for prior, axis in zip(self.list_free(), np.eye(len(root)), strict=True):
+            ends[prior] = [self._find_end(directions, sign * axis) for sign in (-1, 1)]
+        for k in np.flatnonzero(~self.free).tolist():
+            ends[self.priors[k]] = [self._shift_stated(k, sign * Z) for sign in (-1, 1)]
+        return {prior: list(map(self.name, pair)) for prior, pair in ends.items()}
+
+    def _shift_stated(self, k: int, end: float) -> Floats:
+        """Move input k towards a score as far as the free inputs can make up for it."""
+        limit = self._compute_cost(self.scores) + Z**2 + INSIGNIFICANT
+        start = self.scores.copy()
+        for part in (1, 0.8, 0.6, 0.4):
+            start[k] = part * end
+            scores = self._minimise(self.all_runs, start)
+            if self._compute_cost(scores) <= limit:
+                break
+        return scores
+
+    def _find_end(self, directions: Floats, axis: Floats) -> Floats:
+        """Return the plausible scores that lie furthest along one of the directions."""
+        from scipy.optimize import NonlinearConstraint, minimize
+
+        def compute_cost(position: Floats) -> list[float]:
+            return [self._compute_cost(self.scores + position @ directions)]
+
+        limit = NonlinearConstraint(compute_cost, -np.inf, self._compute_cost(self.scores) + Z**2)
+        found = minimize(np.dot, axis, args=(-axis,), method="SLSQP", constraints=limit, tol=0.01)
+        position = found.x if found.success else Z * axis
+        return np.asarray(self.scores + position @ directions)
+
+    def hold_out(self) -> list[float]:
+        """Return the step time that the other runs predict for each run."""
+        times = []
+        trials = {}
+        for k, weights in enumerate(1 - np.eye(len(self.runs))):
+            learnt = {prior for own in self.own[:k] + self.own[k + 1 :] for prior in own}
+            scores = self._minimise(weights) if learnt else self.scores
+            times.append(float(self._extrapolate(scores)[k]))
+            lacking = set(self.own[k]) - learnt
+            if any(prior.deviation == UNKNOWN for prior in lacking):
+                times[k] = math.nan
+            elif lacking or abs(times[k] / self.times[k] - 1) > SMALL_CHANGE:
+                known = {p: score for p, score in self.name(scores).items() if p in learnt}
+                trials[k] = self._build_plan(k, known)
+        if trials:
+            results = try_plans(self.inputs, list(trials.values()), self.context, MAX_FIRINGS)
+            for k, rate in zip(trials, list_throughputs(results), strict=True):
+                times[k] = float(self.runs[k].workers / rate)
+        return times
+
+    def _build_plan(self, k: int, scores: Scores) -> Plan:
+        run = self.runs[k]
+        plan = run.plan.with_params(_assign(self.own[k], scores))
+        if run.work != 1:
+            compute = list_parameters(self.inputs, [plan])["compute"].value
+            plan = plan.with_params({"compute": run.work * float(compute)})
+        return plan
+
+    def _simulate(self, scores: Floats) -> tuple[Floats, Floats]:
+        plans = [self._build_plan(k, self.name(scores)) for k in range(len(self.runs))]
+        results = try_plans(self.inputs, plans, self.context, MAX_FIRINGS)
+        outcomes = []
+        for plan, result in zip(plans, results, strict=True):
+            if result is None:
+                evaluate(self.inputs, [plan], self.context)  # raises the reason, if there is one
+                message = f"the model completes no steps with {count(plan.workers, 'worker')}"
+                raise make_error(DataError, "E0842", message, help="leave out that measured run")
+            outcomes.append(summarise_result(self.inputs, plan, result))
+        times = np.array([outcome.step_time for outcome in outcomes])
+        # The noise is that of the run, so the share of its computation refers to its own time.
+        shares = np.minimum(1, [o.efficiency for o in outcomes] * times / self.measured)
+        actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
+        return times, np.array([estimate_run_error(outcome) for outcome in actual])
+
+    def _measure_slopes(self) -> None:
+        scores = self.name(self.scores)
+        trials = {}
+        distances = {}
+        for k, own in enumerate(self.own):
+            plan = self._build_plan(k, scores)
+            for prior in (prior for prior in own if prior in scores):
+                value = prior.compute_value(scores[prior])
+                other = _choose_neighbour(prior, scores[prior])
+                work = self.runs[k].work if prior.name == "compute" else 1
+                cell = k, self.priors.index(prior)
+                trials[cell] = plan, {prior.name: work * other}
+                distances[cell] = _to_demand(prior, other) - _to_demand(prior, value)
+        factors = compare_variants(self.inputs, list(trials.values()), self.context)
+        for (cell, distance), factor in zip(distances.items(), factors, strict=True):
+            slope = self.times[cell[0]] * (factor - 1) / distance if distance else 0.0
+            if self.priors[cell[1]].deviation != UNKNOWN:
+                slope = max(
+                    slope, 0.0
+                )  # A little variation staggers transfers, but more only hurts.
+            self.slopes[cell] = slope
+
+    def _list_demands(self, scores: Floats) -> Floats:
+        demands = []
+        for prior, score, is_free in zip(self.priors, scores.tolist(), self.free, strict=True):
+            value = prior.compute_value(score) if is_free or score else prior.stated
+            demands.append(_to_demand(prior, value))
+        return np.array(demands)
+
+    def _extrapolate(self, scores: Floats) -> Floats:
+        change = self._list_demands(scores) - self._list_demands(self.scores)
+        return np.maximum(self.times + self.slopes @ change, 1e-3 * self.times)
+
+    def _list_residuals(self, scores: Floats, weights: Floats) -> Floats:
+        errors = np.log(self._extrapolate(scores) / self.measured)
+        return np.concatenate([weights * errors / self.noise, scores])
+
+    def _compute_cost(self, scores: Floats) -> float:
+        return float(np.square(self._list_residuals(scores, self.all_runs)).sum())
+
+    def _minimise(self, weights: Floats, start: Floats | None = None) -> Floats:
+        from scipy.optimize import least_squares
+
+        scores = (self.scores if start is None else start).copy()
+
+        def list_residuals(free: Floats) -> Floats:
+            scores[self.free] = free
+            return self._list_residuals(scores, weights)
+
+        if self.free.any():
+            bounds = -MAX_SCORE, MAX_SCORE
+            scores[self.free] = least_squares(list_residuals, scores[self.free], bounds=bounds).x
+        return scores
+
+
+def _to_demand(prior: Prior, value: float) -> float:
+    return 1 / value if prior.is_rate else value
+
+
+def _choose_neighbour(prior: Prior, score: float) -> float:
+    """Return the second value for a slope. Shares have small effects, and so take long steps."""
+    value = prior.compute_value(score)
+    if prior.shape == "share" and not prior.is_rate:
+        return prior.compute_value(score + 1 if value <= prior.scale / 2 else score - 1)
+    factor = 1 / STEP if prior.is_rate else STEP
+    slower = prior.clip(value * factor)
+    return slower if slower != value else prior.clip(value / factor)
 
 
 def find_logged_run(
@@ -60,15 +445,13 @@ def find_logged_run(
             f"the run with {r.workers} workers is no slower than the recorded steps: if these "
             "already contain communication, give --bandwidth and -p compute=fit"
             for r in runs
-            if r.workers > 1
-            and r.workers / r.value < (1 + MEASUREMENT_ERROR) * seconds
-            and not r.params
+            if r.workers > 1 and r.workers / r.value < (1 + RUN_ERROR) * seconds and not r.params
         ][:1]
     facts = f"the steps are of a run with {workers} workers and already contain communication"
     if inputs.settings.bandwidth is not None or inputs.cluster.network:
         idle = Plan(mechanism, workers).with_params({"compute": 1e-6 * seconds})
         network = workers / list_throughputs(try_plans(inputs, [idle], context))[0]
-        if network > (1 + MEASUREMENT_ERROR) * seconds:
+        if network > (1 + RUN_ERROR) * seconds:
             return None, [
                 f"{facts}, but this network alone needs {format_time(network)} for a step of "
                 f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
@@ -80,137 +463,10 @@ def find_logged_run(
     ]
 
 
-def list_undetermined(inputs: Inputs, runs: Sequence[Run]) -> list[str]:
-    """Return the main parameters that neither the trace nor the user has set."""
-    job, names = inputs.job, ["bandwidth"]
-    used = {name for r in runs for name in r.plan.mechanism.parameters}
-    if (
-        "algorithm" not in used
-        and "stages" not in used
-        and not (job and Trait.SERVER in job.traits)
-    ):
-        names.append("update")  # a worker's optimizer says little about a server
-    if job is None:
-        names.append("compute")
-    known = {
-        *inputs.params,
-        *inputs.cluster.list_rates(),
-        *(n for r in runs for n, _ in r.params),
-    }
-    return [name for name in names if name in used and name not in known]
-
-
-def fit_runs(
-    inputs: Inputs, runs: Sequence[Run], names: list[str], plans: Sequence[Plan], context: Context
-) -> Tuning:
-    """Fit the named parameters to the runs, and find how uncertain that leaves the `plans`."""
-    if not names:
-        return Tuning(inputs)
-    largest = {run.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
-    parameters = list_parameters(inputs, list(largest.values()))
-    shortest = min(run.workers / run.value for run in runs)
-    limits = np.array([_search_range(name, parameters.get(name), shortest) for name in names]).T
-    measured = np.array([run.value for run in runs])
-
-    def assign(values: Floats) -> dict[str, Setting]:
-        return {name: float(f"{value:.5g}") for name, value in zip(names, values, strict=True)}
-
-    def solve(sets: Floats, cases: Sequence[Plan]) -> Floats:
-        """Return the throughputs, shape (sets, cases)."""
-        trials = [plan.with_params(assign(x) | dict(plan.params)) for x in sets for plan in cases]
-        return list_throughputs(try_plans(inputs, trials, context)).reshape(len(sets), -1)
-
-    best, alternatives = fit_parameters(
-        lambda sets: measured / solve(sets, [run.plan for run in runs]), limits[0], limits[1:]
-    )
-    ranges = {}
-    vague = []
-    for name, values in zip(names, np.sort(alternatives.T), strict=True):
-        low, high = (format_quantity(x, parameters[name].dimension, 2) for x in values[[0, -1]])
-        ranges[name] = f"values from {low} to {high} agree with {count(len(runs), 'measured run')}"
-        if values[-1] > 2 * values[0]:
-            ranges[name] = f"not identified: {ranges[name]}"
-            vague.append(name)
-    plausible = np.vstack([best, np.unique(alternatives, axis=0)])
-    ambiguity, warnings = _measure_ambiguity(partial(solve, plausible), plans, vague or names)
-    return Tuning(inputs.with_params(assign(best)), ranges, ambiguity, warnings)
-
-
-def _measure_ambiguity(
-    solve: Callable[[Sequence[Plan]], Floats], plans: Sequence[Plan], names: list[str]
-) -> tuple[dict[Plan, Floats], tuple[Caveat, ...]]:
-    """Compare the predictions of all values that fit, and name a run that would decide."""
-    per_doubling = {(plan.mechanism, plan.workers.bit_length()): plan for plan in plans}
-    sampled = sorted(per_doubling.values(), key=lambda plan: plan.workers)
-    logarithms = np.log(solve(sampled))
-    shifts = np.nan_to_num(logarithms - logarithms[0])
-    ends = np.array([shifts.max(axis=0), shifts.min(axis=0)])
-    workers = np.array([plan.workers for plan in sampled])
-    ambiguity = {}
-    for plan in plans:
-        own = [other.mechanism == plan.mechanism for other in sampled]
-        ambiguity[plan] = np.array(
-            [np.interp(plan.workers, workers[own], end[own]) for end in ends]
-        )
-    widths = np.ptp(shifts, axis=0)
-    factor = math.exp(widths.max())
-    if factor <= MAX_AMBIGUITY:
-        return ambiguity, ()
-    deciding = sampled[int(np.argmax(widths > 0.8 * widths.max()))]
-    message = (
-        f"the measured runs do not identify {join_names(names)}, so predictions are uncertain by a "
-        f"factor of up to {factor:.1f}: measure {deciding.mechanism} with {count(deciding.workers, 'worker')}"
-    )
-    return ambiguity, (Caveat(message, effect=1 - 1 / factor),)
-
-
-def compare_runs(
-    inputs: Inputs, runs: Sequence[Run], known: Mapping[Plan, Result], context: Context
-) -> tuple[tuple[tuple[Run, float], ...], float, list[Note]]:
-    """Return the runs with their predictions, the root mean square log error, and warnings."""
-    if not runs:
-        return (), 0.0, []
-    results = [known.get(run.plan) for run in runs]
-    if not all(results):
-        results = try_plans(inputs, [run.plan for run in runs], context)
-    predicted = list_throughputs(results)
-    misfit = np.nan_to_num(np.log(predicted / [run.value for run in runs]))
-    warnings: list[Note] = []
-    if abs(misfit).max() > math.log(1.15):
-        worst = abs(np.expm1(misfit)).max()
-        message = f"the model is off by up to {worst:.0%} on the measured runs"
-        warnings.append(Caveat(f"{message}: fit a parameter with -p NAME=fit", effect=worst))
-    runs = [replace(run, is_comparable=has_same_values(inputs, run)) for run in runs]
-    if others := [run for run in runs if not run.is_comparable]:
-        example = ", ".join(f"{name} = {value}" for name, value in others[0].params)
-        warnings.append(
-            f"the table omits {count(len(others), 'measured run')} with other parameter values, "
-            f"such as {example}"
-        )
-    return (
-        tuple(zip(runs, predicted.tolist(), strict=True)),
-        math.sqrt(np.mean(misfit**2)),
-        warnings,
-    )
-
-
-def has_same_values(inputs: Inputs, run: Run) -> bool:
+def _has_same_values(inputs: Inputs, run: Run) -> bool:
     """Return whether a run has the parameter values of the prediction, however written."""
     cases = (inputs, inputs.with_params(dict(run.params))) if run.params else ()
     models = [
         configure(replace(x, coarse=True), run.plan.mechanism, run.workers).load() for x in cases
     ]
     return len({tuple((p.name, float(p.value)) for p in m.parameters) for m in models}) <= 1
-
-
-def _search_range(name: str, p: Parameter | None, step_time: float) -> tuple[float, float, float]:
-    """Return the initial, lowest and highest value of a parameter to be fitted."""
-    if p is None or p.kind == "count" or p.word:
-        message = f"{name} cannot be fitted: it is not a continuous parameter of the measured runs"
-        raise make_error(ModelError, "E0212", message)
-    guess = {"compute": 0.8 * step_time, "update": 0.02 * step_time}.get(name)
-    if name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
-        guess = 0.1 * step_time * DEFAULT_BANDWIDTH
-    limit_of_type = 1 if p.kind == "probability" else math.inf
-    highest = limit_of_type if p.high is None else p.high
-    return guess or float(p.value) or 1e-3 * step_time, float(p.low or 0), float(highest)

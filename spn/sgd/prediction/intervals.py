@@ -10,10 +10,12 @@ import numpy as np
 from scipy import special
 
 from spn.core.distributions.base import Floats, largest_supported_group
+from spn.core.result import Result
 from spn.sgd.empirical import (
     CONTENTION_ERROR,
     COORDINATION_ERROR,
     DOUBLING_ERROR,
+    MEASUREMENT_ERROR,
     RUN_ERROR,
     SINGLE_STEP_ERROR,
 )
@@ -28,6 +30,9 @@ from spn.sgd.job.variation import (
     separate_workers,
 )
 from spn.sgd.mechanism import Trait
+from spn.sgd.model.configuration import LINK_LOADS, find_own_means
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.scenario import Plan, local_time, parameter_values
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -59,6 +64,34 @@ class Outcome:
     is_contended: bool
 
 
+def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
+    """Reduce the simulation of a plan to what its errors depend on."""
+    mechanism = plan.mechanism
+    workers = plan.workers
+    values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
+    step_time = workers / result["steps"]
+    replicas = workers // inputs.tensor // int(values.get("stages", 1))
+    traits = mechanism.traits
+    never_waits = Trait.ASYNCHRONOUS in traits and Trait.SLACK not in traits
+    return Outcome(
+        step_time=step_time,
+        efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
+        load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
+        synchronised=1 if never_waits else replicas,
+        period=plan.configure(inputs).period,
+        is_contended="downlink" in result.measures and Trait.BARRIER not in traits and workers > 1,
+    )
+
+
+def estimate_run_error(outcome: Outcome, least: float = MEASUREMENT_ERROR) -> float:
+    """Return the standard deviation of a real log step time from that of a net with true inputs."""
+    return math.hypot(
+        least,
+        COORDINATION_ERROR * (1 - outcome.efficiency),
+        CONTENTION_ERROR * outcome.load**2 if outcome.is_contended else 0.0,
+    )
+
+
 def bound_step_time(
     job: Profile | None, outcome: Outcome, doublings: float, errors: Floats
 ) -> tuple[float, float]:
@@ -67,12 +100,8 @@ def bound_step_time(
     `doublings` counts how often the workers double beyond those observed. `errors` holds further
     half-widths on a logarithmic scale, towards shorter and towards longer steps.
     """
-    model_error = Z * math.hypot(
-        RUN_ERROR,
-        COORDINATION_ERROR * (1 - outcome.efficiency),
-        DOUBLING_ERROR * doublings,
-        CONTENTION_ERROR * outcome.load**2 if outcome.is_contended else 0.0,
-    )
+    run_error = estimate_run_error(outcome, RUN_ERROR if job else MEASUREMENT_ERROR)
+    model_error = Z * math.hypot(run_error, DOUBLING_ERROR * doublings)
     shortest = longest = outcome.step_time
     widths = np.hypot(model_error, errors)
     if job:

@@ -1,11 +1,15 @@
-"""Fitting of unknown model parameters to measured throughputs."""
+"""Reading of measured runs from text, tables and recordings."""
 
 from __future__ import annotations
 
+import gzip
 import math
 import os
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+import zlib
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from itertools import filterfalse
@@ -14,12 +18,15 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.io.loading import Setting
-from spn.sgd.empirical import MEASUREMENT_ERROR
+from spn.sgd.hardware.cluster import parse_quantity
+from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
-from spn.sgd.model.scenario import Plan
+from spn.sgd.model.inputs import Inputs, JobSources, list_sources
+from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.terms import expand_suffix
+from spn.sgd.reading.read import list_paths, read_profile
 from spn.traces.files import open_sources
 from spn.traces.labels import UNITS
 from spn.traces.readers.csv_rows import numbered_rows
@@ -27,7 +34,8 @@ from spn.traces.readers.csv_rows import numbered_rows
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-    Measured: TypeAlias = str | os.PathLike[str] | DataFrame
+    RunSource: TypeAlias = str | os.PathLike[str] | Mapping[int, str | float] | DataFrame | Profile
+    Measured: TypeAlias = RunSource | Sequence[RunSource]
 
 THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
 TIME_COLUMNS = {
@@ -43,12 +51,18 @@ _DESCRIPTIVE = re.compile(
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
-CHI_SQUARED = 2.71  # 90 % quantile with one degree of freedom
-PRIOR_WIDTH = 20.0  # in the logarithm: matters only where the data say nothing
-STRIDE = 4.0  # factor between the values of a scan
-MAX_STRIDES = 8
-MAX_ROUNDS = 6
-WALKERS, MOVES = 300, 120  # of the random search on the interpolant
+HEAD = 2**20  # bytes of a trace that hold its metadata
+SAMPLE_COLUMNS = ("samples_per_s", "tokens_per_s")
+_WORKERS = "workers|gpus|devices|ranks|world_size"
+_SAMPLES = "samples|images|examples|sequences"
+# "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
+_ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
+_SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
+_LISTED = re.compile(r"\d\s*[=:]| on \d")
+_SEPARATOR = re.compile(r"(?<=\D),|, | and ")
+_HELP = "write 8=910ms, 8=35samples/s or 8=72000tokens/s, summed over all 8 workers"
+
+Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +72,12 @@ class Run:
     plan: Plan
     value: float
     is_comparable: bool = True  # whether the prediction has the same parameter values
+    work: float = 1.0  # of a pass, relative to the predicted one
+
+    @property
+    def step_time(self) -> float:
+        """The seconds per step."""
+        return self.workers / self.value
 
     @property
     def mechanism(self) -> str:
@@ -86,18 +106,23 @@ class Run:
 
 
 def read_runs(
-    measured: Measured, mechanisms: Sequence[Mechanism], parameters: Collection[str]
+    measured: Measured,
+    mechanisms: Sequence[Mechanism],
+    parameters: Collection[str],
+    inputs: Inputs | None = None,
 ) -> tuple[list[Run], list[str]]:
-    """Read measured runs from a CSV file or a data frame, averaging repetitions.
+    """Read measured runs, averaging repetitions.
 
     Parameters
     ----------
-    measured : path or DataFrame
-        Has the column ``workers``, a throughput or a step time, and optionally ``mechanism``.
+    measured : str, path, mapping, DataFrame, Profile or sequence of them
+        As for :func:`spn.predict`.
     mechanisms : sequence of Mechanism
-        Rows of other mechanisms are skipped. Rows without one belong to the first.
+        Runs that name no mechanism belong to the first. Others may name any bundled one.
     parameters : collection of str
         Columns with these names give parameter values of each run.
+    inputs : Inputs, optional
+        Its batch converts samples and tokens to steps.
 
     Returns
     -------
@@ -109,58 +134,259 @@ def read_runs(
     DataError
         If a column is missing, a value is invalid, or no row is usable (E0842).
     """
-    if isinstance(measured, str | os.PathLike):
-        path = os.fspath(measured)
-        header, rows, warnings = _read_rows(path)
-    else:
-        path = "the table of measured runs"
-        header, rows = _convert_frame(measured)
-        warnings = []
-    names = [*THROUGHPUT_COLUMNS[:-1], *TIME_COLUMNS, THROUGHPUT_COLUMNS[-1]]
-    # Beside another column, `steps` is the length of the run.
-    columns = [n for n in names[:-1] if n in header] or [n for n in names if n in header]
-    if not (rows and columns) or "workers" not in header or len(set(header)) < len(header):
-        raise _error(
-            path, f"must have rows with distinct columns: workers and one of {', '.join(names)}"
-        )
-    labels = {canonical_name(Path(m.name).stem): m for m in mechanisms}
-    labels |= {canonical_name(m.name): m for m in mechanisms}
-    repeats: dict[Plan, list[float]] = {}
+    inputs = inputs or Inputs()
+    warnings: list[str] = []
+    repeats = defaultdict(list)
     skipped = set()
-    for line, cells in rows:
-        row = {name: cell for name, cell in zip(header, cells, strict=False) if cell != ""}
-        workers, rate = _read_rate(path, line, row, columns)
-        name = canonical_name(str(row.get("mechanism", mechanisms[0])))
-        if name not in labels and name in list_mechanisms():
-            # Runs of all-reduce are also runs of a file that only imports it.
-            same = next(filter(find_mechanism(name).is_equivalent, mechanisms), None)
-            if same:
-                labels[name] = same
-        if name not in labels:
-            skipped.add(name)
-            continue
-        params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
-        repeats.setdefault(Plan(labels[name], workers, params), []).append(rate)
+    for source in _list_items(measured):
+        for where, row in _list_rows(source, parameters, inputs, warnings):
+            name = canonical_name(str(row.get("mechanism", mechanisms[0])))
+            if (mechanism := _find_labelled(name, mechanisms)) is None:
+                skipped.add(name)
+                continue
+            params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
+            plan = Plan(mechanism, _read_workers(where, row), params)
+            repeats[plan].append(_read_rate(where, row, plan, inputs))
     if not repeats:
-        raise _error(
-            path,
-            f"has no run of {', '.join(map(str, mechanisms))}, only of {', '.join(sorted(skipped))}",
-        )
-    warnings += [f"measured runs of {', '.join(sorted(skipped))} are not used"] if skipped else []
-    unused = [n for n in header if n not in (*parameters, *names, "mechanism")]
-    warnings += _describe_unused(unused, parameters)
+        others = f", only of {', '.join(sorted(skipped))}" if skipped else ""
+        raise _error("there", f"is no measured run of {', '.join(map(str, mechanisms))}{others}")
+    if skipped:
+        warnings.append(f"measured runs of {', '.join(sorted(skipped))} are not used")
     if any(max(rates) > 1.15 * min(rates) for rates in repeats.values()):
         warnings.append(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
             "in a column such as bucket"
         )
-    return [Run(plan, float(np.mean(rates))) for plan, rates in repeats.items()], warnings
+    runs = [Run(p, float(np.mean(x)), work=_compare_work(p, inputs)) for p, x in repeats.items()]
+    if any(run.work != 1 for run in runs):
+        warnings.append("runs with another batch are taken to compute in proportion to it")
+    return runs, warnings
+
+
+def separate_recordings(
+    traces: JobSources, measured: Measured | None, options: Mapping[str, Any]
+) -> tuple[JobSources, Measured | None]:
+    """Of recordings with different numbers of workers, keep the largest, and add all to the runs."""
+    sources = list_sources(traces)
+    sizes = [_peek_workers(source) for source in sources] if len(sources) > 1 else []
+    distinct = sorted(set(filter(None, sizes)))
+    if len(distinct) < 2:
+        return sources, measured
+    jobs = []
+    for size in distinct:
+        own: Any = [source for source, n in zip(sources, sizes, strict=True) if n == size]
+        jobs.append(own[0] if isinstance(own[0], Profile) else read_profile(own, **options))
+    kept = [source for source, n in zip(sources, sizes, strict=True) if n in (0, distinct[-1])]
+    return kept, [*jobs, *_list_items(measured)]
+
+
+def _peek_workers(source: object) -> int:
+    """Return the world size at the start of a PyTorch trace, 1 without one, or 0 for other input."""
+    if isinstance(source, Profile):
+        return source.layout.devices
+    if not isinstance(source, str | os.PathLike) or not _is_recording(Path(source)):
+        return 0
+    for path in list_paths(source):
+        opener: Any = gzip.open if path.suffix == ".gz" else open
+        with suppress(OSError, EOFError, zlib.error), opener(path, "rb") as stream:
+            head = stream.read(HEAD)
+            if world := re.search(rb'"world_size":\s*(\d+)', head):
+                return int(world[1])
+            if b'"traceEvents"' in head:
+                return 1
+    return 0
+
+
+def _list_items(measured: Measured | None) -> list[Any]:
+    if isinstance(measured, list | tuple):
+        return list(measured)
+    return [] if measured is None else [measured]
+
+
+def _find_labelled(name: str, mechanisms: Sequence[Mechanism]) -> Mechanism | None:
+    labels = {canonical_name(Path(m.name).stem): m for m in mechanisms}
+    labels |= {canonical_name(m.name): m for m in mechanisms}
+    if name in labels or name not in list_mechanisms():
+        return labels.get(name)
+    # Runs of all-reduce are also runs of a file that only imports it.
+    bundled = find_mechanism(name)
+    return next(filter(bundled.is_equivalent, mechanisms), bundled)
+
+
+def _list_rows(
+    source: RunSource, parameters: Collection[str], inputs: Inputs, warnings: list[str]
+) -> Iterator[tuple[str, Row]]:
+    """Yield each run of one source, with a description of where it is."""
+    if isinstance(source, str | os.PathLike) and _is_recording(Path(source)):
+        source = read_profile(source)
+    if isinstance(source, Profile):
+        yield source.path, _describe_recording(source, inputs)
+    elif isinstance(source, Mapping):
+        for workers, value in source.items():
+            row = _parse_speed(value) if isinstance(value, str) else {"step_time": value}
+            yield f"the run with {workers} workers", row | {"workers": workers}
+    elif isinstance(source, str) and _LISTED.search(source) and not os.path.exists(source):
+        yield from _parse_runs(source)
+    else:
+        yield from _read_table(source, parameters, warnings)
+
+
+def _parse_runs(listed: str) -> Iterator[tuple[str, Row]]:
+    """Yield the runs in a text. One without a unit has that of the run before it."""
+    unit = ""
+    for text in map(str.strip, _SEPARATOR.split(listed)):
+        if not (match := _ASSIGNED.fullmatch(text) or _SPOKEN.fullmatch(text)):
+            raise _error(f"the run {text!r}", "cannot be read", _HELP)
+        row = {name: cell for name, cell in match.groupdict().items() if cell}
+        number = re.sub(r"[^\d.]+$", "", row["value"])
+        unit = row.pop("value").removeprefix(number) or unit
+        yield f"the run {text!r}", row | _parse_speed(number + unit)
+
+
+def _is_recording(path: Path) -> bool:
+    return path.is_dir() or (path.is_file() and bool({".json", ".sqlite"} & set(path.suffixes)))
+
+
+def _describe_recording(job: Profile, inputs: Inputs) -> Row:
+    """Return a recording as a row, with the settings in which it differs from the modelled one."""
+    modelled = inputs.job
+    if modelled and modelled.size and job.size and abs(job.size / modelled.size - 1) > 0.02:
+        raise _error(job.path, f"has other gradients than {modelled.path}, so it is another job")
+    workers = job.logged_workers or job.layout.devices
+    row: Row = {"workers": workers, "step_time": job.period or job.step_time}
+    row["mechanism"] = job.mechanism
+    for name in ("accumulation", "compression", "period"):
+        usual = modelled.settings.get(name, 1) if modelled else 1
+        if job.settings.get(name, 1) != inputs.params.get(name, usual):
+            row[name] = job.settings.get(name, 1)
+    batch = job.recording.sizes.get("batch_size")
+    if batch and inputs.terms.batch not in (None, batch):
+        row["batch"] = batch
+    return row
+
+
+def _parse_speed(text: str) -> Row:
+    """Convert "910 ms" or "72,000 tokens/s" to a cell in the column of its unit."""
+    plain = re.sub(r"(?<=\d),(?=\d{3}\b|\d{3}\D)", "", text.strip())
+    rate = re.fullmatch(rf"(.+?)\s*((?:tokens|steps|{_SAMPLES})/s)(?:ec)?", plain)
+    if rate:
+        return {_name_column(rate[2]): expand_suffix(rate[1])}
+    try:
+        return {"step_time": parse_quantity(plain, "step_time", "time")}
+    except SpnError:
+        raise _error(f"the measurement {text!r}", "is neither a time nor a rate", _HELP) from None
+
+
+def _name_column(title: str) -> str:
+    """Return the usual name for titles such as ``GPUs`` and ``tokens/s``."""
+    if re.fullmatch(_WORKERS, title, re.IGNORECASE):
+        return "workers"
+    name = re.sub(r"(?:/|_per_)s(?:ec(?:ond)?)?$", "_per_s", title)
+    return re.sub(rf"^(?:{_SAMPLES})_per_s$", "samples_per_s", name)
+
+
+def _read_table(
+    source: str | os.PathLike[str] | DataFrame, parameters: Collection[str], warnings: list[str]
+) -> Iterator[tuple[str, Row]]:
+    if isinstance(source, str | os.PathLike):
+        path = os.fspath(source)
+        titles, rows, remarks = _read_rows(path)
+        warnings += remarks
+    else:
+        path = "the table of measured runs"
+        titles, rows = _convert_frame(source)
+    header = [title if _name_column(title) in titles else _name_column(title) for title in titles]
+    names = [*TIME_COLUMNS, *SAMPLE_COLUMNS, *THROUGHPUT_COLUMNS]
+    has_columns = "workers" in header and set(names) & set(header)
+    if not (rows and has_columns) or len(set(header)) < len(header):
+        problem = f"must have rows with distinct columns: workers and one of {', '.join(names)}"
+        raise _error(path, problem)
+    unused = [n for n in header if n not in (*parameters, *names, "workers", "mechanism")]
+    warnings += _describe_unused(unused, parameters)
+    # Beside another column, `steps` is the length of the run.
+    ignored = "steps" if set(names[:-1]) & set(header) else ""
+    for line, cells in rows:
+        pairs = zip(header, cells, strict=False)
+        yield (
+            f"line {line} of {path}",
+            {n: cell for n, cell in pairs if cell != "" and n != ignored},
+        )
+
+
+def _read_number(where: str, row: Row, column: str) -> float:
+    try:
+        value = float(row[column])
+    except (KeyError, TypeError, ValueError):
+        value = math.nan
+    if not 0 < value < math.inf:
+        raise _error(where, f"must have a positive number for {column}")
+    return value
+
+
+def _read_workers(where: str, row: Row) -> int:
+    workers = _read_number(where, row, "workers")
+    if workers % 1:
+        raise _error(where, "must have a whole number of workers")
+    return int(workers)
+
+
+def _read_rate(where: str, row: Row, plan: Plan, inputs: Inputs) -> float:
+    """Return the worker steps per second of a run, on which all its columns must agree."""
+    rates = {name: _read_number(where, row, name) for name in THROUGHPUT_COLUMNS if name in row}
+    for name in (name for name in TIME_COLUMNS if name in row):
+        rates[name] = plan.workers / (_read_number(where, row, name) * TIME_COLUMNS[name])
+    for name in (name for name in SAMPLE_COLUMNS if name in row):
+        if per_step := _count_per_step(name, plan, inputs):
+            rates[name] = _read_number(where, row, name) / per_step
+        elif not rates:
+            help = "give the samples per device and pass as -p batch=N, and their tokens as -p sequence=N"
+            raise _error(where, f"has {name}, but how many a step processes is unknown", help)
+    if not rates:
+        raise _error(where, "must have a positive number for its step time or throughput")
+    first = next(iter(rates))
+    if UNITS.get(row.get("unit", "")) not in (None, round(1e9 * TIME_COLUMNS.get(first, 0))):
+        help = "remove that column, and name that of the times step_s or step_ms"
+        raise _error(where, f"has the unit {row['unit']} for {first}", help)
+    if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
+        listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
+        help = "keep one column; rates are summed over all workers"
+        raise _error(where, f"contradicts itself: {listed} steps/s", help)
+    return rates[first]
+
+
+def _count_per_step(column: str, plan: Plan, inputs: Inputs) -> float:
+    """Return the samples or tokens of one worker's step, or 0 if they are unknown."""
+    terms = inputs.terms
+    if terms.batch is None:
+        return 0.0
+    values = {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
+    samples = inputs.count_samples(values) * _read_batch(plan, terms.batch) / terms.batch
+    if terms.counts_tokens:
+        return samples if column == "tokens_per_s" else 0.0
+    return samples * (terms.sequence or 0) if column == "tokens_per_s" else samples
+
+
+def _read_batch(plan: Plan, default: float) -> float:
+    return parse_quantity(dict(plan.params).get("batch", default), "batch", "number in 1..1e15")
+
+
+def _compare_work(plan: Plan, inputs: Inputs) -> float:
+    """Return the batch of a run relative to the predicted one, unless the net accounts for it."""
+    own = dict(plan.params)
+    if "batch" not in own or "compute" in own or "batch" in plan.mechanism.mentions:
+        return 1.0
+    if inputs.terms.batch is None:
+        help = "give the batch to predict for as -p batch=N"
+        raise _error("the measured runs", "have a batch, but the request has none", help)
+    return _read_batch(plan, 1) / inputs.terms.batch
 
 
 def _convert_frame(frame: DataFrame) -> tuple[list[str], list[tuple[int, list[Any]]]]:
     """Return the header and the numbered rows. A named index counts as a column."""
     if not hasattr(frame, "itertuples"):
-        raise TypeError(f"measured must be a path or a DataFrame, got {type(frame).__name__}")
+        raise TypeError(
+            f"measured must be a text, a path, a mapping or a DataFrame, got {type(frame).__name__}"
+        )
     if levels := [name for name in frame.index.names if name and name not in frame.columns]:
         frame = frame.reset_index(levels)
     header = [str(name) for name in frame.columns]
@@ -193,37 +419,6 @@ def _read_rows(
     return header, rows, warnings
 
 
-def _read_rate(
-    path: str | os.PathLike[str], line: int, row: dict[str, Any], columns: list[str]
-) -> tuple[int, float]:
-    """Return the workers of a run and their steps per second, on which all `columns` must agree."""
-    try:
-        workers = float(row["workers"])
-        rates = {
-            n: workers / (float(row[n]) * TIME_COLUMNS[n]) if n in TIME_COLUMNS else float(row[n])
-            for n in columns
-            if n in row
-        }
-    except (KeyError, TypeError, ValueError, ZeroDivisionError):
-        workers, rates = 0, {}
-    is_count = workers >= 1 and workers % 1 == 0
-    if not is_count or not rates or not all(0 < x < math.inf for x in rates.values()):
-        raise _error(
-            path, f"must have positive numbers for workers and {columns[0]} in line {line}"
-        )
-    if UNITS.get(row.get("unit", "")) not in (
-        None,
-        round(1e9 * TIME_COLUMNS.get(columns[0], 0)),
-    ):
-        help = "remove that column, and name that of the times step_s or step_ms"
-        raise _error(path, f"has the unit {row['unit']} for {columns[0]} in line {line}", help)
-    if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
-        listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
-        help = "keep one column; steps per second are summed over all workers"
-        raise _error(path, f"contradicts itself in line {line}: {listed} steps/s", help)
-    return int(workers), next(iter(rates.values()))
-
-
 def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
     others = []
     for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
@@ -251,130 +446,3 @@ def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
 
 def _error(path: str | os.PathLike[str], problem: str, help: str = "") -> SpnError:
     return make_error(DataError, "E0842", f"{os.fspath(path)} {problem}", help=help)
-
-
-def fit_parameters(
-    slowness: Callable[[Floats], Floats], start: Floats, bounds: Floats
-) -> tuple[Floats, Floats]:
-    """Fit positive parameters by least squares, and find the other values that fit.
-
-    Simulations are slow and noisy, and a saturation can often be explained by any one of several
-    resources. So the search is global and runs on an interpolant, which is refined by simulating
-    the best and the most extreme acceptable points. Rates are inverted first, since step times are
-    nearly piecewise linear in service times.
-
-    Parameters
-    ----------
-    slowness : callable
-        Maps k sets of values, shape (k, p), to the ratios of modelled to measured step times of n
-        runs, shape (k, n), with NaN for invalid values.
-    start : ndarray, shape (p,)
-        Initial values. The search covers nearly five orders of magnitude on each side.
-    bounds : ndarray, shape (2, p)
-        Lowest and highest valid values.
-
-    Returns
-    -------
-    best : ndarray, shape (p,)
-    alternatives : ndarray, shape (2 p, p)
-        For each parameter, the points with its lowest and highest value that the data do not reject
-        (profile likelihood; Raue et al. 2009, doi:10.1093/bioinformatics/btp358). A covariance
-        matrix would miss that an idle server could be much slower without any effect.
-    """
-    search = _Search(slowness, start, bounds)
-    search.bracket()
-    for _ in range(MAX_ROUNDS):
-        points, expected = search.propose()
-        new = search.select_new(points)
-        if (
-            not new
-            or np.abs(search.evaluate(points[new]) / expected[new] - 1).max()
-            < MEASUREMENT_ERROR / 2
-        ):
-            break
-    values = search.to_values(search.propose()[0])
-    return values[0], values[1:]
-
-
-class _Search:
-    """The simulated points, in coordinates that are 1 at the start and grow with the step time."""
-
-    def __init__(self, slowness: Callable[[Floats], Floats], start: Floats, bounds: Floats) -> None:
-        self.slowness, self.start, self.bounds = slowness, start, bounds
-        self.axes = np.eye(len(start))
-        far = STRIDE ** (MAX_STRIDES / 2 * np.vstack([-self.axes, self.axes]))
-        lower, higher = slowness(np.clip(start * far, *bounds)).mean(axis=1).reshape(2, -1)
-        self.sign = np.where(lower > higher, -1.0, 1.0)
-        widest = np.outer([STRIDE**-MAX_STRIDES, STRIDE**MAX_STRIDES], start)
-        self.low, self.high = np.sort((np.clip(widest, *bounds) / start) ** self.sign, axis=0)
-        self.ratios: dict[tuple[float, ...], Floats] = {}
-
-    def to_values(self, points: Floats) -> Floats:
-        return np.asarray(np.clip(self.start * points**self.sign, *self.bounds))
-
-    def evaluate(self, points: Floats) -> Floats:
-        keys = list(map(tuple, np.clip(points, self.low, self.high).tolist()))
-        if new := [key for key in dict.fromkeys(keys) if key not in self.ratios]:
-            self.ratios.update(zip(new, self.slowness(self.to_values(np.array(new))), strict=True))
-        return np.array([self.ratios[key] for key in keys])
-
-    def select_new(self, points: Floats) -> list[int]:
-        """Return the indices of the points that are not close to a simulated or earlier one."""
-        simulated, new = np.array(list(self.ratios)), list[int]()
-        for i, point in enumerate(points):
-            distances = np.abs(np.vstack([simulated, points[new]]) - point) / self.high
-            if distances.max(axis=1).min() > (
-                MEASUREMENT_ERROR if i else MEASUREMENT_ERROR / 5
-            ):  # the first is the best
-                new.append(i)
-        return new
-
-    def bracket(self) -> None:
-        """Lower each upper limit to a value that alone makes some run clearly too slow."""
-        fastest = self.evaluate(self.low[None]).max()
-        too_slow = max(1.0, np.nan_to_num(fastest)) * (1 + 10 * MEASUREMENT_ERROR)
-        below, above = self.low.copy(), self.high.copy()
-        while (unresolved := above > STRIDE * below).any():
-            middle = np.sqrt(below * above)
-            ratios = self.evaluate(np.where(self.axes, middle, self.low)[unresolved]).max(axis=1)
-            for i, ratio in zip(np.flatnonzero(unresolved), ratios, strict=True):
-                (below if ratio < too_slow else above)[i] = middle[i]
-        self.high = above
-        self.evaluate(np.vstack([np.where(self.axes, above, self.low), below / 2]))
-
-    def propose(self) -> tuple[Floats, Floats]:
-        """Return the best and the extreme acceptable points, and their interpolated ratios."""
-        from scipy.interpolate import RBFInterpolator
-
-        points, ratios = np.array(list(self.ratios)), np.array(list(self.ratios.values()))
-        usable = np.isfinite(ratios).all(axis=1) & (points <= self.high).all(axis=1)
-        try:
-            surface = RBFInterpolator(points[usable] / self.high, ratios[usable], smoothing=1e-5)
-        except (ValueError, np.linalg.LinAlgError):
-            message = "the model has no result for the measured runs at most parameter values"
-            raise make_error(DataError, "E0842", message) from None
-
-        def cost(x: Floats) -> Floats:
-            misfit = np.log(np.maximum(surface(x / self.high), 1e-9)) / MEASUREMENT_ERROR
-            return np.asarray(np.square(np.hstack([misfit, np.log(x) / PRIOR_WIDTH])).sum(axis=1))
-
-        visited, costs = self._walk(cost)
-        freedom = max(1, ratios.shape[1] - len(self.start))
-        accepted = visited[costs <= costs.min() + CHI_SQUARED * max(1.0, costs.min() / freedom)]
-        extremes = accepted[[*accepted.argmin(axis=0), *accepted.argmax(axis=0)]]
-        chosen = np.vstack([visited[costs.argmin()], extremes])
-        return chosen, surface(chosen / self.high)
-
-    def _walk(self, cost: Callable[[Floats], Floats]) -> tuple[Floats, Floats]:
-        """Run Metropolis walks from random points, and return all points tried with their costs."""
-        random = np.random.default_rng(0)
-        current = random.uniform(self.low, self.high, (WALKERS, len(self.start)))
-        current_cost, visited, costs = np.full(WALKERS, np.inf), [], []
-        for _ in range(MOVES):
-            scale = self.high * 10 ** random.uniform(-3, -0.5, (WALKERS, 1))
-            trial = np.clip(random.normal(current, scale), self.low, self.high)
-            visited.append(trial)
-            costs.append(cost(trial))
-            moves = costs[-1] < current_cost + random.exponential(2, WALKERS)
-            current[moves], current_cost[moves] = trial[moves], costs[-1][moves]
-        return np.vstack(visited), np.concatenate(costs)

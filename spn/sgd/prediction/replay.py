@@ -70,8 +70,9 @@ class Replay:
 
     @property
     def misfit(self) -> float:
-        """The error that remains in predictions, on a logarithmic scale."""
-        return abs(math.log((self.modelled + self.overhead) / self.measured))
+        """The log error that remains in predictions. An overhead does not excuse a failed replay."""
+        remaining = abs(math.log((self.modelled + self.overhead) / self.measured))
+        return remaining if self.ok else max(remaining, abs(math.log1p(self.error)))
 
     @property
     def ok(self) -> bool:
@@ -88,7 +89,7 @@ class Replay:
             f"yields {quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
         )
         if abs(error) > self.tolerance:
-            return f"{text} and would FAIL the replay, so the trace does not confirm it."
+            return f"{text}, so it is not the network of the trace."
         return f"{text}."
 
     def _describe_result(self) -> str:
@@ -105,7 +106,7 @@ class Replay:
             return text
         if self.overhead > self.unexplained / 2 > 0:
             return f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on any network."
-        return f"{text} Predictions may be off by as much."
+        return f"{text} The intervals allow for as much."
 
 
 def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
@@ -129,7 +130,23 @@ def configure_traced(inputs: Inputs, job: Profile) -> Configuration:
     return plan.configure(inputs)
 
 
-def replay_job(inputs: Inputs, context: Context) -> Replay | None:
+def replay_job(inputs: Inputs, context: Context) -> tuple[Inputs, Replay | None]:
+    """Simulate the traced job, and return the inputs without overheads that it rules out.
+
+    Without the other ranks, an overhead may be a wait that overlapped work and so cost nothing.
+    """
+    replay = _replay(inputs, context)
+    job = inputs.job
+    if job is None or replay is None or len(job.runs) >= job.workers:
+        return inputs, replay
+    needed = max(0.0, replay.unexplained)
+    if replay.overhead - needed <= TOLERANCE * replay.measured:
+        return inputs, replay
+    inputs = replace(inputs, job=replace(job, overheads=job.overheads * needed / replay.overhead))
+    return inputs, _replay(inputs, context)
+
+
+def _replay(inputs: Inputs, context: Context) -> Replay | None:
     """Simulate the traced job. Return None if the result could only repeat the model's inputs."""
     job = inputs.job
     if job is None or job.period is None or (job.workers == 1 and job.link is None):

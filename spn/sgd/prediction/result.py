@@ -33,6 +33,7 @@ class Assumption:
     """An input of a prediction, with its value in base units and as text.
 
     ``mechanisms`` names those that get this value, and is empty unless others get another one.
+    An uncertain input has a 90 % interval from ``low`` to ``high``, and as the text ``interval``.
     """
 
     name: str
@@ -41,6 +42,9 @@ class Assumption:
     origin: Origin
     note: str = ""
     mechanisms: tuple[str, ...] = ()
+    low: float | None = None
+    high: float | None = None
+    interval: str = ""
 
     def describe(self) -> str:
         """Format the value, with its mechanisms if they differ."""
@@ -91,7 +95,8 @@ class Prediction(ResultTable):
     the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
     As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
     ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device).
-    Given measured runs, ``to_pandas()`` adds ``measured_steps`` and the relative ``error``.
+    Given measured runs, ``to_pandas()`` adds ``measured_steps`` and the relative ``error`` of a
+    prediction that did not use that run.
 
     Attributes
     ----------
@@ -104,7 +109,9 @@ class Prediction(ResultTable):
     changes : tuple of Change
         The best changes to ``focus``.
     runs : tuple of (Run, float)
-        Measured runs and their predicted throughputs.
+        Measured runs, each with the throughput that is predicted without it, or NaN if none is.
+    next_measurement : str
+        If an interval is wide, the input responsible and the run that would narrow it.
     focus, replayed : Configuration
         The models of the first mechanism with the most workers, and of the replay.
     job : Profile or None
@@ -125,6 +132,7 @@ class Prediction(ResultTable):
     breakdowns: tuple[Breakdown, ...] = ()
     changes: tuple[Change, ...] = ()
     runs: tuple[tuple[Run, float], ...] = ()
+    next_measurement: str = ""
     _caveats: tuple[Caveat, ...] = ()  # the codes and effects of the notes
 
     def with_notes(self, *notes: Note) -> Self:
@@ -132,11 +140,9 @@ class Prediction(ResultTable):
         caveats = (*map(as_caveat, notes), *self._caveats)
         return replace(self, notes=(*map(str, notes), *self.notes), _caveats=caveats)
 
-    def _list_measured(self) -> list[float | None]:
-        """Return the measured worker steps per second of each row, if there is such a run."""
-        measured = {
-            (run.mechanism, run.workers): run.value for run, _ in self.runs if run.is_comparable
-        }
+    def _list_measured(self) -> list[tuple[Run, float] | None]:
+        """Return the entry of `runs` for each row, if there is one."""
+        measured = {(r.mechanism, r.workers): (r, x) for r, x in self.runs if r.is_comparable}
         return [measured.pop((row["mechanism"], row["workers"]), None) for row in self.rows]
 
     def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
@@ -145,19 +151,19 @@ class Prediction(ResultTable):
             records = map(convert_row, self.rows)
             yield "memory_is_lower_bound", [r.get("memory_is_lower_bound") for r in records]
         if any(runs := self._list_measured()):
-            measured = [value or math.nan for value in runs]
-            yield "measured_steps", measured
-            yield "error", [p / m - 1 for p, m in zip(self["steps"], measured, strict=True)]
+            yield "measured_steps", [pair[0].value if pair else math.nan for pair in runs]
+            yield "error", [pair[1] / pair[0].value - 1 if pair else math.nan for pair in runs]
 
     def to_table(self) -> Table:
         """Tabulate the predictions, next to measured values if there are any."""
         rows = []
-        for row, value in zip(self.rows, self._list_measured(), strict=True):
+        for row, pair in zip(self.rows, self._list_measured(), strict=True):
             cells = self._format_row(row)
-            if row.result and value:
-                ratio = row.result["steps"] / value
+            if row.result and pair:
+                run, held_out = pair
+                ratio = row.result["steps"] / run.value
                 cells["measured"] = format_rate(row.result[find_rate(row.measures)[0]] / ratio)
-                cells["error"] = _signed(ratio - 1)
+                cells["error without it"] = _signed(held_out / run.value - 1)
             rows.append(cells)
         return tabulate(rows)
 
@@ -197,12 +203,14 @@ class Prediction(ResultTable):
         for caveat in caveats:
             # A point that is missing or did not converge is never passed over.
             is_failure = caveat.message.startswith(("failed", "interrupted", "NOT CONVERGED"))
-            if verbose or is_failure or caveat.code == "W0808" or caveat in shown:
+            if verbose or is_failure or caveat.code in ("W0808", "W0809") or caveat in shown:
                 yield caveat.headline()
 
     def leading_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the summary, the checks and caveats, and the table."""
         yield from self.summary
+        if self.next_measurement:
+            yield self.next_measurement
         if self.job and self.job.source:
             yield f"Read {self.job.source}"
         if self.replay:
@@ -212,6 +220,13 @@ class Prediction(ResultTable):
             yield f"Read {steps}. Checking the model needs a timeline of several workers."
         yield from self._warning_lines(verbose)
         yield self._format_table(verbose)
+        if others := self._list_other_runs():
+            yield tabulate([_format_run(*pair) for pair in others], "Measured runs")
+
+    def _list_other_runs(self) -> list[tuple[Run, float]]:
+        """Return the runs that have no row in the table."""
+        shown = self._list_measured()
+        return [pair for pair in self.runs if pair not in shown]
 
     def _format_table(self, verbose: bool) -> Table:
         return self.to_table()
@@ -250,8 +265,12 @@ class Prediction(ResultTable):
 
     def _input_blocks(self, verbose: bool) -> Iterator[str | Table]:
         if verbose:
-            rows = tuple((a.name, a.describe(), a.origin, a.note) for a in self.assumptions)
-            yield Table(tuple(map(Column, ("input", "value", "origin", "note"))), rows)
+            rows = tuple(
+                (a.name, a.describe(), a.interval, a.origin, a.note) for a in self.assumptions
+            )
+            yield Table(
+                tuple(map(Column, ("input", "value", "90 % interval", "origin", "note"))), rows
+            )
             return
         # The table names the predicted mechanisms; this entry is about the trace.
         shown = [a for a in self.assumptions if (a.name, a.origin) != ("mechanism", "assumed")]
@@ -288,6 +307,7 @@ class Prediction(ResultTable):
         extra = {
             "rows": rows,
             "memory": self.memory,
+            "next_measurement": self.next_measurement,
             "replay": replay,
             "traced": self.job and self.job.to_dict(),
             "warnings": doubts + list(map(str, self.caveats)),
@@ -301,6 +321,16 @@ class Prediction(ResultTable):
             },
         }
         return data | dict(value_to_json(extra))
+
+
+def _format_run(run: Run, held_out: float) -> dict[str, str]:
+    return {
+        "mechanism": run.mechanism,
+        "workers": str(run.workers),
+        "settings": " ".join(f"{name}={value}" for name, value in run.params),
+        "step time": format_time(run.step_time),
+        "predicted without it": format_time(run.workers / held_out),
+    }
 
 
 def convert_row(row: Row) -> dict[str, Any]:
@@ -402,4 +432,6 @@ def _percent(share: float) -> str:
 
 
 def _signed(share: float) -> str:
+    if math.isnan(share):
+        return "-"
     return f"{round(100 * share, 1) + 0.0:+.1f} %"

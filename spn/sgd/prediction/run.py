@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from itertools import product, starmap
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import DataError, ModelError, make_error
+from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count
 from spn.core.keywords import check_keywords, convert_mapping
@@ -22,10 +23,9 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat, Note
-from spn.sgd.empirical import RUN_ERROR
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import LINK_LOADS, align_means, find_own_means
+from spn.sgd.model.configuration import LINK_LOADS, align_means
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
 from spn.sgd.model.memory import estimate_memory, find_optimizer_ratio
 from spn.sgd.model.scenario import Plan, evaluate, parameter_values
@@ -33,17 +33,11 @@ from spn.sgd.model.settings import SETTINGS, list_values
 from spn.sgd.model.terms import check_terms, parse_request, scale_step, solve_failures
 from spn.sgd.prediction import intervals, request
 from spn.sgd.prediction.assumptions import list_assumptions
-from spn.sgd.prediction.breakdown import explain_prediction, local_time
+from spn.sgd.prediction.breakdown import explain_prediction
 from spn.sgd.prediction.caveats import find_caveats
-from spn.sgd.prediction.fitting import (
-    Tuning,
-    compare_runs,
-    find_logged_run,
-    fit_runs,
-    list_undetermined,
-)
-from spn.sgd.prediction.measured import Run, read_runs
-from spn.sgd.prediction.patterns import settle_pattern, span_patterns, warn_of_patterns
+from spn.sgd.prediction.fitting import Posterior, Tuning, find_logged_run, fit_runs
+from spn.sgd.prediction.measured import Run, read_runs, separate_recordings
+from spn.sgd.prediction.priors import ALL, list_priors
 from spn.sgd.prediction.replay import Replay, configure_traced, replay_job
 from spn.sgd.prediction.result import (
     Prediction,
@@ -54,6 +48,12 @@ from spn.sgd.prediction.result import (
     format_rate,
     format_time,
 )
+from spn.sgd.prediction.sensitivity import (
+    Effects,
+    estimate_drift,
+    measure_effects,
+    suggest_measurement,
+)
 from spn.sgd.prediction.violations import check_plans
 from spn.simulation.options import require
 from spn.solvers import Simulation
@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     from spn.sgd.prediction.measured import Measured
 
 FIT = "fit"  # as a parameter value, marks the parameter as unknown
+EXACT = "exact"  # as a parameter name, lists the inputs that are certain
 _READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 
 
@@ -89,7 +90,8 @@ def predict(  # noqa: PLR0913
     ----------
     traces : path, Trace, Profile or sequence of them
         A folder from ``spn record`` or the traces of one job, one per rank, and optionally
-        the output of nccl-tests or iperf3.
+        the output of nccl-tests or iperf3. Of recordings with different numbers of workers, the
+        largest is modelled, and all count as measured runs.
     mechanism : str, path, Model or sequence of them, optional
         Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or models. By default the
         traced mechanism. A model keeps the values with which it was loaded, unless they are given.
@@ -98,19 +100,21 @@ def predict(  # noqa: PLR0913
     cluster : Cluster or path, optional
         The nodes and their network: a TOML file or a preset, as for :func:`spn.read_cluster`.
     bandwidth : float, str or sequence of them, optional
-        Payload rate of a node's link, in bytes per second or as text such as "10 Gbit/s". Of
+        Nominal rate of a node's link, in bytes per second or as text such as "10 Gbit/s". Of
         several rates, the first applies to `measured` and to the explanation.
     params : mapping, optional
         Model parameters, such as ``bucket`` or ``compression``. They replace what the trace shows.
         Numbers are in seconds and bytes. A ``dist`` also takes a Distribution or a Fit.
-        The value "fit" marks a parameter to be fitted to `measured`. Terms such as ``batch``,
+        The value "fit" marks a parameter to be fitted to `measured`, and ``exact`` names inputs
+        without uncertainty, such as "bandwidth" or "all". Terms such as ``batch``,
         ``samples`` and ``price`` add the time and cost of the run; see docs/how-to/plan.md.
     detail : {"fine", "coarse"}
         Whether to model the operations of a step or only its total time and bytes.
-    measured : path or DataFrame, optional
-        Table of runs, with the columns ``workers``, ``steps_per_s`` and optionally
-        ``mechanism``. Parameters that nothing else determines are fitted to it. With runs of
-        servers only, that includes the ``update`` of a traced worker.
+    measured : str, path, mapping, DataFrame, Profile or sequence of them, optional
+        Runs that update the uncertain inputs, such as ``{4: "48000 tokens/s", 8: "0.9 s"}``,
+        ``"4=48000 tokens/s"``, a recording, or a table with the columns ``workers`` and
+        ``step_time``, ``samples_per_s``, ``tokens_per_s`` or ``steps_per_s``. Further columns give
+        the ``mechanism`` and the parameters of each run.
     explain : bool
         Whether to also find out where the time goes and which changes would help.
     percentiles : bool
@@ -154,6 +158,7 @@ def predict(  # noqa: PLR0913
     workers = take_workers(presets, workers)
     params = presets | params
     with Context.from_options("simulate", options).session() as context:
+        traces, measured = separate_recordings(traces, measured, reading)
         inputs = read_request(traces, mechanisms, params, cluster, detail, reading)
         mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
         params = with_unknowns(inputs, params)
@@ -164,8 +169,7 @@ def predict(  # noqa: PLR0913
         if preview is not None:
             preview(table)
         out_of_time = any(isinstance(row.error, budget.TimeLimitError) for row in table.rows)
-        # Parameters that fit equally well can have different bottlenecks.
-        if explain and table.complete and not basis.tuning.warnings and not out_of_time:
+        if explain and table.complete and not out_of_time:
             prediction = replace(table, rows=prediction.rows)
             prediction = explain_prediction(
                 basis.inputs, prediction, results, context, percentiles=percentiles
@@ -178,8 +182,9 @@ def predict(  # noqa: PLR0913
 class Basis:
     """What predictions rest on: the fitted inputs, and the measurements that check them."""
 
+    given: Inputs
+    posterior: Posterior
     tuning: Tuning
-    runs: Sequence[Run] = ()
     replay: Replay | None = None
     warnings: Sequence[Note] = ()
     assumes_memory: bool = False  # of a device
@@ -188,6 +193,16 @@ class Basis:
     def inputs(self) -> Inputs:
         """The inputs with their fitted values."""
         return self.tuning.inputs
+
+    @property
+    def runs(self) -> list[Run]:
+        """The measured runs."""
+        return [run for run, _ in self.posterior.runs]
+
+    def move(self, given: Inputs) -> Basis:
+        """Return the basis for the same job on another network, on which nothing was measured."""
+        posterior = replace(self.posterior, runs=())
+        return replace(self, given=given, posterior=posterior, tuning=posterior.tune(given))
 
 
 def list_rates(bandwidth: object) -> list[Any]:
@@ -253,6 +268,8 @@ def read_request(
 ) -> Inputs:
     """Read the files and the values, except those that are to be fitted."""
     known = {name: value for name, value in params.items() if not _is_unknown(value)}
+    is_declared = any(EXACT in mechanism.parameters for mechanism in mechanisms)
+    exact = () if is_declared else known.pop(EXACT, ())
     terms, settings = parse_request(known, mechanisms)
     has_server = any(Trait.SERVER in mechanism.traits for mechanism in mechanisms)
     inputs = read_inputs(traces, settings, cluster, has_server=has_server, **reading)
@@ -262,7 +279,18 @@ def read_request(
     request.check_batch(inputs)
     tensor = terms.tensor or inputs.tensor
     require(tensor == inputs.tensor, "tensor", f"the traced degree {inputs.tensor}", tensor)
-    return inputs
+    return _state_exact(inputs, exact, mechanisms) if exact else inputs
+
+
+def _state_exact(inputs: Inputs, exact: object, mechanisms: Sequence[Mechanism]) -> Inputs:
+    """Mark some inputs as certain, or raise ModelError for a name that is no parameter."""
+    names = frozenset(map(str, list_values(exact)))
+    mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
+    known = {ALL, *request.list_declared(mechanisms)}
+    for name in sorted(names - known):
+        message = f"{name} cannot be exact, since it is not a parameter"
+        raise make_error(ModelError, "E0212", message, help=suggest(name, sorted(known)))
+    return replace(inputs, exact=names)
 
 
 def with_unknowns(inputs: Inputs, given: Mapping[str, Setting]) -> dict[str, Setting]:
@@ -278,7 +306,7 @@ def fit_basis(
     warnings: list[Note],
     context: Context,
 ) -> Basis:
-    """Fit the unknown values to the runs, and replay the trace."""
+    """Replay the trace, and update the uncertain inputs with the runs."""
     unknown = [name for name in params if name not in inputs.params]
     require(bool(runs) or not unknown, "measured runs", "given to fit a parameter", "none")
     logged = None
@@ -288,11 +316,15 @@ def fit_basis(
         warnings += remarks
     inputs = align_means(inputs, plans[0].mechanism, plans[0].workers)
     runs = [logged, *runs] if logged else runs
-    unknown = unknown or list_undetermined(inputs, runs)
-    if logged and "compute" not in unknown:
+    timed = {*inputs.params, *(name for run in runs for name, _ in run.params)}
+    lacks_time = inputs.job is None and timed.isdisjoint({"compute", "step"})
+    has_parameter = any("compute" in run.plan.mechanism.parameters for run in runs)
+    if (logged or lacks_time) and has_parameter:
         unknown.append("compute")
-    tuning = settle_pattern(fit_runs(inputs, runs, unknown, plans, context), runs, context)
-    return Basis(tuning, runs, replay_job(inputs, context), warnings)
+    inputs, replay = replay_job(inputs, context)
+    priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
+    posterior = fit_runs(inputs, runs, priors, context)
+    return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings)
 
 
 def _add_bandwidths(
@@ -306,8 +338,8 @@ def _add_bandwidths(
     part = first
     for rate in dict.fromkeys(rates):
         if rows:
-            tuning = replace(basis.tuning, inputs=basis.inputs.with_params({"bandwidth": rate}))
-            part, _ = predict_plans(Basis(tuning, replay=basis.replay), plans, context)
+            moved = basis.move(basis.given.with_params({"bandwidth": rate}))
+            part, _ = predict_plans(moved, plans, context)
         rows += [replace(r, coordinates={**r.coordinates, "bandwidth": rate}) for r in part.rows]
         summary.append(f"At {format_quantity(rate, BANDWIDTH)}, {part.summary[0]}")
         if part.interrupted:
@@ -332,11 +364,10 @@ def _list_plans(
     warnings: list[Note] = list(request.check_parameters(inputs, mechanisms, params))
     runs: list[Run] = []
     if measured is not None:
-        runs, remarks = read_runs(measured, mechanisms, request.list_declared(mechanisms))
+        runs, remarks = read_runs(measured, mechanisms, request.list_declared(mechanisms), inputs)
         warnings += remarks
-    is_time_fitted = measured is not None and params.keys() == inputs.params.keys()
-    if job is None and not is_time_fitted:
-        request.require_step_time(mechanisms, {*params, *(n for r in runs for n, _ in r.params)})
+    if job is None and not runs:
+        request.require_step_time(mechanisms, set(params))
     counts = request.resolve_workers(inputs, mechanisms, workers, runs)
     counts = request.keep_global_batch(inputs, mechanisms, counts, workers is None)
     if job and "size" not in params:
@@ -365,26 +396,25 @@ def predict_plans(
         table = simulated or evaluate(inputs, plans, context)
     rows = _match_rows(plans, table) | deadlocked
     results = {plan: row.result for plan, row in rows.items() if row.result}
-    compared, misfit, warnings = compare_runs(
-        inputs, basis.runs if table.complete else (), results, context
-    )
-    spans = {}
+    warnings = list(basis.posterior.warnings)
+    with budget.suspended():
+        summaries = {p: intervals.summarise_result(inputs, p, x) for p, x in results.items()}
+    effects: dict[Plan, Effects] = {}
     if table.complete:
-        try:
-            with budget.limit(None):  # turns the deadline into an error here
-                spans = span_patterns(tuning, results, context)
-        except budget.TimeLimitError:
-            warnings.append(
-                "no time was left to widen the intervals for the server's unknown queue"
-            )
-    warnings += warn_of_patterns(spans)
+        # A nested limit turns the deadline into an error.
+        with suppress(budget.TimeLimitError), budget.limit(None):
+            effects = measure_effects(tuning, summaries, context)
+    if not effects:
+        warnings.append(
+            Caveat("no time was left to widen the intervals for uncertain inputs", effect=1)
+        )
     with budget.suspended():  # The finished points must not be lost.
         for plan, result in results.items():
-            predicted = add_interval(basis, plan, result, misfit, spans.get(plan, ()))
+            predicted = add_interval(basis, plan, result, effects.get(plan, {}))
             rows[plan] = replace(rows[plan], result=predicted)
         last = list({plan.mechanism: plan for plan in results}.values())
-        outcomes = {p.configure(inputs): _summarise_result(inputs, p, results[p]) for p in last}
-        assumptions = tuple(list_assumptions(inputs, last, tuning.ranges))
+        outcomes = {p.configure(inputs): summaries[p] for p in last}
+        assumptions = tuple(list_assumptions(inputs, last, tuning))
         caveats = find_caveats(inputs, assumptions, outcomes)
         prediction = Prediction(
             rows=tuple(rows.values()),
@@ -402,9 +432,10 @@ def predict_plans(
             capacity=inputs.capacity,
             replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
-            runs=compared,
+            runs=basis.posterior.runs,
+            next_measurement=suggest_measurement(tuning, effects, basis.runs),
         )
-    notes = *basis.warnings, *_check_memory(inputs, rows), *tuning.warnings, *warnings
+    notes = *basis.warnings, *_check_memory(inputs, rows), *warnings
     return prediction.with_notes(*notes, *caveats, *violations), results
 
 
@@ -425,47 +456,22 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
     return rows
 
 
-def _summarise_result(inputs: Inputs, plan: Plan, result: Result) -> intervals.Outcome:
-    mechanism = plan.mechanism
-    workers = plan.workers
-    values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
-    step_time = workers / result["steps"]
-    replicas = workers // inputs.tensor // int(values.get("stages", 1))
-    traits = mechanism.traits
-    never_waits = Trait.ASYNCHRONOUS in traits and Trait.SLACK not in traits
-    return intervals.Outcome(
-        step_time=step_time,
-        efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
-        load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
-        synchronised=1 if never_waits else replicas,
-        period=plan.configure(inputs).period,
-        is_contended="downlink" in result.measures and Trait.BARRIER not in traits and workers > 1,
-    )
-
-
-def add_interval(
-    basis: Basis, plan: Plan, result: Result, misfit: float, possible: Iterable[float] = ()
-) -> Result:
-    """Return a simulation's result in the user's terms, with prediction intervals.
-
-    They include the `possible` seconds per step.
-    """
+def add_interval(basis: Basis, plan: Plan, result: Result, effects: Effects) -> Result:
+    """Return a simulation's result in the user's terms, with prediction intervals."""
     inputs = basis.inputs
-    misfit = max(misfit, basis.replay.misfit if basis.replay else 0.0)
-    observed = max(
-        [inputs.job.layout.devices if inputs.job else 1, *(r.workers for r in basis.runs)]
-    )
-    ambiguity = basis.tuning.ambiguity.get(Plan(plan.mechanism, plan.workers), np.zeros(2))
-    errors = np.hypot(intervals.Z * misfit, ambiguity)
+    misfit = max(basis.posterior.misfit, basis.replay.misfit if basis.replay else 0.0)
+    timed = max((run.workers for run in basis.runs), default=0)
+    observed = max(timed, inputs.job.layout.devices if inputs.job else 1)
     simulated = result.measures["steps"]
-    outcome = _summarise_result(inputs, plan, result)
-    errors = np.hypot(errors, (simulated.half_width or 0.0) / simulated.value)
+    outcome = intervals.summarise_result(inputs, plan, result)
     doublings = max(0.0, math.log2(plan.workers / observed))
-    shortest, longest = intervals.bound_step_time(inputs.job, outcome, doublings, errors)
-    margin = 1 + intervals.Z * RUN_ERROR
-    for seconds in map(float, possible):
-        shortest = min(shortest, seconds / margin)
-        longest = max(longest, seconds * margin)
+    drift = estimate_drift(basis.tuning, plan, outcome) * math.sqrt(doublings)
+    noise = (simulated.half_width or 0.0) / simulated.value
+    common = math.hypot(intervals.Z * misfit, intervals.Z * drift, noise)
+    errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)
+    # Up to the size of a measured run, the limits of the recording no longer matter.
+    job = inputs.job if plan.workers > timed else None
+    shortest, longest = intervals.bound_step_time(job, outcome, doublings, errors)
     rates = plan.workers / longest, plan.workers / shortest if shortest else math.inf
     estimate = partial(
         Estimate, kind="statistical", confidence=intervals.CONFIDENCE, method="predict"
@@ -495,10 +501,7 @@ def _measure_run(
 ) -> dict[str, Estimate]:
     """Convert the measures of a `step` to samples, tokens, time and money."""
     terms = inputs.terms
-    passes = values.get("accumulation")
-    if passes is None or "steps_per_cycle" in values:  # One pass of the net is a recorded step.
-        passes = inputs.job.settings["accumulation"] if inputs.job else 1
-    per_worker = inputs.batch * passes / (inputs.tensor * values.get("stages", 1))
+    per_worker = inputs.count_samples(values)
     rate = step["steps"].scaled(per_worker)
     measures = {"global_batch": Estimate(value=round(per_worker * workers))}
     if not terms.counts_tokens:

@@ -22,7 +22,8 @@ from spn.traces.steps import count_warmup
 def detect_pipeline(job: Profile, groups: Groups) -> Profile:
     """Assign the traced ranks to stages, and identify the schedule."""
     stages, degree = _assign_stages(job, groups)
-    if len(traced := set(stages)) != degree:
+    traced = set(stages)
+    if len(traced) not in (1, degree):
         message = f"the job is a pipeline of {degree} stages, which differ, but {len(traced)} of them were given"
         help = "give the trace of one rank of each stage, or correct their number with --layout pipeline=N"
         raise make_error(DataError, "E0840", message, help=help)
@@ -31,6 +32,13 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
         for stage, run in zip(stages, job.runs, strict=True)
         for step in select_typical(run)
     ]
+    if len(traced) < degree:
+        steps = _repeat_stage(steps, degree)
+        warning = (
+            f"only one of the pipeline's {degree} stages was traced, and the others are taken to "
+            "equal it: give the trace of one rank of each stage"
+        )
+        job = replace(job, notes=(*job.notes, warning))
     job = replace(job, steps=steps, layout=groups.with_defaults(pipeline=degree).complete())
     samples = [stage[0] for stage in job.stages]
     last = samples[-1]
@@ -43,10 +51,12 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
         settings["activation"] = activation
     # The last stage of GPipe runs no forward pass between its backward passes.
     between = (last.backward[1:] - last.gradient_times[:-1, -1]).sum()
-    received = sum(t.issued <= last.backward[0] for t in messages)
-    is_gpipe = (
-        received >= len(last.backward) if messages else between < last.forward_times.sum() / 4
-    )
+    is_gpipe = between < last.forward_times.sum() / 4
+    if messages:
+        early = [t for t in messages if t.issued <= last.backward[0]]
+        if len(traced) < degree and degree - 1 not in traced:
+            early = [t for t in early if t.pattern is Collective.SEND]
+        is_gpipe = len(early) >= len(last.backward)
     return replace(
         job,
         mechanism="gpipe" if is_gpipe else "1f1b",
@@ -54,6 +64,16 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
         settings=settings,
         link=_measure_stage_link(steps),
     )
+
+
+def _repeat_stage(steps: list[Step], degree: int) -> list[Step]:
+    """Return the steps of one stage as those of every stage."""
+    workers = 1 + max(step.worker for step in steps)
+    return [
+        replace(step, stage=stage, worker=step.worker + stage * workers)
+        for stage in range(degree)
+        for step in steps
+    ]
 
 
 def _assign_stages(job: Profile, groups: Groups) -> tuple[list[int], int]:

@@ -301,7 +301,13 @@ def _measure_period(marks: Steps, steps: Sequence[Step]) -> float | None:
         starts = np.clip(marks.device_start[own], starts, starts + lag)
         starts[1:] = np.where(follows, ends[:-1], starts[1:])
         used = np.isin(marks.number[own], numbers[:, None] - np.arange(stride))
-        periods += ((ends - starts)[used] * stride * NS).tolist()
+        lengths = ends - starts
+        # A copy on another stream can start while the device is still busy with the step before.
+        if used[1:].any() and stride == 1:
+            excess = lengths[0] - lengths[1:].max()
+            if abs(excess - lag[0]) < lag[0] / 2:
+                used[0] = False
+        periods += (lengths[used] * stride * NS).tolist()
     return float(np.mean(periods)) if periods else None
 
 

@@ -191,18 +191,18 @@ def test_measured_runs_match_by_value(tmp_path: Path) -> None:
         workers=2, bandwidth="1 GB/s", params=JOB, measured=runs, explain=False, n_jobs=1
     )
     assert result.to_table().rows[0][-2] == "5.00"
-    assert any("omits 1 measured run" in warning for warning in result.warnings())
+    assert "bandwidth=2 GB/s" in str(result)
 
 
 def test_measured_unit_is_not_ignored(tmp_path: Path) -> None:
     runs = write(tmp_path, "workers,step_time,unit\n2,400,ms\n")
-    with pytest.raises(spn.DataError, match="has the unit ms for step_time in line 2"):
+    with pytest.raises(spn.DataError, match=r"line 2 of .* has the unit ms for step_time"):
         spn.predict(workers=2, params=JOB, measured=runs)
 
 
 def test_measured_columns_must_agree(tmp_path: Path) -> None:
     runs = write(tmp_path, "workers,step_time,steps_per_s\n2,0.4,5\n2,0.4,2.5\n")
-    with pytest.raises(spn.DataError, match="contradicts itself in line 3"):
+    with pytest.raises(spn.DataError, match=r"line 3 of .* contradicts itself"):
         spn.predict(workers=2, params=JOB, measured=runs)
 
 

@@ -1,0 +1,225 @@
+"""The uncertain inputs of a prediction, and what is known about each before any run."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+from scipy.special import expit, logit
+
+from spn.core.errors import ModelError, make_error
+from spn.core.expr.dimensions import BANDWIDTH, RATE
+from spn.core.model import Parameter
+from spn.sgd import empirical
+from spn.sgd.job.workload import find_contention
+from spn.sgd.mechanism import Mechanism, Trait
+from spn.sgd.model.configuration import DEFAULT_BANDWIDTH
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.prediction.intervals import Z, sampling_error
+from spn.sgd.prediction.measured import Run
+
+ALL = "all"  # states that every input is exact
+QUEUE = "round_trips"  # Its waits decide whether a server's workers take turns or collide.
+MAX_QUEUED_WORKERS = 8  # saves time; for more, CONTENTION_ERROR alone allows for the pattern
+MAX_SCORE = 6.0
+UNKNOWN = 3.0  # deviation of the logarithm of a value that only the runs can give
+
+
+@dataclass(frozen=True, slots=True)
+class Prior:
+    """An uncertain parameter, as a function of a standard normal *score*.
+
+    A higher score means a longer time, or a lower rate.
+
+    Attributes
+    ----------
+    stated : float
+        The value that is used unless a run bears on it, in base units.
+    shape : {"share", "measured", "guessed"}
+        A share of `scale` is normal on the logit scale, around `centre`. The others are normal on
+        the logarithmic scale, around `scale`. A measured value has heavier tails, so that a run
+        which contradicts it prevails.
+    fewest : int
+        The workers from which on the parameter has an effect.
+    """
+
+    name: str
+    stated: float
+    shape: Literal["share", "measured", "guessed"]
+    scale: float
+    centre: float
+    deviation: float
+    parameter: Parameter = field(compare=False)
+    fewest: int = field(default=1, compare=False)
+
+    @property
+    def is_rate(self) -> bool:
+        """Whether times are proportional to its inverse."""
+        return self.parameter.dimension in (BANDWIDTH, RATE)
+
+    def compute_value(self, score: float) -> float:
+        """Return the value at a score."""
+        score = max(-MAX_SCORE, min(score, MAX_SCORE))
+        if self.shape == "measured":
+            score = math.sinh(score) * Z / math.sinh(Z)
+        exponent = self.centre + self.deviation * (-score if self.is_rate else score)
+        if self.shape == "share":
+            return self.clip(self.scale * float(expit(exponent)))
+        return self.clip(self.scale * math.exp(max(-20.0, min(exponent, 20.0))))
+
+    def clip(self, value: float) -> float:
+        """Return the nearest value that the model allows."""
+        p = self.parameter
+        highest = 1 if p.kind == "probability" else math.inf
+        return float(max(p.low or 0, min(value, p.high or highest)))
+
+    def affects(self, plan: Plan) -> bool:
+        """Return whether the parameter can change the step time of a plan."""
+        mechanism = plan.mechanism
+        if self.name not in mechanism.parameters:
+            return False
+        if self.name == QUEUE:
+            return plan.is_contended and plan.workers <= MAX_QUEUED_WORKERS
+        if self.name == "bandwidth" and Trait.COLLECTIVES not in mechanism.traits:
+            return True  # Even a single worker uses the link to its server.
+        return plan.workers >= self.fewest
+
+
+def list_priors(
+    inputs: Inputs,
+    plans: Sequence[Plan],
+    runs: Sequence[Run],
+    unknown: Collection[str],
+) -> list[Prior]:
+    """Return the uncertain inputs. Only the runs can give a value to those in `unknown`."""
+    smallest = {p.mechanism: p for p in sorted(plans, key=lambda p: -p.workers)}
+    smallest |= {run.plan.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
+    parameters = _list_common(inputs, list(smallest.values()))
+    shortest = min((run.step_time for run in runs), default=0.0)
+    priors: dict[str, Prior] = {}
+    for name in ("bandwidth", "local_bandwidth"):
+        if name in parameters:
+            priors[name] = _describe_rate(inputs, parameters[name], smallest)
+    for prior in _describe_others(inputs, parameters, smallest, runs):
+        if prior.name not in inputs.params:
+            priors[prior.name] = prior
+    priors = {name: p for name, p in priors.items() if not {name, ALL} & inputs.exact}
+    for name in unknown:
+        priors[name] = _describe_unknown(name, parameters.get(name), shortest)
+    per_node = inputs.per_node
+    if per_node == 1 and "per_node" in parameters:
+        per_node = int(parameters["per_node"].value)
+    fewest = {"bandwidth": per_node + 1, "local_bandwidth": 2, "contention": 2, "spread": 2}
+    if per_node <= inputs.tensor and "local_bandwidth" not in unknown:
+        priors.pop("local_bandwidth", None)
+    return [replace(prior, fewest=fewest.get(name, 1)) for name, prior in priors.items()]
+
+
+def _list_common(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
+    """Return the parameters, except those to which the mechanisms give values of their own."""
+    found: dict[str, Parameter] = {}
+    own = {name for plan in plans for name in plan.mechanism.own_names}
+    disputed = set()
+    for plan in plans:
+        try:
+            parameters = list_parameters(inputs, [plan])
+        except ModelError:
+            continue  # The table reports an invalid configuration.
+        if inputs.job and inputs.job.graph:  # Its `compute` is that of the longest branch.
+            parameters |= {p.name: p for p in plan.configure(inputs).load().parameters}
+        for name, p in parameters.items():
+            if found.setdefault(name, p).value != p.value and name in own:
+                disputed.add(name)
+            if name == "contention" and p.value:  # Some mechanisms overlap nothing.
+                found[name] = p
+    return {name: p for name, p in found.items() if name not in disputed}
+
+
+def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanism]) -> Prior:
+    level = inputs.cluster.levels.get(p.name.removesuffix("bandwidth"))
+    # The net has one device of each tensor-parallel group, but a given rate is that of the node.
+    sharing = min(inputs.tensor, inputs.per_node) if p.name == "bandwidth" else 1
+    rate = float(p.value) * sharing
+    if p.name in inputs.params:
+        is_nominal = True
+    elif level:
+        is_nominal = level.origin == "given" and not level.curve
+    else:
+        is_nominal = any(p.name in mechanism.own_names for mechanism in mechanisms)
+    if is_nominal:
+        share = empirical.LINK_SHARE if p.name == "bandwidth" else empirical.LOCAL_SHARE
+        if rate <= empirical.SLOW_LINK:
+            share = empirical.SLOW_LINK_SHARE
+        return Prior(p.name, rate, "share", rate, *share, p)
+    if level is None or level.origin == "assumed":
+        return Prior(p.name, rate, "guessed", rate, 0.0, empirical.GUESS_ERROR, p)
+    if level.error is not None:
+        error = math.hypot(level.error, empirical.RUN_ERROR)
+    elif sharing > 1 and not level.is_capacity:
+        # At worst, the benchmark's single ring has filled all links of the node.
+        return Prior(p.name, rate, "share", rate, 1.0, (1.0 - logit(1 / sharing)) / Z, p)
+    elif inputs.job and inputs.job.link and level.source == inputs.job.link.source:
+        error = empirical.RUN_ERROR
+    else:
+        error = empirical.PRESET_ERROR if level.origin == "given" else empirical.BENCHMARK_ERROR
+    return Prior(p.name, rate, "measured", rate, 0.0, error, p)
+
+
+def _describe_others(
+    inputs: Inputs,
+    parameters: Mapping[str, Parameter],
+    mechanisms: Collection[Mechanism],
+    runs: Sequence[Run],
+) -> Iterator[Prior]:
+    """Yield the priors of the values that are traced or assumed."""
+    job = inputs.job
+    stated = {*inputs.params, *(name for mechanism in mechanisms for name in mechanism.own_names)}
+    values = {name: float(p.value) for name, p in parameters.items()}
+
+    def describe_share(name: str, scale: float, median: float, deviation: float) -> Prior:
+        return Prior(name, values[name], "share", scale, logit(median), deviation, parameters[name])
+
+    if job and values.get("compute") and "step" not in inputs.params:
+        error = sampling_error(job, "local") / Z
+        error = empirical.SINGLE_STEP_ERROR if math.isnan(error) else error
+        error = math.hypot(error, empirical.RUN_ERROR)
+        seconds = values["compute"]
+        yield Prior("compute", seconds, "measured", seconds, 0.0, error, parameters["compute"])
+    is_assumed = "contention" not in stated and inputs.cluster.contention is None
+    if is_assumed and empirical.MIN_CONTENTION < values.get("contention", 0) < 1:
+        is_measured = job and find_contention(job) is not None
+        deviation = empirical.CONTENTION_DEVIATION / (3 if is_measured else 1)
+        yield describe_share("contention", 1, values["contention"], deviation)
+    if job is None and "spread" in values and stated.isdisjoint({"spread", "step"}):
+        yield describe_share("spread", 1, empirical.SPREAD, empirical.SPREAD_DEVIATION)
+    uses_tcp = "sharing" in parameters and parameters["sharing"].word == "tcp"
+    if QUEUE in values and uses_tcp and stated.isdisjoint({QUEUE, "tcp_in_flight"}):
+        yield describe_share(QUEUE, 2 * values[QUEUE], 0.5, empirical.QUEUE_DEVIATION)
+    if "update" not in values or "apply" in inputs.params:
+        return
+    work = values.get("compute", 0.0) * values.get("accumulation", 1)
+    if job is None and runs and "compute" not in inputs.params:
+        work = min(run.step_time for run in runs)
+    # A worker's optimizer says little about that of a server.
+    has_new_server = not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
+    if runs and has_new_server and not (job and Trait.SERVER in job.traits):
+        guess = values["update"] or empirical.OVERHEAD * work
+        p = parameters["update"]
+        yield Prior("update", values["update"], "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
+    elif job is None and work and stated.isdisjoint({"update", "apply"}):
+        yield describe_share("update", work, empirical.OVERHEAD, empirical.OVERHEAD_DEVIATION)
+
+
+def _describe_unknown(name: str, p: Parameter | None, step_time: float) -> Prior:
+    """Return a prior that spans orders of magnitude, given the shortest measured step."""
+    if p is None or p.kind == "count" or p.word:
+        message = f"{name} cannot be fitted: it is not a continuous parameter of the measured runs"
+        raise make_error(ModelError, "E0212", message)
+    guess = {"compute": 0.8 * step_time, "update": 0.02 * step_time}.get(name)
+    if name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
+        guess = 0.1 * step_time * DEFAULT_BANDWIDTH
+    guess = guess or float(p.value) or 1e-2 * step_time
+    return Prior(name, guess, "guessed", guess, 0.0, UNKNOWN, p)

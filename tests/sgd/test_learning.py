@@ -1,0 +1,131 @@
+"""Predictions from measured runs. The true times come from the formula of a ring."""
+
+import pytest
+
+import spn
+from tests.sgd.synthetic import step_time, write_job
+from tests.validation.recordings import RANK_ZERO
+
+JOB = {"compute": 0.3, "size": 1e9, "bandwidth": 10e9, "spread": 0, "update": 0, "layers": 1}
+QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
+
+
+def time_step(workers, rate=2e9):
+    return 0.3 + 2 * (1 - 1 / workers) * 1e9 / rate
+
+
+def predict(measured=None, workers=16, mechanism=None, **params):
+    options = {"workers": workers, "measured": measured, "mechanism": mechanism}
+    return spn.predict(params=JOB | params, **options, **QUICK)
+
+
+def get_input(prediction, name):
+    return next(entry for entry in prediction.assumptions if entry.name == name)
+
+
+def test_a_nominal_rate_gives_the_estimate_but_not_the_slow_end():
+    prediction = predict(per_node=4)
+    step = prediction.rows[0].measures["step_time"]
+    assert step.value == pytest.approx(time_step(16, 10e9))
+    assert step.low > 0.9 * step.value and step.high > time_step(16, 1e9)
+    assert "bandwidth may be" in prediction.next_measurement
+    assert "8 workers (2 nodes)" in prediction.next_measurement
+
+
+def test_an_exact_rate():
+    assert not predict(exact="bandwidth").next_measurement
+    with pytest.raises(spn.ModelError, match="bandwith cannot be exact"):
+        predict(exact="bandwith")
+
+
+def test_a_run_corrects_the_rate_but_not_its_own_error():
+    own = spn.parse('import "sgd/all_reduce.spn"\nparam compression : number = 0.5')
+    prediction = predict({2: time_step(2)}, mechanism=own, size=2e9)
+    assert prediction["step_time"][0] == pytest.approx(time_step(16), rel=0.01)
+    rate = get_input(prediction, "bandwidth")
+    assert rate.origin == "fitted" and 1.5e9 < rate.low < 2e9 < rate.high < 2.5e9
+    ((_, held_out),) = prediction.runs
+    assert held_out == pytest.approx(2 / time_step(2, 10e9))
+
+
+def test_a_run_within_a_node_says_nothing_about_the_network():
+    prediction = predict({4: time_step(4, 20e9)}, per_node=4)
+    assert get_input(prediction, "local_bandwidth").value == pytest.approx(20e9, rel=0.02)
+    assert get_input(prediction, "bandwidth").origin == "given"
+    assert "2 nodes" in prediction.next_measurement
+
+
+@pytest.mark.parametrize(
+    "measured",
+    [
+        "4=500ms",
+        ["4=64samples/s"],
+        "64,000 tokens/s on 4 GPUs",
+        {4: "64k tokens/s"},
+    ],
+)
+def test_spellings_of_a_run(measured):
+    ((run, _),) = predict(measured, batch=8, sequence=1000, exact="all").runs
+    assert (run.workers, run.step_time) == (4, pytest.approx(0.5))
+
+
+def test_a_run_that_beats_its_computation_is_unexplained():
+    prediction = predict({2: 0.15}, workers=2)
+    assert "W0809" in str(prediction)
+    assert prediction.rows[0].measures["step_time"].low < 0.15
+
+
+@pytest.mark.slow
+def test_a_saturated_server_is_found():
+    """A worker takes 350 ms alone, and the server applies at most 20 updates per second."""
+    runs = {1: 0.35, 2: 0.35, 16: 0.8}
+    params = {"size": "1 kB", "sharing": "ideal"}
+    options = {"mechanism": "async-ps", "workers": 32, "params": params}
+    assert spn.predict(measured=runs, **options, **QUICK)["steps"][0] == pytest.approx(20, rel=0.03)
+    del runs[16]
+    steps = spn.predict(measured=runs, **options, **QUICK).rows[0].measures["steps"]
+    assert steps.low < 30 and steps.high > 32 / 0.35
+
+
+def test_recordings_of_different_sizes(tmp_path):
+    for workers in (2, 4):
+        (tmp_path / str(workers)).mkdir()
+        write_job(tmp_path / str(workers), workers)
+    prediction = spn.predict(sorted(tmp_path.iterdir()), workers=8, **QUICK)
+    assert [run.workers for run, _ in prediction.runs] == [2, 4]
+    assert prediction["step_time"][0] == pytest.approx(step_time(8), rel=0.01)
+
+
+@pytest.mark.slow
+def test_a_plan_names_its_rivals():
+    params = JOB | {"batch": 8, "samples": 1e6, "price": 1}
+    options = {"deadline": "5 h", "workers": [2, 4, 8, 16, 32, 64], "mechanism": "ddp"}
+    plans = spn.plan(params=params, **options, **QUICK)
+    sizes = [row["workers"] for row in plans.trials]
+    assert sizes[0] == 4 < sizes[-1]
+    assert "depends on bandwidth" in str(plans)
+    assert not spn.plan(params=params | {"exact": "all"}, **options, **QUICK).trials
+
+
+def test_nodes_sum_their_gradients():
+    """Each of 2 nodes pulls and pushes 1 GB in place of 4 GB, on the server's link of 10 GB/s."""
+    params = {"per_node": 4, "local_bandwidth": 1e15, "sharing": "ideal", "exact": "all"}
+    for is_summed, seconds in {True: 0.3 + 0.4, False: 0.3 + 1.6}.items():
+        table = predict(workers=8, mechanism="sync-ps", node_sum=is_summed, **params)
+        assert table["step_time"][0] == pytest.approx(seconds, rel=1e-3)
+
+
+@pytest.mark.slow
+def test_a_server_on_each_node():
+    params = {"mechanism": "sync-ps", "per_node": 2, "sharing": "ideal", "exact": "all"}
+    sweep = predict(workers=[4, 6], shards="nodes", **params)["step_time"]
+    single = [predict(workers=2 * n, shards=n, colocated=True, **params) for n in (2, 3)]
+    assert list(sweep) == pytest.approx([table["step_time"][0] for table in single])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bandwidth", [None, "100 Mbit/s"])
+@pytest.mark.parametrize("name", RANK_ZERO)
+def test_rank_zero_alone(name, bandwidth):
+    errors = [abs(s.score(bandwidth=bandwidth, n_jobs=1).error).mean() for s in RANK_ZERO[name]]
+    assert sum(errors) / len(errors) < 0.07
