@@ -4,7 +4,7 @@ import pytest
 
 import spn
 from tests.sgd.synthetic import step_time, write_job
-from tests.validation.recordings import RANK_ZERO
+from tests.validation.recordings import DATA, RANK_ZERO
 
 JOB = {"compute": 0.3, "size": 1e9, "bandwidth": 10e9, "spread": 0, "update": 0, "layers": 1}
 QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
@@ -105,6 +105,27 @@ def test_a_plan_names_its_rivals():
     assert sizes[0] == 4 < sizes[-1]
     assert "depends on bandwidth" in str(plans)
     assert not spn.plan(params=params | {"exact": "all"}, **options, **QUICK).trials
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("traces", "options"),
+    [
+        ("ddp_small_w1*", {"measured": "2=308ms"}),
+        ("ddp_b25_w*", {"params": {"bucket": "256 KiB"}}),
+    ],
+)
+def test_small_buckets_on_a_slow_link(traces, options):
+    """Neither the traced times nor the recorded buckets may change. Six workers made 12.99 steps/s."""
+    files = sorted((DATA / "traces/torch_gloo").glob(traces))
+    prediction = spn.predict(files, workers=6, **options, **QUICK)
+    assert prediction["steps"][0] == pytest.approx(12.99, rel=0.05)
+
+
+def test_runs_of_another_tensor_degree_are_rejected(tmp_path):
+    (runs := tmp_path / "runs.csv").write_text("workers,tensor,step_time\n8,1,0.5\n8,2,0.4")
+    with pytest.raises(spn.DataError, match="has tensor 2"):
+        predict(runs)
 
 
 def test_nodes_sum_their_gradients():

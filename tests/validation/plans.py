@@ -13,7 +13,6 @@ from tests.validation.recordings import DATA
 
 QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
 VOCABULARY = 51200  # Megatron's for GPT; the sources do not state it
-# Parameters and hidden size of the Llama models with these names; the source has only the names.
 
 
 def predict_row(mechanism, workers, params, **options):

@@ -21,7 +21,7 @@ from types import SimpleNamespace as Row
 from scipy.optimize import brentq
 
 import spn
-from spn.sgd.empirical import SPREAD
+from spn.sgd.empirical import CONTENTION, SPREAD
 
 DATA = Path(os.environ.get("SPN_PUBLISHED_DATA", Path(__file__).parents[3] / "shared" / "data"))
 DEFAULTS = {"spread": SPREAD, "update": 0, "apply": "det(update)"}
@@ -141,7 +141,6 @@ def cmdare_params(r, _, saturated=None):
         "workers": r.workers,
         "compute": interval(1) - update,
         "update": update,
-        "spread": 0.08,
         "size": 1,
     }
 
@@ -454,7 +453,8 @@ DATA_SETS = [
 @cache
 def solve_step_time(name: str, **params) -> float:
     """Return the mean step time of a library model in seconds."""
-    model = spn.load(f"sgd/{name}.spn", params=DEFAULTS | params)
+    overlapping = {"contention": CONTENTION} if name in ("all_reduce", "zero1", "fsdp") else {}
+    model = spn.load(f"sgd/{name}.spn", params=DEFAULTS | overlapping | params)
     steps = tuple(m for m in model.measures if m.name == "steps")
     method = "simulate" if name == "sync_ps" else "auto"  # ties make exact methods slow
     result = spn.solve(
@@ -521,7 +521,7 @@ the parameters of a [library model](reference/mechanisms.md) and fits at most on
 Calibration runs are not scored. Errors are those of the step time, positive if the prediction is
 too long, and bold if they miss the goal. Each baseline has the same inputs and calibration runs,
 except that linear scaling uses the computation alone.
-With constant times and no overlap, a net reduces to its baseline formula.
+Variation, contention and update time have the defaults of `spn predict`.
 
 | data | calibrated on | points | mean absolute error | goal | worst | baseline |
 | --- | --- | --- | --- | --- | --- | --- |

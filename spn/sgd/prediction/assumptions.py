@@ -60,16 +60,19 @@ def list_assumptions(inputs: Inputs, plans: Sequence[Plan], tuning: Tuning) -> I
     listed = {plan.mechanism: _list_values(inputs, plan, fitted, is_sharded) for plan in plans}
     for name in dict.fromkeys(name for entries in listed.values() for name in entries):
         for entry in _merge_entries(name, listed):
-            if name in priors:
-                low, high = tuning.ranges[name]
-                yield replace(
-                    entry, low=low, high=high, interval=describe_range(tuning, priors[name])
-                )
-            else:
-                yield entry
+            yield _add_uncertainty(entry, priors[name], tuning) if name in priors else entry
     for name, value, text, note in inputs.recording.list_facts():
         is_given = name == "unprofiled step" and not inputs.recording.source
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def _add_uncertainty(entry: Assumption, prior: Prior, tuning: Tuning) -> Assumption:
+    text = entry.text
+    if prior.name in tuning.fitted and prior.is_rate and prior.shape == "share":
+        share = tuning.values[prior.name] / prior.stated
+        text += f" ({100 * share:.0f} % of {format_quantity(prior.stated, BANDWIDTH)})"
+    low, high = tuning.ranges[prior.name]
+    return replace(entry, text=text, low=low, high=high, interval=describe_range(tuning, prior))
 
 
 def _describe_fit(prior: Prior) -> str:

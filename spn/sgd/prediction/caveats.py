@@ -70,6 +70,12 @@ def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
 def _check_network(
     inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
 ) -> Iterator[Caveat]:
+    job = inputs.job
+    has_nodes = inputs.cluster.name or inputs.per_node > 1 or "per_node" in inputs.params
+    is_gpu_job = job and job.layout.devices > 1 and job.steps[0].on_device
+    if is_gpu_job and "bandwidth" in inputs.params and not has_nodes:
+        message = "each device is taken to be a node with a link of its own: give -p per_node=N"
+        yield Caveat(message, "W0803", exposed)
     if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
         message = (
             "the network was not measured, so the estimate assumes "

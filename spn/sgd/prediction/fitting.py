@@ -9,7 +9,7 @@ both steps are repeated until the net confirms the fit. See docs/theory/predicti
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import compress
 
@@ -28,11 +28,12 @@ from spn.sgd.model.scenario import Plan, evaluate, list_parameters, list_through
 from spn.sgd.prediction.intervals import Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.priors import MAX_SCORE, QUEUE, UNKNOWN, Prior
-from spn.sgd.prediction.result import format_time
+from spn.sgd.prediction.result import format_quantity, format_time
 
 MAX_ROUNDS = 8
 MAX_HALVINGS = 2  # of a move that makes the fit worse
-RESTART = 2.0  # the score from which a hidden bottleneck is sought
+IMPLAUSIBLE = 2.5  # as a score
+RESTART = 4.0  # the score from which a hidden bottleneck is sought
 INSIGNIFICANT = 1.0  # as a difference between sums of squared scores
 NARROWED = 0.9  # Runs bear on an input if they leave less of its deviation than this,
 MOVED = 0.25  # or if they move its score further than this.
@@ -162,6 +163,7 @@ def fit_runs(
     if abs(errors[worst]) > MAX_RESIDUAL * fit.noise[worst]:
         misfit = abs(errors[worst])
         warnings.append(_warn_unexplained(runs[worst], fit.times[worst]))
+    warnings += _warn_contradicted(fit.name(fit.scores))
     held_out = [run.workers / time for run, time in zip(runs, fit.hold_out(), strict=True)]
     return Posterior(
         list_priors,
@@ -178,10 +180,22 @@ def _warn_unexplained(run: Run, modelled: float) -> Caveat:
     message = (
         f"no plausible inputs explain all measured runs, so the intervals are wide: {run.mechanism} "
         f"with {count(run.workers, 'worker')} took {format_time(run.step_time)} per step, and the "
-        f"closest model takes {format_time(modelled)}. Check that run and the given values, or "
-        "free one of them, as in -p compute=fit"
+        f"closest model takes {format_time(modelled)}. Check its mechanism and the given values, "
+        "or free one of them, as in -p compute=fit"
     )
     return Caveat(message, "W0809", abs(modelled / run.step_time - 1))
+
+
+def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
+    for prior, score in scores.items():
+        if prior.shape == "measured" and abs(score) > MAX_RESIDUAL:
+            values = prior.stated, prior.compute_value(score)
+            before, after = (format_quantity(x, prior.parameter.dimension) for x in values)
+            message = (
+                f"the runs contradict the measured {prior.name} of {before}, so {after} is used. "
+                "Check their settings, and name their mechanism, as in --measured ddp:8=910ms"
+            )
+            yield Caveat(message, "W0809")
 
 
 class _Fit:
@@ -223,14 +237,15 @@ class _Fit:
     def search(self) -> None:
         """Move to the most probable scores.
 
-        A bottleneck has no slope until it is reached. So if a run is slower than the model can
-        explain, the search starts again from the slow end of each input that is only a guess.
+        A bottleneck has no slope until it is reached. So if a run is slower than plausible values
+        explain, the search starts again from the slow end of each input that may be one.
         """
         self._converge()
         for k, prior in enumerate(self.priors):
             is_too_fast = (np.log(self.measured / self.times) > MAX_RESIDUAL * self.noise).any()
-            is_open = prior.deviation == GUESS_ERROR or (prior.is_rate and prior.shape == "share")
-            if is_too_fast and is_open and self.scores[k] < RESTART:
+            is_strained = is_too_fast or self.scores.max() > IMPLAUSIBLE
+            can_saturate = prior.is_rate or prior.deviation == GUESS_ERROR
+            if is_strained and can_saturate and self.scores[k] < IMPLAUSIBLE:
                 best = self.scores, self.times, self.noise, self.slopes.copy()
                 cost = self._compute_cost(self.scores)
                 self.scores = np.where(np.arange(len(self.priors)) == k, RESTART, self.scores)

@@ -21,7 +21,7 @@ import numpy as np
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import parse_quantity
-from spn.sgd.job.profile import Profile
+from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
 from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.inputs import Inputs, JobSources, list_sources
 from spn.sgd.model.scenario import Plan, list_parameters
@@ -144,6 +144,7 @@ def read_runs(
             if (mechanism := _find_labelled(name, mechanisms)) is None:
                 skipped.add(name)
                 continue
+            _check_terms(where, row, inputs)
             params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
             plan = Plan(mechanism, _read_workers(where, row), params)
             repeats[plan].append(_read_rate(where, row, plan, inputs))
@@ -259,10 +260,38 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
         usual = modelled.settings.get(name, 1) if modelled else 1
         if job.settings.get(name, 1) != inputs.params.get(name, usual):
             row[name] = job.settings.get(name, 1)
+    if modelled:
+        row |= _undo_changes(job, modelled, inputs)
     batch = job.recording.sizes.get("batch_size")
     if batch and inputs.terms.batch not in (None, batch):
         row["batch"] = batch
     return row
+
+
+def _undo_changes(job: Profile, modelled: Profile, inputs: Inputs) -> Row:
+    """Return the recorded values where the request has others, since it did not change that run."""
+    row: Row = {}
+    if changed := [name for name in ("compute", "update", "size") if name in inputs.params]:
+        plan = Plan(find_mechanism(modelled.mechanism), modelled.layout.devices)
+        traced = list_parameters(inputs.with_only({}), [plan])
+        row = {
+            name: float(traced[name].value) for name in changed if name != "size" or modelled.size
+        }
+    bucket = job.settings.get("bucket", DEFAULT_BUCKET)
+    if bucket != inputs.params.get("bucket", modelled.settings.get("bucket", DEFAULT_BUCKET)):
+        row["bucket"] = bucket
+    # A given rate replaces that of the modelled trace. A larger run is taken to test it.
+    if job.link and "bandwidth" in inputs.params and job.workers <= modelled.workers:
+        row["bandwidth"] = job.link.bandwidth
+    return row
+
+
+def _check_terms(where: str, row: Row, inputs: Inputs) -> None:
+    """Reject a run whose computation cannot be derived from that of the request."""
+    for name, value in {"tensor": inputs.tensor, "sequence": inputs.terms.sequence}.items():
+        if name in row and _read_number(where, row, name) != value:
+            help = f"keep only the runs with one value, and give it as -p {name}=N"
+            raise _error(where, f"has {name} {row[name]}, unlike the request", help)
 
 
 def _parse_speed(text: str) -> Row:
@@ -301,7 +330,8 @@ def _read_table(
     if not (rows and has_columns) or len(set(header)) < len(header):
         problem = f"must have rows with distinct columns: workers and one of {', '.join(names)}"
         raise _error(path, problem)
-    unused = [n for n in header if n not in (*parameters, *names, "workers", "mechanism")]
+    used = (*parameters, *names, "workers", "mechanism", "tensor", "sequence")
+    unused = [name for name in header if name not in used]
     warnings += _describe_unused(unused, parameters)
     # Beside another column, `steps` is the length of the run.
     ignored = "steps" if set(names[:-1]) & set(header) else ""

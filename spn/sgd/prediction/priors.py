@@ -41,7 +41,7 @@ class Prior:
     shape : {"share", "measured", "guessed"}
         A share of `scale` is normal on the logit scale, around `centre`. The others are normal on
         the logarithmic scale, around `scale`. A measured value has heavier tails, so that a run
-        which contradicts it prevails.
+        which contradicts it prevails. A traced time has one only downwards, for the profiler's cost.
     fewest : int
         The workers from which on the parameter has an effect.
     """
@@ -63,7 +63,7 @@ class Prior:
     def compute_value(self, score: float) -> float:
         """Return the value at a score."""
         score = max(-MAX_SCORE, min(score, MAX_SCORE))
-        if self.shape == "measured":
+        if self.shape == "measured" and (self.is_rate or score < 0):
             score = math.sinh(score) * Z / math.sinh(Z)
         exponent = self.centre + self.deviation * (-score if self.is_rate else score)
         if self.shape == "share":
@@ -200,9 +200,9 @@ def _describe_others(
         yield describe_share(QUEUE, 2 * values[QUEUE], 0.5, empirical.QUEUE_DEVIATION)
     if "update" not in values or "apply" in inputs.params:
         return
-    work = values.get("compute", 0.0) * values.get("accumulation", 1)
+    work = values.get("compute", 0.0)  # of one pass, since more of them do not lengthen an update
     if job is None and runs and "compute" not in inputs.params:
-        work = min(run.step_time for run in runs)
+        work = min(run.step_time for run in runs) / values.get("accumulation", 1)
     # A worker's optimizer says little about that of a server.
     has_new_server = not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
     if runs and has_new_server and not (job and Trait.SERVER in job.traits):

@@ -279,7 +279,7 @@ def _warn_unused(
     """Warn about each given parameter that has no effect on the predicted models."""
     given, job = inputs.params, inputs.job
     cases = [(m, n, given) for n in reversed(counts) for m in mechanisms]
-    cases += [(r.plan.mechanism, r.workers, {**given, **dict(r.params)}) for r in runs]
+    cases += [(r.plan.mechanism, r.workers, {**dict(r.params), **given}) for r in runs]
     names = dict.fromkeys(name for *_, params in cases for name in params)
     names.pop("batch", None)  # It also converts steps to samples.
     names.pop("weights", None)  # They also take memory.

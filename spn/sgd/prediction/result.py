@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal, Self, get_args
 
-from spn.core.expr.dimensions import BANDWIDTH, Dimension
+from spn.core.expr.dimensions import BANDWIDTH, DATA, TIME, Dimension
 from spn.core.formatting import count, number, quantity
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
@@ -222,6 +222,11 @@ class Prediction(ResultTable):
         yield self._format_table(verbose)
         if others := self._list_other_runs():
             yield tabulate([_format_run(*pair) for pair in others], "Measured runs")
+        if self.runs:
+            yield (
+                'The model is fitted to all runs; "without it" shows a fit to the other runs only. '
+                "A run counts as made with the given values, unless it has settings of its own."
+            )
 
     def _list_other_runs(self) -> list[tuple[Run, float]]:
         """Return the runs that have no row in the table."""
@@ -323,11 +328,18 @@ class Prediction(ResultTable):
         return data | dict(value_to_json(extra))
 
 
+def _format_setting(name: str, value: object) -> str:
+    units = {"compute": TIME, "update": TIME, "size": DATA, "bucket": DATA, "bandwidth": BANDWIDTH}
+    if name in units and isinstance(value, int | float):
+        value = format_quantity(value, units[name])
+    return f"{name}={value}"
+
+
 def _format_run(run: Run, held_out: float) -> dict[str, str]:
     return {
         "mechanism": run.mechanism,
         "workers": str(run.workers),
-        "settings": " ".join(f"{name}={value}" for name, value in run.params),
+        "settings": ", ".join(_format_setting(name, value) for name, value in run.params),
         "step time": format_time(run.step_time),
         "predicted without it": format_time(run.workers / held_out),
     }

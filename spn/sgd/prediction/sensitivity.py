@@ -124,7 +124,8 @@ def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome) -> float:
     """Return the error of the log step time that a measured rate has at twice the workers."""
     for prior in tuning.extremes:
         is_measured = prior.shape == "measured" or prior.name in tuning.fitted
-        is_fast = prior.name == "bandwidth" and prior.stated > SLOW_LINK
+        rate = prior.stated if prior.shape == "share" else tuning.values[prior.name]
+        is_fast = prior.name == "bandwidth" and rate > SLOW_LINK
         if is_measured and is_fast and prior.affects(plan):
             return RATE_DRIFT * min(1 - outcome.efficiency, outcome.load or 1)
     return 0.0
@@ -166,15 +167,17 @@ def suggest_measurement(
     elif _is_traced(tuning, Plan(plan.mechanism, workers)):
         workers = min(plan.workers, 2 * workers)
     run = f"{plan.mechanism} on {count(workers, 'worker')}"
-    if workers >= inputs.per_node > 1:
-        run += f" ({count(workers // inputs.per_node, 'node')})"
+    if workers >= inputs.per_node > 1 or prior.name == "bandwidth":
+        run += f" ({count(math.ceil(workers / inputs.per_node), 'node')})"
     timed = {(r.plan.mechanism, r.workers) for r in runs if r.is_comparable}
     if (plan.mechanism, workers) in timed:
         return ""
     cause = f"{prior.name} may be {describe_range(tuning, prior)}"
+    if prior.name == "bandwidth" and prior.name in tuning.fitted:
+        cause += ", and may change with the number of nodes"
     if prior.name == QUEUE:
         cause = "the workers may take turns on the server's link or collide on it"
-    advice = f"time {run} and give it as --measured"
+    advice = f"time {run} and give it as --measured {plan.mechanism}:{workers}=TIME"
     if prior.name.endswith("bandwidth"):
         advice += f", or add the output of {'iperf3' if has_server else 'nccl-tests'}"
     return f"The interval is wide because {cause}: {advice}."

@@ -90,7 +90,8 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
         message = (
             f"the traces must be of one job, got world sizes {worlds[0] or 1} and {worlds[-1]}"
         )
-        raise make_error(DataError, "E0840", message, help="give the ranks of a single run")
+        help = "give the ranks of a single run, and the folder of each other run as --measured"
+        raise make_error(DataError, "E0840", message, help=help)
     config = recorded[0].get("pg_config")
     listed = [g for g in config if isinstance(g, dict)] if isinstance(config, list) else []
     sizes = [(str(g.get("pg_desc")), _positive(g.get("pg_size"))) for g in listed]
