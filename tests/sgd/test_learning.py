@@ -87,6 +87,7 @@ def test_a_saturated_server_is_found():
     assert steps.low < 30 and steps.high > 32 / 0.35
 
 
+@pytest.mark.slow
 def test_recordings_of_different_sizes(tmp_path):
     for workers in (2, 4):
         (tmp_path / str(workers)).mkdir()
@@ -94,6 +95,8 @@ def test_recordings_of_different_sizes(tmp_path):
     prediction = spn.predict(sorted(tmp_path.iterdir()), workers=8, **QUICK)
     assert [run.workers for run, _ in prediction.runs] == [2, 4]
     assert prediction["step_time"][0] == pytest.approx(step_time(8), rel=0.01)
+    prediction = spn.predict(tmp_path / "4", measured=tmp_path / "2", workers=8, **QUICK)
+    assert [run.workers for run, _ in prediction.runs] == [2, 4]
 
 
 @pytest.mark.slow

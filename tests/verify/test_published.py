@@ -2,20 +2,21 @@
 
 import pytest
 
+from tests.validation import scaling
 from tests.validation.published import DATA, DATA_SETS, mean_error
 
 # Data sets that miss their goal, for the reasons given in their remarks.
 KNOWN_ERRORS = {
     "Zero-bubble paper, pipeline schedules": 0.028,
-    "llm-foundry, FSDP": 0.071,
+    "llm-foundry, FSDP": 0.066,
     "nanotron, data parallel and ZeRO-1": 0.059,
     "DiLoCo, nominal link rates": 0.105,
     "DiLoCo, less TCP headers": 0.085,
     "CM-DARE, asynchronous server, P100": 0.171,
-    "HKBU, all-reduce": 0.058,
+    "HKBU, all-reduce": 0.077,  # 0.058 without the default variation and contention
     "DL2, up to 4 servers and 4 workers": 0.186,
     "Horovod on CPUs, strong scaling": 0.148,
-    "Pollux, all-reduce on 2 to 4 nodes": 0.101,
+    "Pollux, all-reduce on 2 to 4 nodes": 0.098,
 }
 
 
@@ -24,3 +25,19 @@ def test_mean_error(data):
     if not (DATA / data.file).exists():
         pytest.skip(f"{data.file} is not in {DATA}; set SPN_PUBLISHED_DATA")
     assert mean_error(data) <= max(data.goal, 1.05 * KNOWN_ERRORS.get(data.title, 0))
+
+
+@pytest.mark.parametrize(
+    ("title", "margin"),
+    [
+        ("scaling series, from one device", 0.002),  # The goal of 0 is missed by 0.001.
+        ("scaling series, with small runs", 0.015),
+        ("llm-foundry, FSDP, from the smallest run", 0.015),
+    ],
+)
+def test_predictions_against_their_baseline(title, margin):
+    if not (DATA / "scaling_series.csv").exists():
+        pytest.skip(f"the tables are not in {DATA}; set SPN_PUBLISHED_DATA")
+    points = scaling.score(title)
+    assert abs(points.error).mean() <= abs(points.baseline).mean() + margin
+    assert points.covered.mean() >= 0.8

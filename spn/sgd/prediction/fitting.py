@@ -85,7 +85,7 @@ class Posterior:
     runs : tuple of (Run, float)
         Each run with the throughput that is predicted without it, or NaN if there is none.
     misfit : float
-        The log error of the worst run if the model cannot explain it, and otherwise 0.
+        The log error of the worst run, less its expected error if the model explains it.
     """
 
     list_priors: Callable[[Inputs], list[Prior]]
@@ -158,8 +158,8 @@ def fit_runs(
     covariance = fit.estimate_covariance()
     errors = np.log(fit.times / fit.measured)
     warnings: list[Note] = []
-    misfit = 0.0
     worst = int(np.argmax(abs(errors) / fit.noise))
+    misfit = max(0.0, abs(errors[worst]) - fit.noise[worst])
     if abs(errors[worst]) > MAX_RESIDUAL * fit.noise[worst]:
         misfit = abs(errors[worst])
         warnings.append(_warn_unexplained(runs[worst], fit.times[worst]))
@@ -192,7 +192,7 @@ def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
             values = prior.stated, prior.compute_value(score)
             before, after = (format_quantity(x, prior.parameter.dimension) for x in values)
             message = (
-                f"the runs contradict the measured {prior.name} of {before}, so {after} is used. "
+                f"the runs contradict the traced or benchmarked {prior.name} of {before}, so {after} is used. "
                 "Check their settings, and name their mechanism, as in --measured ddp:8=910ms"
             )
             yield Caveat(message, "W0809")
@@ -392,9 +392,8 @@ class _Fit:
         for (cell, distance), factor in zip(distances.items(), factors, strict=True):
             slope = self.times[cell[0]] * (factor - 1) / distance if distance else 0.0
             if self.priors[cell[1]].deviation != UNKNOWN:
-                slope = max(
-                    slope, 0.0
-                )  # A little variation staggers transfers, but more only hurts.
+                # A little variation staggers transfers, but more only hurts.
+                slope = max(slope, 0.0)
             self.slopes[cell] = slope
 
     def _list_demands(self, scores: Floats) -> Floats:

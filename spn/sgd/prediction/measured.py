@@ -138,7 +138,7 @@ def read_runs(
     warnings: list[str] = []
     repeats = defaultdict(list)
     skipped = set()
-    for source in _list_items(measured):
+    for source in _read_recordings(measured, inputs.job):
         for where, row in _list_rows(source, parameters, inputs, warnings):
             name = canonical_name(str(row.get("mechanism", mechanisms[0])))
             if (mechanism := _find_labelled(name, mechanisms)) is None:
@@ -204,6 +204,18 @@ def _list_items(measured: Measured | None) -> list[Any]:
     return [] if measured is None else [measured]
 
 
+def _read_recordings(measured: Measured, modelled: Profile | None) -> list[RunSource]:
+    """Return the sources with each recording as a Profile. Beside those, the modelled one is a run."""
+    sources = _list_items(measured)
+    for k, source in enumerate(sources):
+        if isinstance(source, str | os.PathLike) and _is_recording(Path(source)):
+            sources[k] = read_profile(source)
+    sizes = [source.workers for source in sources if isinstance(source, Profile)]
+    if sizes and modelled and modelled.workers not in (1, *sizes):
+        sources.append(modelled)
+    return sources
+
+
 def _find_labelled(name: str, mechanisms: Sequence[Mechanism]) -> Mechanism | None:
     labels = {canonical_name(Path(m.name).stem): m for m in mechanisms}
     labels |= {canonical_name(m.name): m for m in mechanisms}
@@ -218,8 +230,6 @@ def _list_rows(
     source: RunSource, parameters: Collection[str], inputs: Inputs, warnings: list[str]
 ) -> Iterator[tuple[str, Row]]:
     """Yield each run of one source, with a description of where it is."""
-    if isinstance(source, str | os.PathLike) and _is_recording(Path(source)):
-        source = read_profile(source)
     if isinstance(source, Profile):
         yield source.path, _describe_recording(source, inputs)
     elif isinstance(source, Mapping):

@@ -44,6 +44,8 @@ class Prior:
         which contradicts it prevails. A traced time has one only downwards, for the profiler's cost.
     fewest : int
         The workers from which on the parameter has an effect.
+    link_rate : float
+        If not 0, only a run on a link of this rate settles the parameter.
     """
 
     name: str
@@ -54,6 +56,7 @@ class Prior:
     deviation: float
     parameter: Parameter = field(compare=False)
     fewest: int = field(default=1, compare=False)
+    link_rate: float = 0.0
 
     @property
     def is_rate(self) -> bool:
@@ -197,7 +200,8 @@ def _describe_others(
         yield describe_share("spread", 1, empirical.SPREAD, empirical.SPREAD_DEVIATION)
     uses_tcp = "sharing" in parameters and parameters["sharing"].word == "tcp"
     if QUEUE in values and uses_tcp and stated.isdisjoint({QUEUE, "tcp_in_flight"}):
-        yield describe_share(QUEUE, 2 * values[QUEUE], 0.5, empirical.QUEUE_DEVIATION)
+        queue = describe_share(QUEUE, 2 * values[QUEUE], 0.5, empirical.QUEUE_DEVIATION)
+        yield replace(queue, link_rate=values.get("bandwidth", 0.0))
     if "update" not in values or "apply" in inputs.params:
         return
     work = values.get("compute", 0.0)  # of one pass, since more of them do not lengthen an update

@@ -465,7 +465,7 @@ def add_interval(basis: Basis, plan: Plan, result: Result, effects: Effects) -> 
     simulated = result.measures["steps"]
     outcome = intervals.summarise_result(inputs, plan, result)
     doublings = max(0.0, math.log2(plan.workers / observed))
-    drift = estimate_drift(basis.tuning, plan, outcome) * math.sqrt(doublings)
+    drift = estimate_drift(basis.tuning, plan, outcome, observed)
     noise = (simulated.half_width or 0.0) / simulated.value
     common = math.hypot(intervals.Z * misfit, intervals.Z * drift, noise)
     errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)

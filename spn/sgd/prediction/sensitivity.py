@@ -120,14 +120,18 @@ def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
     return shift - (1 - outcome.efficiency) * max(rates, key=abs, default=0.0)
 
 
-def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome) -> float:
-    """Return the error of the log step time that a measured rate has at twice the workers."""
+def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) -> float:
+    """Return the error of the log step time from using a rate beyond the size that it was measured at."""
+    inputs = tuning.inputs
+    if inputs.cluster.network and "bandwidth" not in tuning.fitted:
+        observed = max(observed, inputs.cluster.network.size, 2 * inputs.per_node)
+    drift = RATE_DRIFT * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
     for prior in tuning.extremes:
         is_measured = prior.shape == "measured" or prior.name in tuning.fitted
         rate = prior.stated if prior.shape == "share" else tuning.values[prior.name]
         is_fast = prior.name == "bandwidth" and rate > SLOW_LINK
         if is_measured and is_fast and prior.affects(plan):
-            return RATE_DRIFT * min(1 - outcome.efficiency, outcome.load or 1)
+            return drift * min(1 - outcome.efficiency, outcome.load or 1)
     return 0.0
 
 
