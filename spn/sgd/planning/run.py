@@ -24,7 +24,7 @@ from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
-from spn.sgd.mechanism import Mechanism, find_mechanism
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
 from spn.sgd.model.scenario import Plan, list_parameters, try_plans
 from spn.sgd.model.settings import is_sequence, list_values
@@ -460,6 +460,8 @@ def _list_rivals(
     low, high = tuning.ranges[prior.name]
     if not low < tuning.values[prior.name] < high:  # The estimate is already at the fast end.
         fast = {prior.name: math.sqrt(low * high)}
+    # Pipelines have the largest nets, and on a slow link no bound rules them out.
+    candidates = [c for c in candidates if Trait.PIPELINE not in c.traits or c in search.results]
     seen = {(best.cluster, best.plan)}
     for values in (fast, slow):
         inputs = tuning.inputs.with_params(values)
