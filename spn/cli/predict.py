@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 @dataclass(kw_only=True)
 class Predict(TraceCommand):
-    """Predict the throughput of distributed training from a profiling trace.
+    """Predict the throughput of distributed training from a trace or from measured runs.
 
     Mechanisms include ddp (all-reduce), zero1, zero2, zero3 (fsdp), hsdp, gpipe, 1f1b, async-ps,
     sync-ps, ssp, local-sgd and gossip. Parameters include size, bucket, accumulation, compression,
@@ -63,7 +63,7 @@ class Predict(TraceCommand):
     parameter: Annotated[
         list[str] | None,
         option(
-            "Set a parameter, or fit it with NAME=fit. Repeatable.",
+            "Set a parameter. NAME=fit fits it, and exact=NAME marks it as certain. Repeatable.",
             "NAME=VALUE",
             "-p",
             "--parameter",

@@ -41,9 +41,9 @@ class Level:
     bandwidth : float
         Payload bytes per second in large transfers.
     error : float or None
-        The standard deviation of its logarithm, if a trace shows it.
+        The standard deviation of the logarithm of `bandwidth`, if a trace shows it.
     is_capacity : bool
-        Whether it is what all links of a node carry together, and not what one ring achieves.
+        Whether `bandwidth` is the total of a node's links, and not the rate of one ring.
     latency : float or None
         Seconds per message.
     curve : tuple of (float, float)
