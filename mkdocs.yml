@@ -71,6 +71,7 @@ nav:
       - how-to/traces.md
       - how-to/clusters.md
       - how-to/runs.md
+      - how-to/memory.md
       - how-to/plan.md
       - how-to/fitting.md
       - how-to/visualise.md

@@ -5,36 +5,55 @@
 This file needs only PyTorch and the standard library, so it can be copied to a cluster. It runs
 the command with a copy of itself as `sitecustomize`, which every Python process imports at start-up.
 Each process that steps an optimizer writes rankN.pt.trace.json.gz (the profiled steps),
-rankN.steps.csv (the times of unprofiled steps) and rankN.recording.json (sizes).
+rankN.steps.csv (the time, samples and tokens of unprofiled steps) and rankN.recording.json (sizes,
+settings and hardware). It has been tested on CPUs only, not with CUDA.
 """
 
 from __future__ import annotations
 
 import argparse
 import atexit
+import ctypes
 import functools
 import gc
 import gzip
 import importlib.util
+import itertools
 import json
+import math
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import time
 import weakref
-from collections import deque
-from contextlib import suppress
+from collections import defaultdict, deque
+from collections.abc import Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 SETTINGS = "SPN_RECORD"  # the environment variable that configures the training processes
+FORMAT = 2  # of the files; spn 0.3 wrote no number
 WARMUP_STEPS = 5
 PROFILED_STEPS = 10
-TIMED_STEPS = 500
+TIMED_STEPS = 10_000
 TIMED_BEFORE_PROFILE = 20  # CUDA's tracing library can slow a process even after it has stopped
+STEPS_BEFORE_STOP = 45  # with --stop, besides the warm-up and the profile
+# The profiler needs about 4 kB for an operator. The other two figures are from Llama with AdamW.
+MAX_OPERATORS = 70_000
+OPERATORS_PER_NODE = 11  # of the autograd graph, in the forward and the backward pass
+OPERATORS_PER_UPDATE = 32  # of one tensor
+SKIPPED_PASSES = "SkippedPasses#"  # marks where the profile leaves out that many passes
+LOCAL_WORLD_SIZES = (
+    "LOCAL_WORLD_SIZE",
+    "LOCAL_SIZE",
+    "OMPI_COMM_WORLD_LOCAL_SIZE",
+    "SLURM_NTASKS_PER_NODE",
+)
 
 
 def report(message: str) -> None:
@@ -43,9 +62,264 @@ def report(message: str) -> None:
         print(f"spn record: {message}", file=sys.stderr)
 
 
+@contextmanager
+def watch_calls(owner: Any, name: str, before: Any = None, after: Any = None) -> Any:
+    """Show the arguments of a function to `before`, and its result and arguments to `after`."""
+    original = getattr(owner, name)
+    torch = sys.modules["torch"]
+    is_compiling = getattr(torch.compiler, "is_compiling", None) or torch._dynamo.is_compiling
+
+    @functools.wraps(original)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        if before and not is_compiling():
+            before(*args, *kwargs.values())
+        result = original(*args, **kwargs)
+        if after and not is_compiling():
+            after(result, *args)
+        return result
+
+    setattr(owner, name, wrapper)
+    yield
+    if getattr(owner, name) is wrapper:  # Otherwise the script has wrapped it again.
+        setattr(owner, name, original)
+
+
+def find_objects() -> dict[str, list[Any]]:
+    """Return the live objects of the frameworks by package and base class, as in "torch.Module".
+
+    Searching the heap imports nothing, and leaves no hooks that a checkpoint would have to pickle.
+    """
+    packages = ("torch", "transformers", "accelerate", "deepspeed", "lightning")
+
+    @functools.cache
+    def list_names(kind: type) -> set[str]:
+        names = set()
+        for base in kind.__mro__:
+            package = (
+                str(getattr(base, "__module__", "")).partition(".")[0].removeprefix("pytorch_")
+            )
+            if package in packages:
+                names.add(f"{package}.{base.__name__}")
+        return names
+
+    found = defaultdict(list)
+    for item in gc.get_objects():
+        with suppress(TypeError):  # A class need not be hashable.
+            for name in list_names(type(item)):  # type: ignore[arg-type]
+                found[name].append(item)
+    return found
+
+
+def read_settings(objects: dict[str, list[Any]]) -> dict[str, Any]:
+    """Return what the frameworks declare. One that wraps another comes later, and prevails."""
+    settings: dict[str, Any] = {"framework": "PyTorch"}
+    for engine in objects["deepspeed.DeepSpeedEngine"]:
+        if engine.optimizer:
+            settings["framework"] = "DeepSpeed"
+            settings["batch_size"] = engine.train_micro_batch_size_per_gpu()
+            settings["accumulation"] = engine.gradient_accumulation_steps()
+            settings["zero_stage"] = int(engine.zero_optimization_stage())
+    if objects["accelerate.Accelerator"]:
+        settings["framework"] = "Accelerate"
+    for trainer in objects["lightning.Trainer"]:
+        if trainer.training:
+            settings["framework"] = "Lightning"
+            if trainer.strategy.launcher:
+                settings["local_world_size"] = trainer.num_devices
+    for trainer in objects["transformers.Trainer"]:
+        if trainer.is_in_train:
+            settings["framework"] = "Trainer"
+            settings["batch_size"] = trainer._train_batch_size  # follows auto_find_batch_size
+            settings["accumulation"] = trainer.args.gradient_accumulation_steps
+    return settings
+
+
+def describe_hardware(torch: Any, device: Any) -> dict[str, Any]:
+    """Return the host, the device, and the most memory that the job has used on it so far."""
+    facts = {"host": socket.gethostname(), "device": device.type}
+    for name in reversed(LOCAL_WORLD_SIZES):
+        if os.environ.get(name, "").isdecimal():
+            facts["local_world_size"] = int(os.environ[name])
+    if device.type == "cuda":
+        properties = torch.cuda.get_device_properties(device)
+        facts["device_name"] = properties.name
+        facts["capacity_bytes"] = properties.total_memory
+        facts["peak_memory_bytes"] = torch.cuda.max_memory_allocated(device)
+        facts["reserved_bytes"] = torch.cuda.max_memory_reserved(device)
+    return facts
+
+
+def get_shard(tensor: Any) -> Any:
+    """Return the part of a tensor that this device holds."""
+    return getattr(tensor, "_local_tensor", tensor)
+
+
 def count_bytes(tensors: Any) -> int:
-    """Return the bytes of tensors, counting shared ones once."""
-    return sum(tensor.numel() * tensor.element_size() for tensor in set(tensors))
+    """Return the bytes that tensors take on this device, counting shared ones once."""
+    return sum(get_shard(tensor).numel() * tensor.element_size() for tensor in set(tensors))
+
+
+class Weights:
+    """The parameters of a job, by their use.
+
+    Sizes are those before ZeRO or FSDP shards them, since a prediction can shard them differently.
+    Under tensor parallelism, they are this device's part.
+    """
+
+    def __init__(self, torch: Any, objects: dict[str, list[Any]], optimized: set[Any]) -> None:
+        self.torch = torch
+        self.optimized = optimized
+        self.modules = [m for m in objects["torch.Module"] if "_parameters" in vars(m)]
+        self.all = {p for module in self.modules for p in module._parameters.values()} - {None}
+        self.all = {p for p in self.all if not torch.nn.parameter.is_lazy(p) and not p.is_meta}
+        self.masters: set[Any] = set()
+        self.trained = optimized
+        if self.all and self.all.isdisjoint(
+            optimized
+        ):  # The optimizer has copies, as in DeepSpeed.
+            engines = [e for e in objects["deepspeed.DeepSpeedEngine"] if e.optimizer]
+            candidates = {p for engine in engines for p in engine.parameters()} or self.all
+            if originals := {p for p in candidates if p.requires_grad}:
+                self.masters, self.trained = optimized, originals
+        self.sharded = {p for module in objects["torch.FSDPModule"] for p in module.parameters()}
+        self.lengths = {}
+        for wrapper in objects["torch.FullyShardedDataParallel"]:
+            if (flat := wrapper._flat_param) is not None:
+                self.lengths[flat] = sum(flat._numels)
+                self.lengths.update(zip(flat._params or (), flat._numels))  # noqa: B905
+
+    def count_elements(self, parameter: Any) -> int:
+        """Return the numbers in a parameter before sharding."""
+        whole: int = self.lengths.get(parameter, getattr(parameter, "ds_numel", parameter.numel()))
+        placements = enumerate(getattr(parameter, "placements", ()))
+        degrees = [parameter.device_mesh.size(i) for i, p in placements if not p.is_replicate()]
+        if parameter in self.sharded:
+            degrees = degrees[1:]  # FSDP's dimension of the mesh comes first.
+        return int(whole // math.prod(degrees))
+
+    def list_models(self) -> list[Any]:
+        """Return the modules that contain all trained parameters."""
+        return [m for m in self.modules if self.trained <= set(m.parameters())]
+
+    def find_frozen(self, called: set[int] | None) -> set[Any]:
+        """Return the untrained parameters of the trained model, given the modules that ran.
+
+        A moving average is either outside the model, or a part of which nothing runs.
+        """
+        used = set()
+        for module in self.modules:
+            if self.trained.isdisjoint(module.parameters()):
+                continue
+            used.update(module.parameters(recurse=False))
+            for child in module.children():
+                parts = set(map(id, child.modules()))
+                # Attention uses the weights of a layer without calling it.
+                has_run = called is None or len(parts) == 1 or parts & called
+                if has_run and self.trained.isdisjoint(child.parameters()):
+                    used.update(child.parameters())
+        return (used & self.all) - self.trained
+
+    def measure(self, optimizers: Any, called: set[int] | None, device: Any) -> dict[str, int]:
+        """Return the bytes of each kind of state."""
+        frozen = self.find_frozen(called)
+        others = self.all - self.trained - frozen
+        states = {p: state for optimizer in optimizers for p, state in optimizer.state.items()}
+        tensors = self.torch.utils._pytree.tree_flatten(list(states.values()))[0]
+        tensors = [*filter(self.torch.is_tensor, tensors), *self.masters]
+        held = count_bytes(t for t in tensors if t.device.type == device.type)
+        updated = (self.optimized & states.keys()) | self.masters
+        per_element = held / max(1, sum(get_shard(p).numel() for p in updated))
+        sizes = {
+            "trainable_bytes": sum(self.count_elements(p) * p.element_size() for p in self.trained),
+            "frozen_bytes": sum(self.count_elements(p) * p.element_size() for p in frozen),
+            "other_bytes": count_bytes(p for p in others if p.device.type == device.type),
+            "optimizer_bytes": round(per_element * sum(map(self.count_elements, self.trained))),
+        }
+        if not self.masters and all(optimizer.defaults.get("fused") for optimizer in optimizers):
+            sizes["temporary_bytes"] = 0
+        return sizes
+
+
+def find_tensor(torch: Any, batch: Any) -> Any:
+    """Return the token ids of a batch or else its first tensor, if it has one."""
+    if torch.is_tensor(batch):
+        return batch if batch.ndim else None
+    if isinstance(batch, Mapping):
+        batch = [batch.get("input_ids"), *batch.values()]
+    for item in batch if isinstance(batch, (list, tuple)) else ():
+        if (tensor := find_tensor(torch, item)) is not None:
+            return tensor
+    return None
+
+
+def measure_batch(torch: Any, batch: Any) -> tuple[int, int]:
+    """Return the samples and tokens of a batch, or 0 for either. Tokens are a matrix of integers."""
+    tensor = find_tensor(torch, batch)
+    if tensor is None:
+        return 0, 0
+    has_tokens = tensor.ndim == 2 and tensor.dtype in (torch.int32, torch.int64)
+    return tensor.size(0), tensor.numel() if has_tokens else 0
+
+
+class SampleCounter:
+    """Counts the samples and tokens of each step, as they leave a DataLoader.
+
+    Only a data set that the previous step used too is counted, which leaves out evaluation. A step
+    without one is taken to consume what entered the model in one step of the warm-up.
+    """
+
+    def __init__(self, torch: Any) -> None:
+        self.torch = torch
+        self.trusts_loaders = True
+        self.requested: Any = weakref.WeakKeyDictionary()  # batch sizes that an iterator owes
+        self.batches: list[tuple[Any, int, int]] = []  # data set, samples and tokens
+        self.previous: set[int] = set()
+        self.dataset_size = 0
+        self.inputs: list[tuple[int, int]] = []  # samples and tokens of each pass
+        self.called: set[int] = set()
+        self.entry: int | None = None  # the first module of a step
+        self.awaits_input = True
+        self.has_updated = False
+
+    def note_indices(self, indices: Any, iterator: Any) -> None:
+        """Note the size of a batch, which its tensors need not show after packing."""
+        with suppress(Exception):
+            if iterator._auto_collation:
+                self.requested.setdefault(iterator, deque()).append(len(indices))
+
+    def note_batch(self, batch: Any, iterator: Any) -> None:
+        """Count a batch. This can run in any thread, and must not fail."""
+        with suppress(Exception):
+            samples, tokens = measure_batch(self.torch, batch)
+            if self.requested.get(iterator):
+                samples = self.requested[iterator].popleft()
+            if self.trusts_loaders and self.torch.is_grad_enabled():
+                self.batches.append((iterator._dataset, samples, tokens))
+
+    def note_call(self, module: Any, *inputs: Any) -> None:
+        """Count the input of a pass, unless that begins elsewhere or follows an update, as in a GAN."""
+        self.called.add(id(module))
+        if not self.awaits_input or self.has_updated or not self.torch.is_grad_enabled():
+            return
+        with suppress(Exception):
+            samples, tokens = measure_batch(self.torch, inputs)
+            if samples and self.torch._C._current_graph_task_id() < 0:
+                self.awaits_input = False
+                self.entry = self.entry or id(module)
+                if self.entry == id(module):
+                    self.inputs.append((samples, tokens))
+
+    def end_step(self) -> tuple[int, int]:
+        """Return the samples and tokens since the last call; 0 stands for unknown."""
+        batches, self.batches = self.batches, []
+        counted = [batch for batch in batches if id(batch[0]) in self.previous]
+        self.previous = {id(dataset) for dataset, _, _ in batches}
+        self.awaits_input, self.has_updated = True, False
+        if counted and not self.dataset_size:
+            with suppress(Exception):  # A stream has no length.
+                self.dataset_size = len(counted[0][0])
+        counts = [batch[1:] for batch in counted if batch[1]] or self.inputs
+        return sum(samples for samples, _ in counts), sum(tokens for _, tokens in counts)
 
 
 class StepTimer:
@@ -68,49 +342,147 @@ class StepTimer:
         event.record(self.cuda.current_stream(self.device))
         return event
 
-    def add_step(self, start: Any) -> None:
+    def add_step(self, start: Any, label: str) -> None:
         """Add a step that lasts from a timestamp until now."""
-        self.pending.append((start, self.now()))
+        self.pending.append((start, self.now(), label))
 
-    def collect(self) -> list[float]:
-        """Return the seconds of the steps that have finished since the last call."""
-        seconds = []
+    def collect(self) -> list[tuple[float, str]]:
+        """Return the seconds and labels of the steps that have finished since the last call."""
+        steps = []
         while self.pending:
-            start, end = self.pending[0]
+            start, end, label = self.pending[0]
             if self.device.type != "cuda":
-                seconds.append(end - start)
+                steps.append((end - start, label))
             elif end.query():
-                seconds.append(start.elapsed_time(end) / 1000)
+                steps.append((start.elapsed_time(end) / 1000, label))
             else:
                 break
             self.pending.popleft()
-        return seconds
+        return steps
+
+
+def limit_profile(nodes: list[int], tensors: int, steps: int, may_skip: bool) -> tuple[int, int]:
+    """Return how many steps to profile, and how many passes of each to leave out.
+
+    `nodes` counts the autograd nodes of each pass, and `tensors` the trained parameters. Passes are
+    left out only if they are alike, so that the first can stand for them.
+    """
+
+    def count_steps(passes: list[int]) -> int:
+        operators = OPERATORS_PER_NODE * sum(passes) + OPERATORS_PER_UPDATE * tensors
+        return min(steps, MAX_OPERATORS // max(1, operators))
+
+    are_alike = len(nodes) > 2 and max(nodes[1:]) < 2 * min(nodes)
+    if may_skip and are_alike and count_steps(nodes) < steps:
+        return max(1, count_steps(nodes[-2:])), len(nodes) - 2
+    return max(1, count_steps(nodes)), 0
+
+
+class StepProfiler:
+    """Profiles steps, without their evaluations and their middle passes.
+
+    With 16 passes of which 14 are skipped, the profile has no operators from the start of the
+    second backward pass to the start of the last.
+    """
+
+    def __init__(self, torch: Any, steps: int, skipped: int) -> None:
+        self.torch = torch
+        self.steps = steps
+        self.skipped = skipped
+        self.complete = 0
+        self.mark: Any = None
+        self.profiler = torch.profiler.profile(record_shapes=True)
+        self.profiler.start()
+        self.collect(False)  # The first step under the profiler is slow.
+
+    def collect(self, is_wanted: bool) -> None:
+        """Turn the recording of operators on or off. Outside a marked step, it stays off."""
+        self.torch.autograd._enable_record_function(is_wanted and self.mark is not None)
+
+    def begin_backward(self, number: int) -> None:
+        """Decide whether to record the pass with this number, counted from 1."""
+        if self.skipped and number == 2:
+            with self.torch.profiler.record_function(f"{SKIPPED_PASSES}{self.skipped}"):
+                pass
+        self.collect(not 2 <= number < 2 + self.skipped)
+
+    def advance(self, passes: int) -> bool:
+        """End a step that had so many passes, and return whether the next is profiled."""
+        if self.mark:
+            self._close_mark()
+            if self.skipped and passes != self.skipped + 2:  # as at the end of an epoch
+                return False
+            self.complete += 1
+        if self.complete == self.steps:
+            return False
+        self.mark = self.torch.profiler.record_function(f"RecordedStep#{self.complete}")
+        self.collect(True)
+        self.mark.__enter__()
+        return True
+
+    def _close_mark(self) -> None:
+        self.torch.autograd._enable_record_function(True)
+        if self.mark:
+            self.mark.__exit__(None, None, None)
+            self.mark = None
+
+    def stop(self, path: Path) -> None:
+        """Write the complete steps, if any, and give the profiler's memory back."""
+        self._close_mark()
+        self.profiler.stop()
+        if self.complete:
+            self._save(path)
+        del self.profiler
+        gc.collect()
+        with suppress(AttributeError, OSError, TypeError):  # Only glibc has this, and needs it.
+            ctypes.CDLL(None).malloc_trim(0)
+
+    def _save(self, path: Path) -> None:
+        """Write a trace whose only step marks are those of our complete steps."""
+        unfinished = f'"RecordedStep#{self.complete}"'.encode()
+        with tempfile.TemporaryDirectory(prefix=".", dir=path.parent) as scratch:
+            raw = Path(scratch, "trace.json")
+            packed = Path(scratch, "trace.json.gz")
+            self.profiler.export_chrome_trace(str(raw))
+            with raw.open("rb") as source, gzip.open(packed, "wb", compresslevel=3) as target:
+                while text := b"".join(source.readlines(1 << 20)):
+                    text = text.replace(b'"ProfilerStep#', b'"ScriptMark#')
+                    text = text.replace(unfinished, b'"Unfinished"')
+                    target.write(text.replace(b'"RecordedStep#', b'"ProfilerStep#'))
+            packed.replace(path)
 
 
 class Recorder:
-    """Records one process. A step ends when the last of its optimizers returns."""
+    """Records one process.
 
-    def __init__(self, torch: Any, folder: str, warmup: int, steps: int) -> None:
+    An update is a call of one optimizer for one set of parameters. A step can have several, as in a
+    GAN or for DeepSpeed's parameter groups, and ends with the one that appeared last.
+    """
+
+    def __init__(self, torch: Any, folder: str, warmup: int, steps: int, stop: bool) -> None:
         self.torch = torch
         self.folder = Path(folder)
         self.warmup = warmup
         self.steps_to_profile = steps
         self.steps_to_skip = warmup
-        self.timed = 0
-        self.profiled = 0
+        self.last_step = warmup + steps + STEPS_BEFORE_STOP if stop else math.inf
+        self.steps = self.timed = self.profiled = 0
         self.depth = 0  # of optimizers that call each other, as ZeroRedundancyOptimizer does
         self.pid: int | None = None  # set by the first step, so launchers and loaders have none
-        self.is_finished = False
-        self.is_busy = False
-        self.script_is_profiling = False
+        self.is_finished = self.is_busy = self.script_is_profiling = False
         self.optimizers: weakref.WeakSet[Any] = weakref.WeakSet()
-        self.trainable: dict[int, int] = {}  # bytes by the id of a parameter
+        self.updates: list[tuple[int, int]] = []  # ids of the optimizer and of its first parameter
+        self.trainable: Any = weakref.WeakValueDictionary()  # parameters by id
+        self.models: set[int] = set()  # ids of the modules that contain all of them
+        self.is_pipeline = False
+        self.nodes = [0]  # autograd's count of nodes when the step and each backward pass began
+        self.counter = SampleCounter(torch)
         self.facts: dict[str, Any] = {}
-        self.last_optimizer: int | None = None
         self.started: Any = None
-        self.profiler: Any = None
-        self.mark: Any = None
-        self.batch_hook: Any = None
+        self.profiler: StepProfiler | None = None
+        self.hooks = ExitStack()
+        self.module_hooks = ExitStack()  # These cost time, so no timed step has them.
+        self.watched: Any = None  # the class of modules whose inputs are being counted
 
     def install(self) -> None:
         """Observe all optimizers, and the profilers that the script starts."""
@@ -141,6 +513,7 @@ class Recorder:
 
         @functools.wraps(step)
         def wrapper(optimizer: Any, *args: Any, **kwargs: Any) -> Any:
+            guard(self._collect, True)  # Lightning runs the last pass inside this call.
             self.depth += 1
             try:
                 result = step(optimizer, *args, **kwargs)
@@ -150,6 +523,10 @@ class Recorder:
             return result
 
         return wrapper
+
+    def _protect(self, action: Any) -> Any:
+        """Return an observer that neither fails nor is compiled."""
+        return self.torch.compiler.disable(lambda *args: self.guard(action, *args))
 
     def _watch_profiler(self, name: str, is_active: bool) -> None:
         module = self.torch.autograd.profiler
@@ -167,166 +544,189 @@ class Recorder:
         self.script_is_profiling = is_active
         self.steps_to_skip = self.warmup
 
+    def _collect(self, is_wanted: bool) -> None:
+        if self.profiler:
+            self.profiler.collect(is_wanted)
+
+    def _observe_mode(self, module: Any, is_training: bool = True) -> None:
+        is_first_pass = len(self.nodes) == 1
+        if is_first_pass and id(module) in self.models:
+            self._collect(is_training)
+
+    def _observe_backward(self, *_: Any) -> None:
+        if self.torch._C._current_graph_task_id() >= 0:  # A checkpoint has a pass of its own.
+            return
+        self.counter.awaits_input = True
+        self.nodes.append(self.torch.autograd._get_sequence_nr())
+        if self.profiler:
+            self.profiler.begin_backward(len(self.nodes) - 1)
+
     def _observe_optimizer(self, optimizer: Any) -> None:
         cuda = self.torch.cuda
         if cuda.is_initialized() and cuda.is_current_stream_capturing():
             raise RuntimeError("the optimizer is part of a CUDA graph")
         if self.torch._C._current_graph_task_id() >= 0:
             raise RuntimeError("the optimizer runs inside the backward pass")
-        if optimizer not in self.optimizers:
-            self._add_optimizer(optimizer)
-        if id(optimizer) == self.last_optimizer and not self.depth:
+        first = next(
+            (group["params"][0] for group in optimizer.param_groups if group["params"]), None
+        )
+        if first is None:
+            return
+        if self.pid is None:
+            self._begin(first.device)
+        update = id(optimizer), id(first)
+        if update not in self.updates:
+            self.updates.append(update)
+            self._start_again(optimizer)
+        self.counter.has_updated = True
+        if update == self.updates[-1] and not self.depth:
             self._end_step()
 
-    def _add_optimizer(self, optimizer: Any) -> None:
+    def _start_again(self, optimizer: Any) -> None:
+        """Drop the earlier steps, since they lacked this update."""
         if self.profiler or self.profiled:
             raise RuntimeError("a new optimizer began another phase of training")
-        parameters = [p for group in optimizer.param_groups for p in group["params"]]
-        if self.pid is None:
-            self._open_files(parameters[0].device)
         self.optimizers.add(optimizer)
-        self.last_optimizer = id(optimizer)
         # Checked now, because a GAN freezes each network during the other's update.
-        self.trainable.update({id(p): count_bytes([p]) for p in parameters if p.requires_grad})
-        # Any earlier steps lacked this optimizer, so start again.
-        self.timed = 0
+        for group in optimizer.param_groups:
+            self.trainable.update({id(p): p for p in group["params"] if p.requires_grad})
+        self.module_hooks.close()
+        self.watched = None
+        self.facts.clear()
+        self.steps = self.timed = 0
         self.steps_to_skip = self.warmup
         self.timer.pending.clear()
         self.table.seek(0)
         self.table.truncate()
-        self.table.write("duration_s,world_size\n")
+        self.table.write("duration_s,world_size,step,samples,tokens\n")
 
-    def _open_files(self, device: Any) -> None:
+    def _begin(self, device: Any) -> None:
+        torch = self.torch
         self.pid = os.getpid()
         self.rank = 0
         self.world_size = 1
-        distributed = self.torch.distributed
-        if distributed.is_available() and distributed.is_initialized():
-            self.rank = distributed.get_rank()
-            self.world_size = distributed.get_world_size()
+        if torch.distributed.is_available() and torch.distributed.is_initialized():
+            self.rank = torch.distributed.get_rank()
+            self.world_size = torch.distributed.get_world_size()
+        if device.type == "cpu" and torch.cuda.is_initialized() and torch.cuda.memory_allocated():
+            device = torch.device(
+                "cuda", torch.cuda.current_device()
+            )  # The optimizer is offloaded.
         # Line buffering keeps the steps of a process that is killed.
         self.table = self._path("steps.csv").open("x", buffering=1)
-        self.timer = StepTimer(self.torch.cuda, device)
+        self.timer = StepTimer(torch.cuda, device)
         atexit.register(self.guard, self._finish)
+        iterator = torch.utils.data.dataloader._BaseDataLoaderIter
+        for hook in (
+            watch_calls(torch.autograd, "backward", self._protect(self._observe_backward)),
+            watch_calls(iterator, "_next_index", after=self.counter.note_indices),
+            watch_calls(iterator, "__next__", after=self.counter.note_batch),
+        ):
+            self.hooks.enter_context(hook)
 
     def _path(self, suffix: str) -> Path:
         return self.folder / f"rank{self.rank}.{suffix}"
 
     def _end_step(self) -> None:
-        if self.batch_hook:
-            self.batch_hook.remove()
-            self.batch_hook = None
-            self._save_facts()
-        if self.script_is_profiling:
-            return
-        if self.profiler:
-            self._advance_profiler()
-        elif self.steps_to_skip:
-            if self.steps_to_skip == self.warmup and not self.timed:
-                self._measure_sizes()
+        self.steps += 1
+        samples, tokens = self.counter.end_step()
+        if not self.facts:
+            self._inspect_job()
+        elif self.script_is_profiling:
+            pass
+        elif self.profiler:
+            if not self.profiler.advance(passes=len(self.nodes) - 1):
+                self._stop_profiler()
+        elif self.steps_to_skip > 0:
             self.steps_to_skip -= 1
         else:
-            self.timer.add_step(self.started)
-            self.timed += 1
-            self._save_times()
-            if self.timed >= TIMED_STEPS:
-                self._finish()
-            elif self.timed >= TIMED_BEFORE_PROFILE and not self.profiled:
-                self.facts["steps_before_profile"] = self.timed
-                self.profiler = self.torch.profiler.profile(record_shapes=True)
-                self.profiler.start()
+            self._time_step(f"{self.world_size},{self.steps},{samples},{tokens}")
+        if self.profiled and self.steps >= self.last_step:
+            self._finish()
+            sys.exit(0)  # All ranks get here in the same step.
+        self.nodes = [self.torch.autograd._get_sequence_nr()]
         self.started = self.timer.now()
 
-    def _advance_profiler(self) -> None:
-        """Mark the next step. The first under the profiler is slow, and has no mark."""
-        if self.mark:
-            self.mark.__exit__(None, None, None)
-            self.mark = None
-            self.profiled += 1
-        if self.profiled < self.steps_to_profile:
-            self.mark = self.torch.profiler.record_function(f"RecordedStep#{self.profiled}")
-            self.mark.__enter__()
-            return
-        self._stop_profiler()
-        if self.rank == 0:
-            report(f"wrote the trace; timing up to {TIMED_STEPS} steps, or until you press Ctrl-C")
+    def _time_step(self, cells: str) -> None:
+        self.timer.add_step(self.started, cells)
+        self.timed += 1
+        self._save_times()
+        if self.timed >= TIMED_STEPS:
+            self._finish()
+        elif self.timed >= TIMED_BEFORE_PROFILE and not self.profiled:
+            self._start_profiler()
 
-    def _stop_profiler(self) -> None:
-        profiler = self.profiler
-        if profiler is None:
-            return
-        self.profiler = None
-        if self.mark:
-            self.mark.__exit__(None, None, None)
-            self.mark = None
-        profiler.stop()
-        self.steps_to_skip = WARMUP_STEPS  # Data loaders get ahead while the trace is written.
-        if self.profiled:
-            self._save_facts()
-            self._save_trace(profiler)
-
-    def _save_trace(self, profiler: Any) -> None:
-        """Write a trace whose only step marks are those of our complete steps."""
-        unfinished = f'"RecordedStep#{self.profiled}"'.encode()
-        with tempfile.TemporaryDirectory(prefix=".", dir=self.folder) as scratch:
-            raw = Path(scratch, "trace.json")
-            packed = Path(scratch, "trace.json.gz")
-            profiler.export_chrome_trace(str(raw))
-            with raw.open("rb") as source, gzip.open(packed, "wb", compresslevel=3) as target:
-                while text := b"".join(source.readlines(1 << 20)):
-                    text = text.replace(b'"ProfilerStep#', b'"ScriptMark#')
-                    text = text.replace(unfinished, b'"Unfinished"')
-                    target.write(text.replace(b'"RecordedStep#', b'"ProfilerStep#'))
-            packed.replace(self._path("pt.trace.json.gz"))
-
-    def _measure_sizes(self) -> None:
+    def _inspect_job(self) -> None:
+        """Watch the modules for one step of the warm-up, and then measure the job."""
         torch = self.torch
-        parameters = []
-        batch_sizes = set()
-        # Searching the heap needs no hooks on modules, which torch.compile would have to trace.
-        for item in gc.get_objects():
-            if issubclass(type(item), torch.nn.Module):
-                parameters += list(vars(item).get("_parameters", {}).values())
-            elif issubclass(type(item), torch.utils.data.dataloader._BaseDataLoaderIter):
-                batch_sizes.add(getattr(item._index_sampler, "batch_size", None))
-        states = [state for optimizer in self.optimizers for state in optimizer.state.values()]
-        self.facts.update(
-            device=self.timer.device.type,
-            trainable_bytes=sum(self.trainable.values()),
-            frozen_bytes=count_bytes(
-                p
-                for p in parameters
-                if not (p is None or id(p) in self.trainable or torch.nn.parameter.is_lazy(p))
-            ),
-            optimizer_bytes=count_bytes(
-                filter(torch.is_tensor, torch.utils._pytree.tree_flatten(states)[0])
-            ),
-        )
-        if len(batch_sizes) == 1 and None not in batch_sizes:
-            self.facts["batch_size"] = batch_sizes.pop()
-        elif not torch._dynamo.utils.counters.get("stats"):  # Nothing has been compiled.
-            self.batch_hook = torch.nn.modules.module.register_module_forward_pre_hook(
-                lambda _, inputs: self.guard(self._observe_batch, inputs)
+        self.steps_to_skip -= 1
+        if self.watched is None:
+            # A change to all modules would make torch.compile start again.
+            is_compiled = torch._dynamo.utils.counters.get("stats")
+            self.watched = torch._dynamo.OptimizedModule if is_compiled else torch.nn.Module
+            self.counter.inputs, self.counter.entry = [], None
+            self.module_hooks.enter_context(
+                watch_calls(self.watched, "__call__", self.counter.note_call)
             )
+            return
+        self.module_hooks.close()
+        objects = find_objects()
+        weights = Weights(torch, objects, set(self.trainable.values()))
+        called = self.counter.called if self.watched is torch.nn.Module else None
+        self.facts = weights.measure(self.optimizers, called, self.timer.device)
+        self.facts.update(read_settings(objects))
+        if self.counter.inputs:
+            self.facts["input_size"] = self.counter.inputs[0][0]
+        self.models = set(map(id, weights.list_models()))
+        self.is_pipeline = bool(
+            objects["torch._PipelineStageBase"] or objects["deepspeed.PipelineEngine"]
+        )
+        # With a dispatcher, rank 0 loads the batches of all ranks.
+        self.counter.trusts_loaders = not objects["accelerate.DataLoaderDispatcher"]
         self._save_facts()
 
-    def _observe_batch(self, inputs: Any) -> None:
-        if inputs and getattr(inputs[0], "ndim", 0) and self.torch.is_grad_enabled():
-            self.batch_hook.remove()
-            self.facts["batch_size"] = len(inputs[0])
+    def _start_profiler(self) -> None:
+        self.facts["steps_before_profile"] = self.timed
+        nodes = [self.nodes[i] - self.nodes[i - 1] for i in range(1, len(self.nodes))]
+        limits = limit_profile(
+            nodes, len(self.trainable), self.steps_to_profile, may_skip=not self.is_pipeline
+        )
+        self.profiler = StepProfiler(self.torch, *limits)
+        observe = self._protect(self._observe_mode)
+        self.module_hooks.enter_context(watch_calls(self.torch.nn.Module, "train", observe))
+
+    def _stop_profiler(self) -> None:
+        profiler, self.profiler = self.profiler, None
+        if profiler is None:
+            return
+        self.module_hooks.close()
+        profiler.stop(self._path("pt.trace.json.gz"))
+        self.profiled = profiler.complete
+        self.steps_to_skip = WARMUP_STEPS  # Data loaders get ahead while the trace is written.
+        self._save_facts()
+        goes_on = self.last_step == math.inf and not self.is_finished
+        if self.rank == 0 and self.profiled and goes_on:
+            report(
+                "wrote the trace, and goes on timing steps to catch evaluations and checkpoints. "
+                "Press Ctrl-C to end the job, or use --stop next time"
+            )
 
     def _save_times(self) -> None:
-        for seconds in self.timer.collect():
-            self.table.write(f"{seconds:.7f},{self.world_size}\n")
+        for seconds, cells in self.timer.collect():
+            self.table.write(f"{seconds:.7f},{cells}\n")
 
     def _save_facts(self) -> None:
-        device = self.timer.device
-        if device.type == "cuda":
-            self.facts["peak_memory_bytes"] = self.torch.cuda.max_memory_allocated(device)
-        self._path("recording.json").write_text(json.dumps(self.facts, indent=2) + "\n")
+        facts = {"format": FORMAT, **describe_hardware(self.torch, self.timer.device), **self.facts}
+        if self.world_size == 1:
+            facts["local_world_size"] = 1
+        if self.counter.dataset_size:
+            facts["dataset_size"] = self.counter.dataset_size
+        self._path("recording.json").write_text(json.dumps(facts, indent=2) + "\n")
 
     def _finish(self) -> None:
         self.is_finished = True
+        self.hooks.close()
+        self.module_hooks.close()
         self._stop_profiler()
         self._save_times()
         self._save_facts()
@@ -388,23 +788,34 @@ def run_command(command: list[str], environment: dict[str, str]) -> int:
     return code if code >= 0 else 128 - code
 
 
-def record(command: list[str], output: str, warmup: int, steps: int) -> int:
-    """Record a command and return its exit code. Raise OSError if it cannot be started."""
-    folder = Path(output).resolve()
+def choose_folder(output: Path) -> Path:
+    """Return `output` or, if a recording is there already, a new version within it.
+
+    All nodes choose the same one, since none writes to it before all have begun to train.
+    """
+    versions = (output / f"version_{number}" for number in itertools.count(2))
+    folder = next(f for f in itertools.chain([output], versions) if not any(f.glob("rank*")))
+    if folder != output:
+        report(f"{output} already holds a recording, so this one goes to {folder}")
     folder.mkdir(parents=True, exist_ok=True)
-    if any(folder.glob("rank*")):
-        raise FileExistsError(f"{output} already holds a recording: remove it or change -o")
+    return folder
+
+
+def record(command: list[str], output: str, warmup: int, steps: int, stop: bool) -> int:
+    """Record a command and return its exit code. Raise OSError if it cannot be started."""
+    folder = choose_folder(Path(output))
+    settings = {"folder": str(folder.resolve()), "warmup": warmup, "steps": steps, "stop": stop}
     # Unlike the system's temporary folder, the output folder can be shared by several nodes.
-    with tempfile.TemporaryDirectory(prefix=".", dir=folder) as site:
+    with tempfile.TemporaryDirectory(prefix=".", dir=folder.resolve()) as site:
         shutil.copyfile(__file__, Path(site, "sitecustomize.py"))
         environment = {
             **os.environ,
             "PYTHONPATH": os.pathsep.join(filter(None, [site, os.environ.get("PYTHONPATH")])),
-            SETTINGS: json.dumps({"folder": str(folder), "warmup": warmup, "steps": steps}),
+            SETTINGS: json.dumps(settings),
         }
         code = run_command(command, environment)
     if any(folder.glob("rank*.gz")):
-        report(f"next, run `spn predict {output}`")
+        report(f"next, run `spn predict {folder}`")
     else:
         needed = warmup + TIMED_BEFORE_PROFILE + 1 + steps
         report(
@@ -419,7 +830,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Record a PyTorch training job for spn predict.")
     parser.add_argument("-o", "--output", required=True, metavar="DIR", help="folder to write")
     parser.add_argument("--warmup", type=int, default=WARMUP_STEPS, help="initial steps to skip")
-    parser.add_argument("--steps", type=int, default=PROFILED_STEPS, help="steps to profile")
+    parser.add_argument("--steps", type=int, default=PROFILED_STEPS, help="most steps to profile")
+    parser.add_argument("--stop", action="store_true", help="end the job once it is recorded")
     parser.add_argument("command", nargs="+", help="the training command, after --")
     arguments = parser.parse_args()
     if min(arguments.warmup, arguments.steps) < 1:

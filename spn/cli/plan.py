@@ -8,7 +8,6 @@ from typing import Annotated
 
 from spn.cli.codes import Code
 from spn.cli.command import Checkpoint, option
-from spn.cli.inputs import parse_duration
 from spn.cli.predict import Predict
 from spn.cli.terminal import status
 from spn.core.budget import limit
@@ -19,18 +18,17 @@ class Plan(Predict):
     """Find the cheapest way to train by a deadline, or the fastest within a budget.
 
     Searches workers, mechanism, sharding, pipeline stages, accumulation and buckets. Give the run
-    with -p batch, samples or tokens, and price per worker and hour; optionally global_batch,
-    sequence, memory, activation_memory, and lifetime (a worker's mean time to failure). Several
-    clusters and their prices are separated by commas. Exits with 1 if no plan is feasible.
+    with -p batch; steps, epochs, samples or tokens; and price per worker and hour. Optionally add
+    global_batch (by default the recorded one), sequence, memory, the model's config.json, and
+    lifetime (a worker's mean time to failure). Several clusters and their prices are separated by
+    commas. Exits with 1 if no plan is feasible.
 
     Examples:
-      spn plan recording --cluster h100-efa -p samples=500M -p price=4 --deadline 2d
+      spn plan recording --cluster h100-efa -p steps=200K -p price=4 --deadline 3days
       spn plan recording --bandwidth 25Gbps,100Gbps -p price=3,4 -p samples=1B --budget 9000
     """
 
-    deadline: Annotated[
-        float | None, option("Longest run, such as 36h or 7d.", "T", parser=parse_duration)
-    ] = None
+    deadline: Annotated[str | None, option("Longest run, such as 36h or 3days.", "T")] = None
     budget: Annotated[str | None, option("Highest cost, such as 9000 or 3M.", "X")] = None
     checkpoint: Checkpoint = None
     scheduler: Annotated[str | None, option("Dask scheduler to search on.", "ADDRESS")] = None

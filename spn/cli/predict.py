@@ -38,17 +38,22 @@ class Predict(TraceCommand):
     Mechanisms include ddp (all-reduce), zero1, zero2, zero3 (fsdp), hsdp, gpipe, 1f1b, async-ps,
     sync-ps, ssp, local-sgd and gossip. Parameters include size, bucket, accumulation, compression,
     period, bound, microbatches, delay and per_node. What the trace shows is the default for both.
-    For run time and cost, add -p batch, samples or tokens, and price per worker and hour.
+    For run time and cost, add -p batch; steps, epochs, samples or tokens; and price per worker and
+    hour. A transformer's config.json tells whether it fits in memory, even without a step time.
 
     Examples:
       spn predict trace.json.gz --workers 1..16 --bandwidth 25Gbit/s
       spn predict rank0.json rank1.json nccl-tests.txt -p bucket=5MiB -o report.html
       spn predict -p size=440MB -p per_node=4 --measured 4=533ms --measured 16=1.8s
+      spn predict config.json -p batch=2 -p sequence=4096 -p memory=80GiB --workers 8
     """
 
     files: Annotated[
         list[str] | None,
-        Argument(metavar="TRACE...", help="A folder or traces; also nccl-tests or iperf3 output."),
+        Argument(
+            metavar="TRACE...",
+            help="A folder or traces; also nccl-tests or iperf3 output, and a config.json.",
+        ),
     ] = None
     mechanism: Annotated[str | None, option("Mechanisms or model files, with commas.", "NAMES")] = (
         None
@@ -175,6 +180,9 @@ def _save(prediction: Prediction, path: str, command: str) -> list[Path]:
     from spn.viz.output import save
     from spn.viz.prediction import save_timeline
 
+    if "steps" not in prediction.measures and path.lower().endswith((".spn", ".json")):
+        message = f"cannot write {path}: a model or a timeline needs the time of a step"
+        raise make_error(DataError, "E0840", message, help="give a recording or -p compute=TIME")
     if path.endswith(".spn"):
         return prediction.focus.export(path)
     if path.lower().endswith(".json"):

@@ -15,19 +15,23 @@ from spn.recorder import PROFILED_STEPS, WARMUP_STEPS, record
 class Record(Command):
     """Record a PyTorch training job for spn predict, without changing its script.
 
-    Profiles a few optimizer steps, times up to 500 others, and measures the parameters, optimizer
-    state, batch and device memory. The job runs until it ends or you press Ctrl-C, and its exit
-    code is passed on. Where spn is not installed, run a copy of the file spn/recorder.py.
+    Profiles a few training steps, counts the time, samples and tokens of up to 10,000 others, and
+    measures the parameters, optimizer state and device memory. Without --stop, the job runs until
+    it ends or you press Ctrl-C, and its exit code is passed on. Where spn is not installed, run a
+    copy of the file spn/recorder.py. The recorder is tested on CPUs; CUDA remains untested.
 
     Examples:
       spn record -o run -- python train.py
-      spn record -o run --steps 20 -- torchrun train.py
+      spn record -o run --stop -- torchrun train.py
     """
 
     command: Annotated[list[str], Argument(metavar="-- COMMAND...", help="The training command.")]
     folder: Annotated[str, option("Folder for the recording.", "DIR", "-o", "--output")]
     warmup: Annotated[int, option("Initial steps to skip.", "N", min=1)] = WARMUP_STEPS
-    steps: Annotated[int, option("Steps to profile.", "N", min=1)] = PROFILED_STEPS
+    steps: Annotated[
+        int, option("Most steps to profile; a large model gets fewer.", "N", min=1)
+    ] = PROFILED_STEPS
+    stop: Annotated[bool, option("End the job once it is recorded, after about 60 steps.")] = False
 
     def run(self) -> int:
-        return record(self.command, self.folder, self.warmup, self.steps)
+        return record(self.command, self.folder, self.warmup, self.steps, self.stop)

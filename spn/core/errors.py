@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from spn.core.source import Span, line_at, position
 
 MAX_LINE_LENGTH = 400  # characters of a source line that a message shows
 MAX_REASONS = 100  # why a method does not apply; a large net can have one for each transition
+
+MAX_LISTED_NAMES = 20  # as alternatives to an unknown one
 
 
 class Severity(StrEnum):
@@ -147,10 +149,19 @@ def closest_match(name: str, names: Iterable[str]) -> str | None:
 
 
 def suggest(name: str, names: Iterable[str]) -> str:
-    """Return help for an unknown name: the closest match, or else the alternatives."""
+    """Return help for an unknown name: the closest match, or else a few alternatives."""
     candidates = list(dict.fromkeys(names))
-    match = closest_match(name, candidates)
-    return f"did you mean {match}?" if match else f"available: {', '.join(candidates) or 'none'}"
+    if match := closest_match(name, candidates):
+        return f"did you mean {match}?"
+    if len(candidates) > MAX_LISTED_NAMES:
+        nearest = difflib.get_close_matches(name, candidates, n=5, cutoff=0)
+        return f"the nearest names are {', '.join(nearest)}"
+    return f"available: {', '.join(candidates) or 'none'}"
+
+
+def hide_location(error: SpnError) -> SpnError:
+    """Return an error without its line of source, for a reader who did not write that line."""
+    return type(error)(*(replace(d, span=None, label="") for d in error.diagnostics))
 
 
 def render(diagnostic: Diagnostic) -> str:

@@ -251,3 +251,11 @@ def format_fractions(values: Mapping[str, object]) -> dict[str, str]:
         for name, x in values.items()
         if isinstance(x, Fraction) and max(abs(x.numerator), x.denominator) < 10**4000
     }
+
+
+def format_memory(size: float) -> str:
+    """Format bytes in the binary units in which devices report their memory, such as 79.2 GiB."""
+    for unit, length in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
+        if size >= length:
+            return f"{float(f'{size / length:.3g}'):,g} {unit}"
+    return f"{size:.0f} B"

@@ -62,3 +62,11 @@ MIN_CONTENTION = 0.03  # A job below it hardly uses its device.
 
 # The layers of a job whose own are unknown, as many as BERT-base and the smallest GPT-2 have.
 COARSE_LAYERS = 12
+
+# The width of a transformer relative to its depth, which gives the size of a layer if the shape is
+# unknown. GPT-3 has 12,288 / 96, and Llama has 4,096 / 32 and 16,384 / 126.
+WIDTH_PER_LAYER = 128
+
+# The share of a device that has to stay free for a job to fit. Estimates are off by up to a tenth,
+# and in the A100 runs of docs/validation.md the driver needed at least 6 % more than the tensors.
+HEADROOM = 0.15

@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import Path
 
 from spn.core import resources
-from spn.core.errors import ModelError, make_error, suggest
+from spn.core.errors import ModelError, hide_location, make_error, suggest
 from spn.core.model import FileSetting, Model
 from spn.core.source import Source, Span
 from spn.io.loading import Files, Setting, get_definition, open_source, parse
@@ -221,12 +221,12 @@ def _read_defaults(mechanism: Mechanism, /, **params: float) -> dict[str, float]
 
 def is_from_library(span: Span) -> bool:
     """Return whether some text is in a file of ``library/``, or in a copy of one."""
-    return span.source.text in _read_library()
+    return span.source.text in _read_folders("library")
 
 
 @cache
-def _read_library() -> frozenset[str]:
-    files = (resources.folder("models") / "library").glob("*.spn")
+def _read_folders(*names: str) -> frozenset[str]:
+    files = (f for name in names for f in (resources.folder("models") / name).glob("*.spn"))
     return frozenset(open_source(file)[0].text for file in files)
 
 
@@ -236,7 +236,18 @@ def _load_source(source: Source, base: Path, serial: int, /, **params: Setting) 
     The `serial` number tells requests apart, because imported files may change between them.
     """
     load = _load_cached if _are_literal(params.values()) else _load_cached.__wrapped__
-    return load(source, base, serial, **params)
+    try:
+        return load(source, base, serial, **params)
+    except ModelError as error:
+        # Such a message names the value that is out of range, which is all that the user can change.
+        first = error.diagnostics[0]
+        if (
+            first.code == "E0401"
+            and first.span
+            and first.span.source.text in _read_folders("library", "sgd")
+        ):
+            raise hide_location(error) from None
+        raise
 
 
 @lru_cache(maxsize=8, typed=True)

@@ -19,6 +19,7 @@ from spn.sgd.model.configuration import Configuration
 from spn.sgd.planning.result import Recommendation, describe_plan
 from spn.sgd.prediction.breakdown import can_unfold
 from spn.sgd.prediction.result import Prediction, find_cost, find_rate
+from spn.sgd.prediction.verdicts import MemoryPrediction
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series
@@ -49,6 +50,8 @@ def _focus_time(prediction: Prediction) -> float:
 
 def list_charts(prediction: Prediction) -> list[Chart]:
     """Return the charts that the rows allow, the most telling first."""
+    if isinstance(prediction, MemoryPrediction):
+        return [_memory_chart(prediction)]
     charts = []
     if isinstance(prediction, Recommendation) and len(prediction.rows) > 1:
         charts.append(_front_chart(prediction))
@@ -96,6 +99,24 @@ def _scaling_chart(prediction: Prediction) -> Chart:
         title="Predicted throughput with 90 % intervals",
         x=Axis(title="workers", whole=True, low=0),
         y=Axis(title=f"{unit}, all workers", low=0),
+        series=tuple(series),
+    )
+
+
+def _memory_chart(prediction: MemoryPrediction) -> Chart:
+    curves: dict[str, dict[int, float]] = defaultdict(dict)
+    for row in prediction.rows:
+        if memory := row.measures.get("memory"):
+            name = ", ".join(filter(None, (row.coordinates["mechanism"], memory.note)))
+            curves[name][row.coordinates["workers"]] = memory.value / 2**30
+    series = [Series(name=name, x=tuple(x), y=tuple(x.values())) for name, x in curves.items()]
+    if prediction.capacity < math.inf:
+        limit = (prediction.capacity / 2**30,) * len(series[0].x)
+        series.append(Series(name="device", x=series[0].x, y=limit, kind="ideal"))
+    return Chart(
+        title="Peak memory per device",
+        x=Axis(title="workers", whole=True, log=True),
+        y=Axis(title="memory [GiB]", low=0),
         series=tuple(series),
     )
 

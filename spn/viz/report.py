@@ -74,6 +74,8 @@ def build_report(
 
 def build_prediction_report(prediction: Prediction, command: str) -> Document:
     """Assemble the answer, its charts, timelines and the net."""
+    if "steps" not in prediction.measures:  # Its net would show the library's example times.
+        return build_report(prediction, [], command, title="Memory", charts=list_charts(prediction))
     is_plan = isinstance(prediction, Recommendation)
     return build_report(
         prediction,

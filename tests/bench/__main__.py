@@ -150,6 +150,25 @@ def measure_predictions(trees):
         yield [label, *format_cells([seconds], len(trees)), f"{memory:.0f}"]
 
 
+def measure_recorder(trees):
+    """Yield what recording adds to a job, if SPN_TORCH_PYTHON has PyTorch and transformers."""
+    python = os.environ.get("SPN_TORCH_PYTHON")
+    for accumulation in (1, 16) if python else ():
+        job = [HERE / "deep_job.py", accumulation]
+        options = {"python": python, "OMP_NUM_THREADS": "1"}
+        plain = json.loads(run("", *job, **options)[1])
+        added = []
+        # Earlier versions profile every pass, so their cost grows with the accumulation.
+        for tree in trees if accumulation == 1 else [ROOT]:
+            with tempfile.TemporaryDirectory() as folder:
+                output = run(
+                    "", tree / "spn/recorder.py", "-o", folder, "--", python, *job, **options
+                )[1]
+            added.append([x - y for x, y in zip(json.loads(output), plain, strict=True)])
+        for label, *values in zip(("peak, MB", "at the end, MB", "stall, s"), *added, strict=True):
+            yield [f"accumulation {accumulation}, {label}", *format_cells(values, len(trees))]
+
+
 def format_cells(values, checkouts):
     """Return one cell per checkout, and their ratio if there are two."""
     values = [*values, math.nan][:checkouts]
@@ -172,7 +191,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", nargs=2, metavar=("LABEL", "CHECKOUT"), help="add a column")
     parser.add_argument("--no-install", action="store_true", help="skip the fresh installation")
-    parser.add_argument("--predictions", action="store_true", help="only print spn predict's times")
+    parser.add_argument(
+        "--predictions", action="store_true", help="only print the costs of predict and record"
+    )
     options = parser.parse_args()
     trees = {"this version": ROOT}
     if options.baseline:
@@ -187,6 +208,9 @@ def main():
         "trace `plain_trace.json.gz` with 2, 4 and 8 workers at 1 Gbit/s. The last column is the peak memory",
         "of this version. A dash marks a prediction that did not converge.\n",
         *format_table(["prediction", *columns, "MB"], measure_predictions(trees.values())),
+        "\n## Recording\n",
+        "What `spn record` adds to the host memory and to the longest step of a Llama with 32 layers.\n",
+        *format_table(["cost", *columns], measure_recorder(trees.values())),
         "\n## Solvers and simulator\n",
         "Commands are whole processes in wall-clock time, and rates are per CPU second. Kanban 5 has",
         "2,546,432 markings.\n",

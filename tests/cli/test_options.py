@@ -29,6 +29,7 @@ PRINTED_BY = {
     "experiments": SOLVING,
     "io": "export",
     "sgd": "predict",
+    "sgd/prediction/frameworks": "",  # These are the flags of launchers.
     "sgd/calibrate": "calibrate",
     "simulation/history": "simulate",
     "simulation/timeline": "simulate",

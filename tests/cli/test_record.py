@@ -4,6 +4,7 @@ import gzip
 import json
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -37,10 +38,64 @@ def test_exit_code_and_existing_sitecustomize(spn, tmp_path, monkeypatch):
 def test_invalid_input(spn):
     shutil.copytree(RECORDING, "run")
     assert spn("record", "-o", "new", "--", "no-such-program").code == 2
-    assert "already holds" in spn("record", "-o", "run", "--", "python").err
     assert "not a log" in spn("calibrate", "run/rank0.steps.csv", "--step-time", "1s").err
     Path("run/rank0.recording.json").write_text("{")
     assert "damaged" in spn("trace", "run").err
+
+
+def test_a_used_folder_is_kept_and_the_job_runs(spn):
+    shutil.copytree(RECORDING, "run")
+    done = spn("record", "-o", "run", "--", sys.executable, "-c", "exit(7)")
+    assert done.code == 7 and "version_2" in done.err
+    assert all(Path("run", f.name).read_bytes() == f.read_bytes() for f in RECORDING.iterdir())
+
+
+def count_steps(folder, times, samples=16, **facts):
+    """Give the trace, which has two passes per step, these unprofiled steps from step 2 on."""
+    shutil.copy(TRACE, folder)
+    rows = [f"{time},{k},{samples},{10 * samples}" for k, time in enumerate(times, start=2)]
+    (folder / "rank0.steps.csv").write_text("\n".join(["duration_s,step,samples,tokens", *rows]))
+    (folder / "rank0.recording.json").write_text(json.dumps({"format": 2, **facts}))
+    return partial(predict, folder, seed=1, explain=False, workers=1, bandwidth="1 TB/s")
+
+
+def test_counts_settings_and_given_values(tmp_path):
+    counted = count_steps(tmp_path, [0.1] * 30, samples=64)()
+    assert counted["tokens_per_second"] == pytest.approx([6400], rel=1e-4)
+    assert not counted.count.disagreement
+    ask = count_steps(tmp_path, [0.1] * 30, samples=64, batch_size=8, accumulation=2)
+    assert "give -p batch=32" in str(ask())
+    given = ask(params={"batch": 32})
+    assert given["global_batch"] == [64] and not given.count.disagreement
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("epoch", "pauses"), [(800, 100), (8000, 500)])
+def test_pauses_follow_the_steps_or_the_epochs(tmp_path, epoch, pauses):
+    ask = count_steps(tmp_path, ([0.1] * 49 + [3.1]) * 2 + [0.1] * 30, dataset_size=epoch)
+    seconds = 0.1 * 100 * epoch / 32 + 3 * pauses
+    assert ask(workers=2, params={"epochs": 100})["duration"] == pytest.approx([seconds], rel=1e-3)
+
+
+@pytest.mark.slow
+def test_variation_comes_from_the_timed_steps(tmp_path):
+    """The longest of 7 uniform times has the quantile 7 / 8. 2 % is four standard errors."""
+    times = np.random.default_rng(1).permutation(np.linspace(0.1, 0.14, 1000))
+    table = count_steps(tmp_path, times)(workers=7)
+    assert table["step_time"] == pytest.approx([0.135], rel=0.02)
+    assert "extrapolated" not in str(table)
+
+
+@pytest.mark.slow
+def test_a_gpu_recording_gives_the_nodes_and_the_verdict(tmp_path):
+    for rank, file in enumerate(write_job(tmp_path, 2)):
+        file.rename(tmp_path / f"rank{rank}.pt.trace.json")
+    memory = {"capacity_bytes": 10 * 2**30, "peak_memory_bytes": 9 * 2**30}
+    add_recording(tmp_path, [0.29] * 20, device="cuda", local_world_size=2, **memory)
+    data = predict(tmp_path, workers=2, seed=1, explain=False).to_dict()
+    assert {a["name"]: a["value"] for a in data["assumptions"]}["per_node"] == 2
+    assert data["rows"][0]["memory"] == pytest.approx(9 * 2**30)
+    assert data["rows"][0]["memory_verdict"] == "tight"
 
 
 def test_cuda_steps_are_timed_on_the_device_without_waiting():
@@ -58,11 +113,11 @@ def test_cuda_steps_are_timed_on_the_device_without_waiting():
 
     device = SimpleNamespace(type="cuda", time=40)
     timer = StepTimer(SimpleNamespace(Event=Event, current_stream=id), device)
-    timer.add_step(timer.now())
-    timer.add_step(timer.now())
-    assert timer.collect() == [0.03]
+    timer.add_step(timer.now(), "first")
+    timer.add_step(timer.now(), "second")
+    assert timer.collect() == [(0.03, "first")]
     device.time = 80
-    assert timer.collect() == [0.05]
+    assert timer.collect() == [(0.05, "second")]
 
 
 def test_overhead_is_removed_and_reported(spn):

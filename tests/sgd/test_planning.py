@@ -63,22 +63,6 @@ def test_invalid_terms(params, message):
         predict(JOB | params, workers=4)
 
 
-def test_memory_follows_the_sharding():
-    """Mixed-precision Adam has 2 + 2 + 12 bytes per parameter (Rajbhandari et al., figure 1)."""
-    table = predict(LARGE | {"per_node": 4}, workers=8, mechanism="ddp,zero1,zero2,zero3,hsdp")
-    assert table["memory"] == pytest.approx([128e9, 44e9, 30e9, 16e9, 32e9])
-    assert "lower bound" in str(table)
-
-
-def test_memory_follows_the_microbatches_in_flight():
-    table = predict(
-        LARGE | {"peak_memory": "132 GB", "batch": 1, "global_batch": 8},
-        workers=4,
-        mechanism="1f1b,gpipe",
-    )
-    assert table["memory"] == pytest.approx([36e9, 40e9])
-
-
 @pytest.mark.parametrize(("memory", "fits"), [("40 GB", False), ("200 GB", True)])
 def test_advice_fits_in_memory(memory, fits):
     params = LARGE | {"memory": memory, "activation_memory": "5 GB"}
@@ -152,7 +136,8 @@ def test_search_agrees_with_exhaustive_evaluation(bandwidth, memory, spread):
     tables = [
         predict(job | own, mechanism=names, workers=8, bandwidth=bandwidth) for names, own in cases
     ]
-    best = min(r.result["duration"] for t in tables for r in t.rows if r.result["memory"] <= memory)
+    rows = [row for table in tables for row in table.to_dict()["rows"]]
+    best = min(row["duration"] for row in rows if row["memory_verdict"] == "fits")
     assert found["best"]["duration"] == pytest.approx(best, rel=0.025 if spread else 1e-6)
     assert found["search"]["simulated"] < found["search"]["candidates"]
 
@@ -164,7 +149,7 @@ def test_only_recorded_batches_are_used(tmp_path):
     file.write_text(
         json.dumps(json.loads(file.read_text()) | {"batch_size": 16, "peak_memory_bytes": 10**10})
     )
-    for memory, batch in (("11 GB", 16), ("9 GB", 8)):
+    for memory, batch in (("12 GB", 16), ("9 GB", 8)):
         params = {"samples": 1000, "global_batch": 32, "memory": memory}
         assert (
             plan(params, TRACES / "recording", larger, deadline=1e6, workers=1)["best"]["batch"]
@@ -200,18 +185,77 @@ def test_the_search_goes_as_far_as_the_global_batch_allows():
     assert best["step_time"] == pytest.approx(0.5 + 0.8 * 4095 / 4096)
 
 
-def test_a_peak_below_the_assumed_state_is_rejected():
-    """Pure bf16 Adam keeps 32 GB instead of 96 GB, which leaves 10 GB of activations."""
-    params = LARGE | {"peak_memory": "74 GB"}
-    with pytest.raises(SpnError, match="optimizer_memory"):
-        predict(params, workers=8)
-    table = predict(params | {"optimizer_memory": "32 GB"}, workers=8, mechanism="zero1")
-    assert table["memory"] == pytest.approx([(16 + 16 + 4 + 10) * 1e9])
-
-
-def test_a_recording_does_not_stand_for_another_model_or_batch():
+def test_a_recording_does_not_stand_for_another_model():
     table = predict({"parameters": "8B", "dtype": "bf16"}, TRACES / "recording", workers=1)
-    assert table["memory"] == pytest.approx([16 * 8e9])
+    assert table["memory"] == pytest.approx([20 * 8e9])
     assert "do not grow with parameters" in str(table)
-    with pytest.raises(SpnError, match="for a batch of 8"):
-        predict({"batch": 32}, TRACES / "recording", workers=1)
+
+
+@pytest.mark.parametrize(
+    ("length", "seconds"),
+    [
+        ({"steps": "1K"}, 900),
+        ({"epochs": 2.5, "samples": 4800}, 250 * 0.9),
+        ({"steps": 1000, "pause": "2minutes", "pause_every": 100}, 900 + 1200),
+    ],
+)
+def test_length_of_a_run(length, seconds):
+    assert predict(JOB | length, workers=2)["duration"] == pytest.approx([seconds])
+
+
+@pytest.mark.parametrize(
+    ("text", "samples"), [("4M tokens", 1024), ("0.5Mtokens", 128), ("4096000 tokens", 1000)]
+)
+def test_global_batch_in_tokens(text, samples):
+    table = predict(JOB | {"batch": 2, "sequence": 4096, "global_batch": text}, workers=1)
+    assert table["global_batch"] == [samples]
+
+
+@pytest.mark.parametrize(
+    ("params", "message"),
+    [
+        ({"global_batch": "4M", "sequence": 4096}, "global_batch counts samples"),
+        ({"global_batch": "9.6M"}, "global_batch of 9,600,000 samples needs over"),
+        ({"compression": 2}, "compression = 2 is outside"),
+        ({"batch": 0}, "batch = 0 is outside"),
+        ({"epochs": 3}, "size of one epoch"),
+        ({"gradient_checkpointing": True}, "did you mean recompute"),
+        ({"lr": 1}, r"nearest names are (\w+, ){4}\w+$"),
+    ],
+)
+def test_errors_name_the_input(params, message):
+    with pytest.raises(SpnError, match=message) as raised:
+        predict(JOB | params, workers=4)
+    assert raised.value.diagnostics[0].span is None
+
+
+@pytest.mark.slow
+def test_a_plan_keeps_the_recorded_batch_and_ends_with_its_settings():
+    """The recording has two passes of 8 samples."""
+    params = {"steps": 1000, "price": 1, "per_node": 2}
+    plans = spn.plan(TRACES / "recording", params=params, budget=1e6, mechanism="ddp", **QUICK)
+    assert set(plans["global_batch"]) == {16}
+    settings = {
+        "nodes": 1,
+        "processes per node": 2,
+        "micro-batch": 8,
+        "accumulation": 1,
+        "sharding": "none",
+    }
+    assert settings.items() <= plans.launch.values.items()
+    assert str(plans).endswith("DistributedDataParallel")
+    grown = plan(
+        {"samples": 1000, "accumulation": 2}, TRACES / "recording", deadline="3days", workers=4
+    )
+    assert grown["best"]["global_batch"] == 64
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("deadline", "mechanism", "verdict"), [("1week", "fsdp", "fits"), (2500, "zero1", "tight")]
+)
+def test_a_tight_plan_is_the_last_resort(deadline, mechanism, verdict):
+    """zero1 needs 48 GB and sends 28 GB in a step, which takes 22.4 s; fsdp sends 42 GB."""
+    params = LARGE | {"batch": 1, "samples": 800, "activation_memory": 1e9, "memory": 50e9}
+    best = plan(params, deadline=deadline, workers=8, mechanism="zero1,fsdp")["best"]
+    assert (best["mechanism"], best["memory_verdict"]) == (mechanism, verdict)

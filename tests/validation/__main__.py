@@ -13,7 +13,16 @@ from pathlib import Path
 import numpy as np
 
 import spn
-from tests.validation import gpu, plans, public_models, published, reading, recordings, scaling
+from tests.validation import (
+    gpu,
+    memory,
+    plans,
+    public_models,
+    published,
+    reading,
+    recordings,
+    scaling,
+)
 from tests.validation.recordings import cluster_series
 
 HERE = Path(__file__).parent
@@ -174,6 +183,8 @@ SECTIONS["collectives"] = lambda: table(
     *gpu.score_collectives(published.DATA / "nccl_allreduce_gh200.csv")
 )
 SECTIONS["layouts"] = lambda: table(*plans.tabulate_errors())
+SECTIONS["memory"] = lambda: table(*memory.tabulate_errors())
+SECTIONS["verdicts"] = lambda: table(*memory.tabulate_verdicts())
 SECTIONS["choices"] = lambda: table(*plans.tabulate_choices())
 SECTIONS["published"] = published.render
 SECTIONS["models"] = public_models.render

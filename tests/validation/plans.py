@@ -1,4 +1,4 @@
-"""Step times, memory and choices of spn predict and spn plan against measured sweeps."""
+"""Step times and choices of spn predict and spn plan against measured sweeps."""
 
 import csv
 import math
@@ -8,7 +8,7 @@ from types import SimpleNamespace as Run
 import numpy as np
 
 import spn
-from tests.validation.published import like, read_table
+from tests.validation.published import read_table
 from tests.validation.recordings import DATA
 
 QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
@@ -56,64 +56,17 @@ def describe_sailor(run):
 
 def compare_sailor():
     """Yield a title, and the measured, predicted and baseline values."""
-    reserved = None
-    runs = read_table("sailor_plans_gh200.csv")
-    for run in runs:
+    for run in read_table("sailor_plans_gh200.csv"):
         params, stages = describe_sailor(run)
-        params["reserved_memory"] = reserved or 0
         row = predict_row("1f1b", 4 * run.nodes, params, cluster="gh200-slingshot")
         passes = run.global_batch / run.micro_batch / run.dp
         formula = stages.sum() + (passes - 1) * stages.max()
         yield "Sailor, step time", run.step_s, row.step_time, formula
-        if reserved is None:
-            reserved = run.memory_bytes - row.memory
-        else:
-            baseline = runs[0].memory_bytes * run.micro_batch / run.pp
-            yield "Sailor, memory", run.memory_bytes, row.memory, baseline
-
-
-def scale_memory(sizes, peak, factor, mechanism, workers):
-    """Predict from the peak on one device, with `factor` times its batch."""
-    params = {"compute": 1, **sizes}
-    activations = (peak - predict_row("ddp", 1, params).memory) * factor
-    return predict_row(mechanism, workers, params | {"activation_memory": activations}).memory
-
-
-def compare_memory():
-    mechanisms = {"fsdp_full_shard": "fsdp", "fsdp_shard_grad_op": "zero2"}
-    for run in read_table("memory_ddp_fsdp_l40s.csv"):
-        if not run.peak_gib:
-            continue
-        sizes = {"parameters": run.parameters, "dtype": "fp32"}
-        for title, columns in (("smallest batch", ""), ("same batch", "batch_per_gpu")):
-            if (first := like(run, f"model {columns}")) is not run:
-                peak = first.peak_gib * 2**30
-                factor = run.batch_per_gpu / first.batch_per_gpu
-                memory = scale_memory(
-                    sizes, peak, factor, mechanisms.get(run.mechanism, "ddp"), run.gpus
-                )
-                yield f"L40S, memory, from the {title}", run.peak_gib * 2**30, memory, peak * factor
-    for run in read_table("memory_fsdp_finetuning_a100.csv"):
-        first = like(run, "model tuning")
-        if first is run or not (run.peak_bytes and first.peak_bytes):
-            continue
-        # Between steps, a device holds the weights and Adam's two moments. Adapters are negligible.
-        sizes = {"size": first.allocated_bytes / 3}
-        if run.tuning == "lora":
-            sizes = {"size": 1, "weights": first.allocated_bytes}
-        factor = run.batch_per_gpu / first.batch_per_gpu
-        memory = scale_memory(sizes, first.peak_bytes, factor, "fsdp", run.gpus)
-        yield (
-            f"A100, memory, {run.tuning} tuning",
-            run.peak_bytes,
-            memory,
-            first.peak_bytes * factor,
-        )
 
 
 def tabulate_errors():
     rows = []
-    for group in group_by([*compare_sailor(), *compare_memory()], lambda row: row[0]):
+    for group in group_by(compare_sailor(), lambda row: row[0]):
         measured, *estimates = np.transpose([row[1:] for row in group])
         ours, baseline = estimates / measured - 1
         errors = (

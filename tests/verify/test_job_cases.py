@@ -11,13 +11,9 @@ from spn.cli.main import main
 
 FOLDER = Path(os.environ.get("SPN_JOB_CASES", Path(__file__).parents[3] / "shared/cases/jobs"))
 CASES = sorted({file.parent.name for file in FOLDER.glob("*/case.json")})
-PLANNING = (
-    "steady-language-model",
-    "fit-within-one-node",
-    "link-given-by-its-rate",
-    "measured-tokens-per-second",
-)
-CASES += [f"../planning/{name}" for name in PLANNING if (FOLDER / "../planning" / name).exists()]
+CASES += sorted(f"../planning/{f.parent.name}" for f in FOLDER.glob("../planning/*/case.json"))
+# These leave a value open, for which the error must ask.
+AMBIGUOUS = ("../planning/global-batch-in-tokens", "../planning/log-with-global-batch")
 
 
 def list_strings(data):
@@ -33,7 +29,13 @@ def list_strings(data):
 def test_case(name, monkeypatch, capsys):
     monkeypatch.chdir(FOLDER / name)
     case = json.loads(Path("case.json").read_text())
-    assert main([*case["command"], "--json", "--seed", "1"]) == 0
+    command = [*case["command"], "--json", "--seed", "1"]
+    if name in AMBIGUOUS:
+        assert main(command) == 2
+        assert re.search(case["or_warned"], "".join(capsys.readouterr()), re.I)
+        command = [word.replace("=4M", "=4Mtokens") for word in command]
+        command += ["--layout=data=8"] if "train.log" in command else []
+    assert main(command) == 0
     data = json.loads(capsys.readouterr().out)
     text = "\n".join(list_strings(data))
     assert all(re.search(pattern, text, re.I) for pattern in case.get("says", ()))
@@ -46,10 +48,11 @@ def test_case(name, monkeypatch, capsys):
         "any:seconds": first.get("duration"),
         "step_time:8 slow": first["step_time"],
         "step_time:8 fast": data["rows"][-1]["step_time"],
-        "row:step_time": data["rows"][-1]["step_time"],
+        **{f"row:{key}": value for key, value in data["rows"][-1].items()},
+        **{f"best:{key}": value for key, value in data.get("best", {}).items()},
         "best_gain": max((change["gain"] for change in data["changes"]), default=0),
     }
-    for key, (low, high) in case["values"].items():
+    for key, (low, high) in case.get("values", {}).items():
         # These two cannot be answered from their inputs, so the output must say why.
         if name in ("profiler-overhead", "assumed-variation-listed"):
             assert re.search(case["or_told"], text, re.I)

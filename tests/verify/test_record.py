@@ -12,10 +12,11 @@ import pytest
 
 import spn
 from spn import recorder
+from spn.sgd.job.transformer import CHECKED_TYPES
 
 PYTHON = os.environ.get("SPN_TORCH_PYTHON", sys.executable)
 SCRIPT = Path(__file__).with_name("training_job.py")
-TORCHRUN = ("-m", "torch.distributed.run", "--nproc-per-node=2")
+TORCHRUN = ("-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2")
 TRAINABLE = 4 * (33 * 64 + 65)
 
 
@@ -30,6 +31,9 @@ def cluster(tmp_path, monkeypatch):
     require("torch")
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("PYTHONPATH", raising=False)
+    monkeypatch.setenv(
+        "PATH", str(Path(PYTHON).parent), prepend=os.pathsep
+    )  # DeepSpeed needs ninja.
     monkeypatch.setenv("OMP_NUM_THREADS", "1")
     shutil.copy(recorder.__file__, tmp_path)
 
@@ -55,7 +59,7 @@ def check_recording(steps=10, workers=1):
     assert facts["trainable_bytes"] == TRAINABLE
     assert facts["frozen_bytes"] == 4 * 17 * 32
     assert facts["optimizer_bytes"] == 2 * TRAINABLE + 4 * 4  # two moments, and four counters
-    assert facts["batch_size"] == 8
+    assert spn.read_profile("run").recording.batch == 8
     assert len(os.listdir("run")) == 3 * workers
     parameters = spn.calibrate("run", warmup=0).parameters
     assert parameters["accumulation"] == 2
@@ -104,3 +108,118 @@ def test_end_before_profiling():
 
 def test_failure_does_not_stop_training():
     assert "training continues" in record("lose-folder").stderr
+
+
+def test_stop_and_record_again():
+    command = [
+        PYTHON,
+        "recorder.py",
+        "-o",
+        "run",
+        "--stop",
+        "--steps=3",
+        "--",
+        PYTHON,
+        *TORCHRUN,
+        SCRIPT,
+        "ddp",
+    ]
+    for folder in ("run", "run/version_2"):
+        done = run(*command)
+        assert done.returncode == 0, done.stderr
+        assert len(json.loads(re.search(r"losses (\[.*\])", done.stdout)[1])) == 2 * 53
+        assert len(spn.read_profile(folder).steps) == 2 * 3
+
+
+def record_language_model(features, workers):
+    """Record the job, and return the samples per second that it counted itself."""
+    for package in {"transformers", *features.split()} & {
+        "transformers",
+        "accelerate",
+        "lightning",
+        "deepspeed",
+    }:
+        require(package)
+    launcher = TORCHRUN if workers > 1 else ()
+    script = SCRIPT.with_name("language_job.py")
+    done = run(
+        PYTHON, "recorder.py", "-o", "run", "--", PYTHON, *launcher, script, *features.split()
+    )
+    assert done.returncode == 0, done.stderr
+    return float(re.search(r"samples/s (\S+)", done.stdout)[1])
+
+
+LLAMA = 115_008  # parameters, of which the feed-forward layers have 49,152
+
+
+@pytest.mark.parametrize(
+    ("features", "workers", "mechanism", "global_batch", "memory"),
+    [
+        # The update holds 4 bytes for each of weights, gradients, two moments and temporaries.
+        ("loop average evaluate", 1, "all-reduce", 8, 24 * LLAMA),
+        ("gan", 1, "all-reduce", 4, 20 * (LLAMA + 257)),
+        ("loop fsdp many-passes", 2, "fsdp", 64, 10 * LLAMA),
+        ("loop fsdp-1", 2, "fsdp", 16, 10 * LLAMA),
+        ("loop tensor", 2, "all-reduce", 8, 20 * (LLAMA - 49_152 // 2)),
+        ("trainer", 2, "all-reduce", 16, 20 * LLAMA),  # with buckets, and fused
+        ("accelerate", 1, "all-reduce", 8, 20 * LLAMA),
+        ("accelerate dispatch", 2, "all-reduce", 16, 24 * LLAMA),
+        ("lightning average many-passes", 2, "all-reduce", 64, 28 * LLAMA),
+        ("deepspeed", 2, "zero2", 16, 11 * LLAMA),
+        ("deepspeed stage-3", 2, "fsdp", 16, 10 * LLAMA),
+    ],
+)
+def test_the_model_reproduces_the_jobs_own_count(
+    features, workers, mechanism, global_batch, memory
+):
+    """The job counts its later steps, so this needs a machine whose load is steady."""
+    counted = record_language_model(features, workers)
+    table = spn.predict("run", workers=workers, params={"samples": 1e6}, seed=1, explain=False)
+    (row,) = table.to_dict()["rows"]
+    print(f"{features}: {counted:.1f} counted, {1e6 / row['duration']:.1f} predicted")
+    assert (row["mechanism"], row["global_batch"]) == (mechanism, global_batch)
+    assert 1e6 / row["duration"] == pytest.approx(counted, rel=0.1)
+    assert row["tokens_per_second"] == pytest.approx(32 * row["samples_per_second"])
+    assert row["update_memory"] == pytest.approx(memory, rel=1e-3)
+    assert not table.job.frozen
+
+
+def test_skipped_passes_keep_their_exchanges():
+    """Each of 8 passes sends all gradients, which takes 10 s on this link."""
+    record_language_model("loop many-passes", 2)
+    assert "SkippedPasses#6" in spn.read_trace("run").operations
+    table = spn.predict("run", workers=2, bandwidth=4 * LLAMA / 10, seed=1)
+    assert table["step_time"] == pytest.approx([80], rel=0.02)
+    change = next(c for c in table.changes if c.kind == "setting")
+    assert change.setting == "no_sync()" and change.gain == pytest.approx(7, rel=0.1)
+
+
+def ask_transformers(*arguments):
+    require("transformers")
+    return json.loads(run(PYTHON, SCRIPT.with_name("transformer_sizes.py"), *arguments).stdout)
+
+
+def test_parameters_of_each_checked_architecture():
+    for kind, parameters in ask_transformers("parameters", *CHECKED_TYPES).items():
+        table = spn.predict(kind, workers=1, mechanism="ddp", params={"dtype": "fp32"})
+        assert table["memory"] == pytest.approx([20 * parameters], rel=0.01), kind
+
+
+@pytest.mark.parametrize(
+    ("kind", "dtype"), [("llama", "float32"), ("llama", "bfloat16"), ("gpt_neox", "bfloat16")]
+)
+def test_activations_against_the_allocator(kind, dtype):
+    """They have to be within the headroom of a verdict."""
+    for recompute, measured in zip(
+        (False, True), ask_transformers("activations", kind, dtype), strict=True
+    ):
+        params = {"dtype": dtype, "batch": 8, "sequence": 128, "recompute": recompute}
+        table = spn.predict(
+            kind,
+            workers=1,
+            mechanism="ddp",
+            params=params | {"accumulation": 2, "update_memory": 0},
+        )
+        assert table["backward_memory"][0] - table["update_memory"][0] == pytest.approx(
+            measured, rel=0.15
+        )

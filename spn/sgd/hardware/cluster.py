@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import tomllib
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -12,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, make_error, suggest
+from spn.core.errors import DataError, ModelError, SpnError, hide_location, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import quantity
 from spn.core.model import Parameter
@@ -22,6 +23,13 @@ from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
 
 CURVE_SIZES = 2.0 ** np.arange(1, 33)  # bytes, as in models/library/network.spn
 DEFAULT_LOCAL_BANDWIDTH = 100e9  # bytes/s, likewise
+_TIME_WORDS = {
+    "sec|second": "s",
+    "min|minute": "min",
+    "hr|hour": "h",
+    "day": "d",
+    "w|week": "* 7 d",
+}
 _FIELDS = ("source", "memory", "contention", "node", "network")
 _LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark")
 
@@ -281,4 +289,11 @@ def parse_quantity(value: Setting, name: str, kind: str) -> float:
 
 def parse_parameter(value: Setting, name: str, kind: str) -> Parameter:
     """Check a value against a type of the model language, or raise ModelError."""
-    return parse(f"param `{name}` : {kind}", params={name: value}).parameters[0]
+    if kind.startswith("time") and isinstance(value, str):
+        for word, unit in _TIME_WORDS.items():
+            if spelled := re.fullmatch(rf"([\d.]+) ?(?:{word})s?", value.strip()):
+                value = f"{spelled[1]} {unit}"
+    try:
+        return parse(f"param `{name}` : {kind}", params={name: value}).parameters[0]
+    except ModelError as error:
+        raise hide_location(error) from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
@@ -11,8 +12,8 @@ from typing import Any
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.expr.dimensions import DATA, TIME
-from spn.core.formatting import quantity
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import format_memory, quantity
 from spn.sgd.caveat import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
@@ -26,36 +27,90 @@ MIN_PAUSE = 0.1  # of a step; any Python program spends some time between its op
 RECORDED_SIZES = {
     "trainable_bytes": "trainable parameters",
     "frozen_bytes": "frozen parameters",
+    "other_bytes": "parameters outside the model",
     "optimizer_bytes": "optimizer state",
+    "temporary_bytes": "temporaries of the update",
     "peak_memory_bytes": "peak device memory",
-    "batch_size": "batch size",
+    "reserved_bytes": "reserved device memory",
+    "capacity_bytes": "device capacity",
+}
+RECORDED_SETTINGS = {
+    "framework": "framework",
+    "zero_stage": "ZeRO stage",
+    "dataset_size": "samples per epoch",
+    "host": "host",
+    "device_name": "device",
+    "local_world_size": "processes per host",
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Recording:
     """What is known about a job besides its trace.
 
-    ``step_time`` and ``profiled_time`` are the mean seconds per step without and with the profiler.
-    ``source`` says how the first was measured, and is empty if the user gave it. ``sizes`` has the
-    keys that the recorder writes.
+    Attributes
+    ----------
+    step_time, profiled_time : float or None
+        Mean seconds per step without and with the profiler.
+    source : str
+        How the first was measured. It is empty if the user gave it.
+    times, numbers : ndarray, shape (steps,)
+        Seconds and numbers of the unprofiled steps that contain no pause.
+    samples, tokens : float
+        What one worker consumed in such a step on average, or 0 if that was not counted.
+    batch : float or None
+        Samples of one pass.
+    pause, pause_every : float
+        Mean seconds of a pause, such as an evaluation, and the steps from one to the next.
+    sizes, facts : dict
+        The bytes that the recorder measured, and all that it wrote, by its keys.
+    notes : tuple
+        Doubts about the step times.
     """
 
     step_time: float | None = None
     profiled_time: float | None = None
     source: str = ""
+    times: Floats = field(default_factory=lambda: np.zeros(0))
+    numbers: Ints = field(default_factory=lambda: np.zeros(0, dtype=int))
+    samples: float = 0.0
+    tokens: float = 0.0
+    batch: float | None = None
+    pause: float = 0.0
+    pause_every: float = 0.0
     sizes: dict[str, int] = field(default_factory=dict)
+    facts: dict[str, Any] = field(default_factory=dict)
+    notes: tuple[Note, ...] = ()
 
-    def list_facts(self) -> Iterator[tuple[str, float, str, str]]:
+    @property
+    def is_counted(self) -> bool:
+        """Whether the recorder counted whole steps and their samples, which spn 0.3 did not."""
+        return "format" in self.facts
+
+    def list_facts(self) -> Iterator[tuple[str, float | str, str, str]]:
         """Yield the name, value in base units, text and note of each fact."""
         if self.step_time and self.profiled_time:
             overhead = self.profiled_time - self.step_time
             note = f"{100 * overhead / self.step_time:+z.0f} %; removed for predictions"
             yield "unprofiled step", self.step_time, quantity(self.step_time, TIME, 3), self.source
             yield "profiler overhead", overhead, quantity(overhead, TIME, 3), note
-        for key, value in self.sizes.items():
-            text = str(value) if key == "batch_size" else quantity(value, DATA, 3)
-            yield RECORDED_SIZES[key], value, text, ""
+        if self.pause:
+            text = f"{quantity(self.pause, TIME, 3)} every {self.pause_every:,.0f} steps"
+            yield "pause", self.pause, text, "part of the run time, but not of a step"
+        counts = {
+            "batch size": self.batch,
+            "samples per step": self.samples,
+            "tokens per step": self.tokens,
+        }
+        for name, value in counts.items():
+            if value:
+                yield name, value, f"{round(value, 1):,.10g}", "of one worker"
+        for key, size in self.sizes.items():
+            if size:
+                yield RECORDED_SIZES[key], size, format_memory(size), ""
+        for key, name in RECORDED_SETTINGS.items():
+            if key in self.facts:
+                yield name, self.facts[key], str(self.facts[key]), ""
 
     def describe(self) -> Iterator[str]:
         """Yield a line for each fact."""
@@ -217,6 +272,21 @@ class Profile:
         """Mean seconds per step, over whole cycles if steps differ periodically."""
         period = self.schedule.period if self.schedule else 1
         return float(np.mean([s.duration for run in self.runs for s in run[len(run) % period :]]))
+
+    @property
+    def storage_ratio(self) -> int:
+        """The bytes in which a parameter is kept, relative to those in which it is sent.
+
+        With mixed precision, FSDP keeps 32 bits and sends 16.
+        """
+        kept = self.recording.sizes.get("trainable_bytes", 0)
+        return 2 if self.size and math.isclose(kept, 2 * self.size, rel_tol=0.05) else 1
+
+    @property
+    def lacks_no_sync(self) -> bool:
+        """Whether the job exchanges its gradients in every pass, although once would do."""
+        can_defer = Trait.BUCKETS in self.traits and self.settings["accumulation"] > 1
+        return bool(can_defer and self.schedule and reduces_every_pass(self.schedule))
 
     @property
     def unexplained_pause(self) -> float:

@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from spn.core.distributions.base import Floats
+from spn.recorder import SKIPPED_PASSES
 from spn.traces.classify import GRADIENT
 from spn.traces.intervals import Intervals, clip, covers, length_before, overlap, union, without
 from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Trace
@@ -237,6 +238,55 @@ def count_pauses_as_blocked(step: Step) -> Step:
     )
 
 
+def repeat_pass(step: Step, first: float, start: float, end: float, copies: int) -> Step:
+    """Fill the part of a step that the profiler left out with copies of the part before it.
+
+    `first`, `start` and `end` are the wall-clock starts of the first, the second and the last
+    backward pass. A copy waits as long as the original, and computes for the rest of its time.
+    """
+    blocked = np.reshape(step.blocked, (-1, 2))
+
+    def measure_waits(time: float) -> float:
+        return float(np.diff(blocked.clip(first, max(first, time))).sum())
+
+    length = (end - start) / copies
+    wait = min(measure_waits(start), length)
+    local_first, local_end = step.backward.tolist()
+    local_start = local_first + start - first - measure_waits(start)
+    factor = (length - wait) / (local_start - local_first)
+    origins = local_start + (length - wait) * np.arange(copies)
+    shift = local_start + copies * (length - wait) - local_end
+
+    def copy_transfer(t: Transfer, copy: int) -> Transfer:
+        waited = measure_waits(t.start)
+        began = start + copy * length + waited + factor * (t.start - first - waited)
+        return replace(
+            t,
+            start=began,
+            end=began + t.end - t.start,
+            issued=origins[copy] + factor * (t.issued - local_first),
+            finished=origins[copy] + factor * (min(t.finished, local_start) - local_first),
+        )
+
+    before = [t for t in step.transfers if t.issued < local_start]
+    copied = [copy_transfer(t, k) for k in range(copies) for t in before if t.issued >= local_first]
+    after = [
+        replace(t, issued=t.issued + shift, finished=t.finished + shift)
+        for t in step.transfers
+        if t.issued >= local_end
+    ]
+    earliest, latest = step.gradient_times
+    gradients = origins[:, None] + factor * (earliest - local_first)
+    return replace(
+        step,
+        local=step.local + shift,
+        optimizer=(step.optimizer[0] + shift, step.optimizer[1] + shift),
+        backward=np.array([local_first, *origins, local_end + shift]),
+        gradient_times=np.vstack([earliest, gradients, latest + shift]),
+        transfers=(*before, *copied, *after),
+    )
+
+
 def merge_gradients(passes: Iterable[Ints]) -> Ints:
     """Return the fewest tensors, as bytes, that contain those of each pass, in the longest's order.
 
@@ -336,6 +386,7 @@ class _Worker:
         self.work_done = np.append(NO_TIME, np.maximum.accumulate(self.end[self.work]))
         self.gradients = np.flatnonzero(self.host & trace.named(GRADIENT))
         self.updates = np.flatnonzero(self.host & (trace.kind == Kind.UPDATE))
+        self.skips = np.flatnonzero(self.host & trace.matching(rf"^{SKIPPED_PASSES}\d+$"))
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
         self.main_stream = self._find_main_stream()
         self.collectives = self._union(self.transfers[device[self.transfers]])
@@ -496,6 +547,13 @@ class _Worker:
         updating = [
             i for i, (_, a, b) in enumerate(windows) if len(self._within(self.updates, a, b))
         ]
+        # An update without a backward pass of its own continues the one before, as in DeepSpeed.
+        learning = {
+            i for i, (_, a, b) in enumerate(windows) if len(self._within(self.gradients, a, b))
+        }
+        continuing = set(updating) - learning
+        if learning:
+            updating = [i for i in updating if i + 1 not in continuing and i >= min(learning)]
         if updating and adjacent.all():  # marks may separate the passes of an accumulated step
             spans = list(pairwise([-1, *updating]))
             if len(spans) > 1 and updating[0] + 1 != updating[1] - updating[0]:
@@ -552,7 +610,7 @@ class _Worker:
         if self.on_device:
             finished = np.maximum(issued, finished)
         blocked = (np.transpose(waits) - zero) * NS
-        return Step(
+        step = Step(
             worker=worker,
             number=number,
             start=(zero - self.origin) * NS,
@@ -581,6 +639,14 @@ class _Worker:
             ),
             blocked=tuple(map(tuple, blocked[blocked[:, 0] < blocked[:, 1]].tolist())),
             pauses=local(self._find_pauses(zero, stop)),
+        )
+        skips = self._within(self.skips, begin, end)
+        if len(skips) != 1 or len(backward) != 2:
+            return step
+        name = self.trace.operations[self.trace.operation[skips[0]]]
+        starts = (self.reach(np.insert(backward, 1, self.start[skips])) - zero) * NS
+        return repeat_pass(
+            step, starts[0], starts[1], starts[2], int(name.removeprefix(SKIPPED_PASSES))
         )
 
     def _find_accounted_time(self) -> Intervals | None:

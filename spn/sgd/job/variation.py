@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
-from scipy import special
+from scipy import ndimage, special
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.factory import distribution
@@ -32,6 +32,8 @@ FEW_STEPS = 20  # too few to estimate the variance of a step to better than a th
 TAIL_STEPS = 5  # slowest steps, whose distances give the scale of the tail
 MAX_MISFIT = 0.01  # of a mixture's expected maxima, relative to its mean
 MAX_PARTS = 8  # of that mixture
+DRIFT_STEPS = 21  # whose median follows a drift, but not single slow steps
+MAX_ROWS = 20_000  # of a table of steps
 MIN_WINDOWS = 8  # disjoint runs of steps from which their distribution is estimated
 
 
@@ -87,8 +89,8 @@ def list_loader_waits(job: Profile, steps: Sequence[Step]) -> Floats:
 
 def find_host_stalls(job: Profile, steps: Sequence[Step]) -> Floats:
     """Return the seconds of each step in which the device was idle for unusually long."""
-    if len(job.runs) > 1:
-        return np.zeros(len(steps))  # The ranks show whether they stall together.
+    if len(job.runs) > 1 or has_timed_variation(job):
+        return np.zeros(len(steps))  # The ranks or the timed steps tell more.
     idle = np.array([step.local - step.work - step.background for step in steps])
     if not steps[0].work:
         idle = np.array([step.loading for step in steps])
@@ -129,7 +131,8 @@ def separate_workers(
     Returns
     -------
     Separated
-        The mean of the times is unchanged, except for waits for the data loader.
+        The mean of the times is unchanged, except for waits for the data loader. If unprofiled
+        steps were timed, the rows stand for those, and the mean of the slowest rank is unchanged.
     """
     waits = list_loader_waits(job, steps)
     times = add_to_operation(times, int(np.argmax(times.mean(axis=0) >= waits.mean())), -waits)
@@ -153,7 +156,47 @@ def separate_workers(
             own = own * (1 + delays / own.sum(axis=1))[:, None]
             extra -= expected_wait(delays, len(job.runs))
     slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
-    return Separated(_restore_means(own * _find_own_share(job, own), means), slowdown.round(6))
+    own = _restore_means(own * _find_own_share(job, own), means)
+    if has_timed_variation(job):
+        own = _vary_as_timed(job, own, slowdown)
+    return Separated(own, slowdown.round(6))
+
+
+def has_timed_variation(job: Profile) -> bool:
+    """Return whether the unprofiled steps of a recording show how much a worker's steps vary."""
+    is_periodic = job.schedule and job.schedule.period > 1
+    has_other_causes = is_periodic or job.layout.pipeline > 1 or job.source
+    return len(job.recording.times) >= FEW_STEPS and not (has_other_causes or find_loader(job))
+
+
+def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
+    """Return one row of the profiled `times` for each timed step, with that step's deviation.
+
+    Scheduled work and slow drift are taken to be common to all workers. What remains is the slowest
+    of the job's n workers, so one worker's quantile q is the quantile q^n of the timed steps.
+    """
+    recording = job.recording
+    timed = recording.times[~find_periodic_steps(recording.times, recording.numbers)]
+    level = ndimage.median_filter(timed, DRIFT_STEPS, mode="reflect")
+    deviations = (timed / level - 1) * np.median(timed) / recording.times.mean() * job.step_time
+    rng = np.random.default_rng(0)
+    if job.workers > 1:
+        rows = min(len(timed) * job.workers, MAX_ROWS)
+        levels = (rng.permutation(rows) + 0.5) / rows
+        deviations = np.quantile(deviations, levels**job.workers, method="inverted_cdf")
+    profiled = times.sum(axis=1)
+    draws = rng.random((MAX_ROWS // len(slowdown) + 1, len(slowdown)))
+
+    def find_slowest(totals: Floats) -> float:
+        if len(slowdown) == 1:
+            return float(totals.mean())
+        drawn = np.sort(totals)[(draws * len(totals)).astype(int)]
+        return float((slowdown * drawn).max(axis=1).mean())
+
+    # The slowest traced rank must stay as slow, since the recorded step time follows from it.
+    totals = (profiled.mean() + deviations - deviations.mean()).clip(NS)
+    totals *= find_slowest(profiled) / find_slowest(totals)
+    return np.outer(totals, times.mean(axis=0) / profiled.mean())
 
 
 def _find_own_share(job: Profile, times: Floats) -> float:

@@ -6,6 +6,7 @@ import math
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any
 
 from spn.core.errors import DataError, ModelError, make_error
@@ -26,7 +27,7 @@ JobSources = JobSource | Iterable[JobSource]
 ClusterSource = Cluster | str | os.PathLike[str]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@dataclass(frozen=True, kw_only=True, eq=False)
 class Inputs:
     """A traced job, if any, with a cluster and given parameter values.
 
@@ -49,6 +50,10 @@ class Inputs:
     def with_defaults(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with those values that have not been given."""
         return self.with_params({n: v for n, v in values.items() if n not in self.params})
+
+    def with_terms(self, **terms: Any) -> Inputs:
+        """Return a copy with further given terms."""
+        return replace(self, given_terms=replace(self.given_terms, **terms))
 
     def with_only(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with these values in place of all given ones."""
@@ -75,16 +80,40 @@ class Inputs:
         """The number of devices that act as one worker."""
         return self.job.layout.tensor if self.job else int(self.given_terms.tensor or 1)
 
-    @property
+    @cached_property
     def terms(self) -> Terms:
-        """The given and the recorded terms of the run."""
-        terms = self.given_terms
-        sizes = self.recording.sizes
-        if terms.batch is None and sizes.get("batch_size"):
-            terms = replace(terms, batch=sizes["batch_size"])
-        is_same_model = self.settings.size is None
-        if terms.peak_memory is None and is_same_model and sizes.get("peak_memory_bytes"):
-            terms = replace(terms, peak_memory=sizes["peak_memory_bytes"])
+        """The given terms of the run, and where they are silent the recorded ones."""
+        given = self.given_terms
+        recorded: dict[str, Any] = {
+            n: v for n, v in self._list_recorded_terms().items() if getattr(given, n) is None
+        }
+        return replace(given, **recorded) if recorded else given
+
+    def _list_recorded_terms(self) -> dict[str, float | None]:
+        recording = self.recording
+        given = self.given_terms
+        if self.job is None or not recording.facts:
+            return {}
+        terms = {"batch": recording.batch, "update_memory": recording.sizes.get("temporary_bytes")}
+        if recording.tokens and recording.samples:
+            terms["sequence"] = recording.tokens / recording.samples
+            if given.batch and recording.batch and self.settings.compute is None:
+                # The user counts the same tokens as another number of samples.
+                terms["sequence"] = (
+                    recording.tokens / given.batch / self.job.settings["accumulation"]
+                )
+        epoch = recording.facts.get("dataset_size", 0)
+        if epoch and given.epochs and not given.tokens:
+            terms["samples"] = epoch
+        if recording.pause:
+            terms |= {"pause": recording.pause, "pause_every": recording.pause_every}
+            per_step = recording.samples * self.job.layout.replicas
+            if abs(epoch - per_step * recording.pause_every) < per_step and not given.pause_every:
+                terms["pause_samples"] = epoch
+        if self.settings.size is None and given.peak_memory is None:  # It is the same model.
+            terms["peak_memory"] = recording.sizes.get("peak_memory_bytes") or None
+            if self.settings.compute is not None:  # Then `batch` may be another one.
+                terms["peak_batch"] = recording.batch
         return terms
 
     @property
@@ -97,13 +126,21 @@ class Inputs:
     @property
     def capacity(self) -> float:
         """The bytes of memory on a device; infinite if unknown."""
-        return self.given_terms.memory or self.cluster.memory or math.inf
+        recorded = self.recording.sizes.get("capacity_bytes")
+        return self.given_terms.memory or self.cluster.memory or recorded or math.inf
 
     @property
     def has_half_precision(self) -> bool:
         """Whether the parameters and gradients are known to have 16 bits."""
         dtype = self.given_terms.dtype
         return dtype is not None and dtype.bytes == 2
+
+    @property
+    def has_master_weights(self) -> bool:
+        """Whether an optimizer that was not recorded keeps a 32-bit copy of 16-bit weights."""
+        if self.given_terms.dtype is None:
+            return bool(self.given_terms.master_weights)
+        return self.has_half_precision and self.given_terms.master_weights is not False
 
     def get_count(self, name: str, default: int = 1) -> int:
         """Return the given or else the traced value of a parameter."""
@@ -217,7 +254,11 @@ def read_inputs(
     traces += [path for path, link in links.items() if link is None]
     if job is None and (job := _read_job(traces, settings.size, options)):
         job = attribute_pauses(job, has_server, settings.size)
-    assembled = assemble_cluster(base, job.link if job else None, benchmarks, settings.per_node)
+    per_node = settings.per_node
+    # Processes on the CPUs of one host usually stand in for machines.
+    if job and job.recording.facts.get("device") == "cuda" and job.layout.devices > 1 and not base:
+        per_node = per_node or job.recording.facts.get("local_world_size")
+    assembled = assemble_cluster(base, job.link if job else None, benchmarks, per_node)
     inputs = Inputs(job=job, cluster=assembled, settings=settings)
     return replace(inputs, slow_link=_find_slow_link(inputs, base or Cluster(), benchmarks))
 

@@ -1,108 +1,291 @@
-"""Memory per device, after Rajbhandari et al. (2020), arXiv:1910.02054."""
+"""Memory per device. The state is that of Rajbhandari et al. (2020), arXiv:1910.02054."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
 
 from spn.core.errors import ModelError, make_error
+from spn.core.formatting import format_memory
+from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, WIDTH_PER_LAYER
+from spn.sgd.job.transformer import Activations
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 
+PEAK_TOLERANCE = 0.02  # A measured peak that is so close to the update's is taken for it.
+_AVOIDABLE = ("temporaries", "buckets")  # by a fused optimizer, and by gradient_as_bucket_view
 
-def estimate_memory(
-    inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]
-) -> dict[str, float]:
-    """Return the bytes on the fullest device by their use, for a model with these parameters.
 
-    Activations are left out if they are unknown, and everything if the model's size is.
+class Verdict(StrEnum):
+    """Whether a job fits on a device."""
+
+    FITS = "fits"
+    TIGHT = "tight"
+    DOES_NOT_FIT = "does not fit"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class Memory:
+    """The bytes on the fullest device by their use, at the two peaks of a step.
+
+    If the activations are unknown, ``backward`` lacks them, and they are at most ``missing``.
     """
+
+    backward: dict[str, float] = field(default_factory=dict)
+    update: dict[str, float] = field(default_factory=dict)
+    missing: float = math.inf
+
+    @property
+    def peak(self) -> float:
+        """The higher of the two peaks, or 0 if the size of the model is unknown."""
+        return max(sum(self.backward.values()), sum(self.update.values()))
+
+    @property
+    def upper_bound(self) -> float:
+        """The peak with the largest possible activations."""
+        return max(self.peak, sum(self.backward.values()) + self.missing)
+
+    @property
+    def is_lower_bound(self) -> bool:
+        """Whether unknown activations can raise the peak."""
+        return self.upper_bound > (1 + PEAK_TOLERANCE) * self.peak
+
+    def judge(self, capacity: float) -> Verdict:
+        """Return the verdict for a device of so many bytes, which are infinite if unknown."""
+        if self.peak > capacity:
+            return Verdict.DOES_NOT_FIT
+        if math.isinf(capacity) or (self.is_lower_bound and self.upper_bound > capacity):
+            return Verdict.UNKNOWN
+        return Verdict.FITS if self.upper_bound <= (1 - HEADROOM) * capacity else Verdict.TIGHT
+
+    def has_room(self, capacity: float) -> bool:
+        """Return whether the job fits, or else leaves half of a device to unknown activations."""
+        if self.judge(capacity) is Verdict.UNKNOWN:
+            leaves_half = sum(self.backward.values()) <= capacity / 2
+            return leaves_half and self.peak <= (1 - HEADROOM) * capacity
+        return self.judge(capacity) is Verdict.FITS
+
+    def add_to_both(self, name: str, size: float) -> Memory:
+        """Return a copy with more bytes of a part that is held throughout."""
+        backward, update = (
+            {**x, name: x.get(name, 0) + size} for x in (self.backward, self.update)
+        )
+        return replace(self, backward=backward, update=update)
+
+
+def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]) -> Memory:
+    """Return the memory of a model with these parameter values."""
     inputs = inputs.with_defaults(mechanism.presets)
     job = inputs.job
     has_size = inputs.settings.size or (job and job.size)
     if not has_size or "weights" not in values:
-        return {}
+        return Memory()
+    values = dict(values)
+    if job and "steps_per_cycle" in values:  # This net only follows the recorded collectives.
+        values["accumulation"] = job.settings["accumulation"]
     if job and job.frozen and "weights" not in inputs.params:
-        # A net that follows the recorded collectives does not know the frozen parameters.
-        values = {**values, "weights": values["size"] + job.frozen}
+        values["weights"] = values["size"] + job.frozen
+    state = _divide_state(inputs, mechanism, values)
+    if inputs.terms.peak_memory is not None:
+        return _calibrate(inputs, inputs.terms.peak_memory, state, values)
+    return _add_activations(state, _find_activations(inputs), values)
+
+
+def _find_activations(inputs: Inputs) -> Activations | None:
+    """Return the given activations of a pass, or those that follow from the model's shape."""
     terms = inputs.terms
-    parts = _divide_state(inputs, mechanism, values)
-    activations = terms.activation_memory
-    reserved = terms.reserved_memory or 0.0
-    if terms.peak_memory is not None:
-        traced = {"size": values["size"], "weights": values["weights"], "workers": 1}
-        if job:
-            traced |= job.settings | {"workers": job.workers, "stages": job.layout.pipeline}
-        recorded = find_mechanism(job.mechanism if job else "all-reduce")
-        if Trait.PIPELINE in recorded.traits:
-            traced["in_flight"] = recorded.read_default(
-                "in_flight", workers=traced["stages"], microbatches=traced.get("microbatches", 1)
-            )
-        state = _divide_state(inputs, recorded, traced)
-        if inputs.given_terms.peak_memory is not None and terms.peak_memory < sum(state.values()):
-            listed = ", ".join(f"{name} {size / 1e9:.3g} GB" for name, size in state.items())
-            message = f"peak_memory is less than the state that it should include: {listed}"
-            help = "give -p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
-            raise make_error(ModelError, "E0212", message, help=help)
-        rest = max(0.0, terms.peak_memory - sum(state.values()) - reserved)
-        if activations is None:
-            activations = rest / _count_held_passes(traced)
-        else:
-            reserved += max(0.0, rest - activations * _count_held_passes(traced))
-    if activations is not None:
-        parts["activations"] = activations * _count_held_passes(values)
-    if reserved:
-        parts["reserved"] = reserved
-    return parts
+    if terms.activation_memory is not None:
+        return Activations(terms.activation_memory)
+    shape = terms.shape
+    if not (
+        shape and terms.batch and terms.dtype and (sequence := shape.patches or terms.sequence)
+    ):
+        return None
+    kept, transient = shape.estimate_activations(
+        sequence,
+        terms.dtype.bytes,
+        inputs.tensor,
+        recompute=bool(terms.recompute),
+        flash=terms.flash_attention is not False,
+    )
+    return Activations(terms.batch * kept, terms.batch * transient)
 
 
-def fits_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]) -> bool:
-    """Return whether nothing known rules out a model with these parameters."""
-    return sum(estimate_memory(inputs, mechanism, values).values()) <= inputs.capacity
+def _add_activations(
+    state: Memory, activations: Activations | None, values: Mapping[str, float]
+) -> Memory:
+    if activations is None:
+        return state
+    # A pipeline's first stage keeps the most micro-batches, and its last computes the loss of one.
+    last = activations.kept / values.get("stages", 1) + activations.transient
+    size = max(activations.kept * _count_held_passes(values), last * _find_microbatch(values))
+    backward = state.backward | {"activations": size}
+    if not backward["gradients"] and size < state.update["gradients"]:  # The pass peaks at its end.
+        backward = state.backward | {"gradients": state.update["gradients"]}
+    return replace(state, backward=backward, missing=0.0)
+
+
+def _describe_measured(
+    inputs: Inputs, values: Mapping[str, float]
+) -> tuple[Mechanism, dict[str, float]]:
+    """Return the set-up in which the peak was measured: the traced one, or a single device."""
+    job = inputs.job
+    traced = {"size": values["size"], "weights": values["weights"], "workers": 1}
+    if job is None:
+        return find_mechanism("all-reduce"), traced | {
+            "accumulation": inputs.get_count("accumulation")
+        }
+    traced |= job.settings | {"workers": job.workers}
+    mechanism = find_mechanism(job.mechanism)
+    if Trait.PIPELINE in mechanism.traits:
+        traced["stages"] = job.layout.pipeline
+        traced["in_flight"] = mechanism.read_default(
+            "in_flight", workers=traced["stages"], microbatches=traced.get("microbatches", 1)
+        )
+    return mechanism, traced
+
+
+def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, float]) -> Memory:
+    """Complete the `state` of a plan so that the same rules reproduce a measured `peak`."""
+    terms = inputs.terms
+    mechanism, traced = _describe_measured(inputs, values)
+    measured = _divide_state(inputs, mechanism, traced)
+    for name in _AVOIDABLE:
+        if sum(measured.update.values()) > (1 + PEAK_TOLERANCE) * peak and measured.update[name]:
+            measured, state = _remove_part(measured, name), _remove_part(state, name)
+    update = sum(measured.update.values())
+    if inputs.given_terms.peak_memory is not None and update > (1 + PEAK_TOLERANCE) * peak:
+        message = f"peak_memory is less than the state that it should include: {list_parts(measured.update)}"
+        help = "give -p master_weights=false or -p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
+        raise make_error(ModelError, "E0212", message, help=help)
+    growth = inputs.batch / terms.peak_batch if terms.peak_batch else 1.0
+    if terms.activation_memory is not None:
+        explained = _add_activations(
+            measured, Activations(terms.activation_memory / growth), traced
+        )
+        state = state.add_to_both("reserved", max(0.0, peak - explained.peak))
+        return _add_activations(state, Activations(terms.activation_memory), values)
+    most = growth * max(0.0, peak - sum(measured.backward.values())) / _count_held_passes(traced)
+    if peak > (1 + PEAK_TOLERANCE) * update:
+        return _add_activations(state, Activations(most), values)
+    # The peak was that of the update, so it only limits the activations.
+    if estimated := _find_activations(inputs):
+        return _add_activations(state, min(estimated, Activations(most), key=sum), values)
+    return replace(state, missing=most * _count_held_passes(values))
+
+
+def _remove_part(memory: Memory, name: str) -> Memory:
+    return replace(memory, backward=memory.backward | {name: 0}, update=memory.update | {name: 0})
+
+
+def list_parts(parts: Mapping[str, float]) -> str:
+    """Format the bytes of one peak by their use."""
+    return ", ".join(f"{name} {format_memory(size)}" for name, size in parts.items() if size)
 
 
 def find_optimizer_ratio(inputs: Inputs, size: float) -> float | None:
     """Return the optimizer's state relative to the gradients, if it was given or recorded."""
-    sizes = inputs.recording.sizes
-    if inputs.terms.optimizer_memory is not None:
-        return inputs.terms.optimizer_memory / size
-    if inputs.terms.dtype is not None:  # The recorded job may have had another precision.
+    recording = inputs.recording
+    terms = inputs.terms
+    if terms.optimizer_memory is not None:
+        return terms.optimizer_memory / size
+    if terms.parameters is not None or terms.master_weights is not None:  # another precision
         return None
-    # ZeRO-1 shards only one of the two recorded sizes.
     traits = inputs.job.traits if inputs.job else frozenset()
+    # Under ZeRO-1, spn 0.3 recorded a shard of only one of the two sizes.
     is_uneven = Trait.SHARDED_OPTIMIZER in traits and Trait.SHARDED_PARAMETERS not in traits
-    if not is_uneven and sizes.get("trainable_bytes"):
-        return sizes.get("optimizer_bytes", 0) / sizes["trainable_bytes"]
+    if recording.sizes.get("trainable_bytes") and (recording.is_counted or not is_uneven):
+        return recording.sizes.get("optimizer_bytes", 0) / recording.sizes["trainable_bytes"]
     return None
 
 
-def _divide_state(
-    inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]
-) -> dict[str, float]:
+def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]) -> Memory:
+    """Return everything but the activations."""
     traits = mechanism.traits
+    terms = inputs.terms
     stages = values.get("stages", 1)
     shards = values.get("shards", values["workers"])
-    ratio = find_optimizer_ratio(inputs, values["size"])
-    if ratio is None:
-        # Adam has two moments. With 16-bit weights, these and a master copy have 32 bits.
-        ratio = 6 if inputs.has_half_precision else 2
-    parameters = values["weights"] / stages
-    gradients = values["size"] / stages
-    optimizer = 0.0 if Trait.SERVER in traits else ratio * gradients
+    storage = inputs.job.storage_ratio if inputs.job and terms.parameters is None else 1
+    parameters = storage * values["weights"] / stages
+    gradients = storage * values["size"] / stages
+    optimizer, temporaries = _size_optimizer(inputs, storage * values["size"])
+    share = 0.0 if Trait.SERVER in traits else 1 / stages
     if Trait.SHARDED_OPTIMIZER in traits:
-        optimizer /= shards
-    if Trait.SHARDED_PARAMETERS in traits:
+        share /= shards
+    gathered = buckets = 0.0
+    if Trait.SHARDED_PARAMETERS in traits and shards > 1:
         gradients /= shards
-        if values.get("reshard", True):
+        layer, outside = _find_layer_shares(inputs, values["weights"])
+        gathered = layer * values["size"]  # the gradients of a layer, before they are scattered
+        if _frees_parameters(mechanism, values):
             parameters /= shards
-    return {"parameters": parameters, "gradients": gradients, "optimizer": optimizer}
+            gathered += min(1, outside + 2 * layer) * values["weights"]  # One is prefetched.
+    # DDP copies the gradients to its buckets. ZeRO-1 keeps them there from step to step.
+    has_buckets = Trait.BUCKETS in traits and values["workers"] > 1
+    keeps_gradients = max(values.get("accumulation", 1), values.get("microbatches", 1)) > 1
+    if has_buckets and Trait.SHARDED_OPTIMIZER in traits:
+        keeps_gradients = True
+    elif has_buckets:
+        buckets = gradients
+    held = {
+        "parameters": parameters,
+        "gradients": gradients,
+        "optimizer": share * optimizer,
+        "buckets": buckets,
+        "other models": inputs.recording.sizes.get("other_bytes", 0),
+        "reserved": terms.reserved_memory or 0.0,
+    }
+    return Memory(
+        backward=held | {"gradients": gradients if keeps_gradients else 0.0, "gathered": gathered},
+        update=held | {"temporaries": share * temporaries},
+    )
+
+
+def _size_optimizer(inputs: Inputs, gradients: float) -> tuple[float, float]:
+    """Return the unsharded bytes of the optimizer's state, and of the temporaries of an update."""
+    ratio = find_optimizer_ratio(inputs, gradients)
+    if ratio is None:
+        # Adam has two moments. With master weights, all three have twice the gradients' 16 bits.
+        ratio = 6 if inputs.has_master_weights else 2
+    # An update makes one tensor as large as a moment: Adam's denominator, or the 32-bit gradients.
+    moment = min(ratio / 2, 2) * gradients
+    temporaries = inputs.terms.update_memory
+    return ratio * gradients, moment if temporaries is None else temporaries
+
+
+def _frees_parameters(mechanism: Mechanism, values: Mapping[str, float]) -> bool:
+    if "reshard" in values:
+        return bool(values["reshard"])
+    return "reshard" not in mechanism.parameters or bool(mechanism.read_default("reshard"))
+
+
+def _find_layer_shares(inputs: Inputs, weights: float) -> tuple[float, float]:
+    """Return the share of the parameters in a unit that is gathered, and that outside all units."""
+    if inputs.settings.layers:
+        return 1 / inputs.settings.layers, 0.0
+    if shape := inputs.terms.shape:
+        outside = shape.embeddings / shape.parameters
+        return (1 - outside) / shape.layers, outside
+    parameters = inputs.tensor * weights / (2 if inputs.has_half_precision else 4)
+    layers = (parameters / 12 / WIDTH_PER_LAYER**2) ** (1 / 3)  # A layer has 12 width² parameters.
+    return 1 / max(COARSE_LAYERS, layers), 0.0
+
+
+def _find_microbatch(values: Mapping[str, float]) -> float:
+    """Return the size of a pipeline's micro-batch, relative to the batch of a pass."""
+    if "stages" not in values:
+        return 1.0
+    return values.get("accumulation", 1) / values.get("microbatches", 1)
 
 
 def _count_held_passes(values: Mapping[str, float]) -> float:
     """Return the activations on the first stage, relative to a pass through the whole model."""
-    if "microbatches" not in values:
+    if "stages" not in values:
         return 1.0
     stages = values["stages"]
     # No schedule keeps all stages busy with fewer.
-    in_flight = values.get("in_flight", min(stages, values["microbatches"]))
-    microbatch = values["accumulation"] / values["microbatches"]
-    return in_flight * microbatch / (stages * values.get("chunks", 1))
+    in_flight = values.get("in_flight", min(stages, values.get("microbatches", 1)))
+    return in_flight * _find_microbatch(values) / (stages * values.get("chunks", 1))

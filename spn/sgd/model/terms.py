@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -16,6 +16,7 @@ from spn.core.errors import ModelError, make_error
 from spn.core.result import Result
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import parse_parameter
+from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.settings import Settings, convert_value, declare, list_kinds, parse_numbers
 from spn.simulation.options import require
@@ -26,7 +27,11 @@ _BYTES = "bytes in 0 B..1000 TB"
 _TIME = "time in 0 s..1e9 d"
 FAILURE_TERMS = ("lifetime", "saving", "downtime", "restoring", "interval")
 _EXPONENTS = {"K": 3, "M": 6, "B": 9, "G": 9, "T": 12}
+LENGTHS = ("steps", "epochs", "samples", "tokens")  # of a run
+MAX_PASSES = 10_000  # of a step, as in library/workload.spn
+MAX_BATCH_TOKENS = 2**28  # four times the largest batch of DeepSeek-V3
 _ALTERNATIVES = {
+    **{("steps", other): "each is the length of the run" for other in LENGTHS[1:]},
     ("samples", "tokens"): "sequence converts between them",
     (
         "parameters",
@@ -36,9 +41,12 @@ _ALTERNATIVES = {
 }
 # Each term needs one of these others.
 _NEEDS = {
-    **dict.fromkeys(("global_batch", "samples", "tokens", "sequence"), ("batch",)),
+    **dict.fromkeys(("global_batch", "samples", "tokens", "sequence", "peak_batch"), ("batch",)),
     **dict.fromkeys(FAILURE_TERMS[1:], ("lifetime",)),
-    **dict.fromkeys(("price", "lifetime"), ("samples", "tokens")),
+    **dict.fromkeys(("price", "lifetime"), ("samples", "tokens", "steps", "epochs")),
+    "epochs": ("samples", "tokens"),
+    "pause": ("pause_every",),
+    "pause_every": ("pause",),
     "parameters": ("dtype",),
     "dtype": ("parameters",),
 }
@@ -75,22 +83,39 @@ class Terms:
     sequence: float | None = declare(_COUNT)
     samples: float | None = declare(_COUNT)
     tokens: float | None = declare(_COUNT)
+    steps: float | None = declare(_COUNT)
+    epochs: float | None = declare("number in 1e-9..1e9")
+    pause: float | None = declare(_TIME)
+    pause_every: float | None = declare(_COUNT)
     price: float | None = declare("number in 1e-9..1e9")
     memory: float | None = declare("bytes in 1 MB..1000 TB")
     optimizer_memory: float | None = declare(_BYTES)
     activation_memory: float | None = declare(_BYTES)
     reserved_memory: float | None = declare(_BYTES)
     peak_memory: float | None = declare(_BYTES)
+    peak_batch: float | None = declare(_COUNT)
+    update_memory: float | None = declare(_BYTES)
+    master_weights: bool | None = declare("bool")
+    recompute: bool | None = declare("bool")
+    flash_attention: bool | None = declare("bool")
     lifetime: float | None = declare(_TIME)
     saving: float | None = declare(_TIME)
     downtime: float | None = declare(_TIME)
     restoring: float | None = declare(_TIME)
     interval: float | None = declare(_TIME)
+    batch_unit: str = ""  # "tokens" or "samples", if the global batch was given with one
+    pause_samples: float | None = None  # between two pauses, if they follow the epochs
+    shape: Transformer | None = None
 
     @property
     def counts_tokens(self) -> bool:
         """Whether a batch is a number of tokens, because the length of a sample is unknown."""
         return self.tokens is not None and self.sequence is None
+
+    @property
+    def estimates_activations(self) -> bool:
+        """Whether the activations follow from the model's shape, for want of a measurement."""
+        return bool(self.shape) and self.activation_memory is None and self.peak_memory is None
 
     def to_dict(self) -> dict[str, Any]:
         """Return the known terms by name."""
@@ -131,7 +156,11 @@ def parse_request(
         params["slowdown"] = convert_value(np.multiply(factors, batches) / batches[0])
         params["batch"] = float(np.mean(batches))
     names = [name for name in params if name in TERMS and name not in declared]
-    values = {name: _parse_term(name, params.pop(name)) for name in names}
+    values: dict[str, Any] = {}
+    with_unit = re.fullmatch(r"(.+?)[ _]?(tokens|samples)", str(params.get("global_batch")))
+    if with_unit and "global_batch" in names:
+        params["global_batch"], values["batch_unit"] = with_unit.groups()
+    values |= {name: _parse_term(name, params.pop(name)) for name in names}
     if "batch" in params:
         values["batch"] = _parse_term("batch", params["batch"])
     terms = Terms(**values)
@@ -151,16 +180,52 @@ def _parse_term(name: str, value: Setting) -> Any:
     if TERMS[name].startswith(("count", "number")):
         value = expand_suffix(value)
     parameter = parse_parameter(value, name, TERMS[name])
+    if TERMS[name] == "bool":
+        return bool(parameter.value)
     return Dtype(parameter.word) if parameter.word else float(parameter.value)
 
 
-def check_terms(terms: Terms) -> None:
-    """Reject a term that has no effect without another one."""
+def check_terms(given: Terms, terms: Terms) -> None:
+    """Reject a `given` term that has no effect without another one."""
     known = terms.to_dict()
-    for name, others in _NEEDS.items():
-        if name in known and known.keys().isdisjoint(others):
+    for name, value in given.to_dict().items():
+        others = _NEEDS.get(name, ())
+        is_exempt = not value or (name == "dtype" and terms.shape)
+        if others and known.keys().isdisjoint(others) and not is_exempt:
             help = f"add -p {others[0]}=VALUE"
+            if name == "epochs":
+                help += " for the size of one epoch"
             raise make_error(ModelError, "E0212", f"{name} needs {' or '.join(others)}", help=help)
+        if name in ("recompute", "flash_attention") and not terms.shape:
+            help = "add the model's config.json to the files"
+            raise make_error(ModelError, "E0212", f"{name} needs the shape of the model", help=help)
+    if given.peak_batch and terms.peak_memory is None:
+        raise make_error(
+            ModelError, "E0212", "peak_batch needs peak_memory", help="add -p peak_memory=SIZE"
+        )
+
+
+def convert_global_batch(terms: Terms) -> float | None:
+    """Return the global batch in the unit of ``batch``.
+
+    Papers call 2^22 tokens "4M", so that reading is taken if only it makes whole passes. Any other
+    number of tokens is rounded to whole passes.
+    """
+    size = terms.global_batch
+    if size is None or terms.batch is None or terms.counts_tokens:
+        return size
+    if terms.batch_unit != "tokens":
+        if not terms.batch_unit and size * (terms.sequence or 0) > MAX_BATCH_TOKENS:
+            message = f"global_batch counts samples, and {size:,.0f} samples of {terms.sequence:,.0f} tokens are implausible"
+            help = f"add the unit, as in -p global_batch={size:.0f}tokens or {size:.0f}samples"
+            raise make_error(ModelError, "E0212", message, help=help)
+        return size
+    if terms.sequence is None:
+        help = "give the tokens in a sample, as in -p sequence=2048"
+        raise make_error(ModelError, "E0212", "a global_batch in tokens needs sequence", help=help)
+    passes = size / (terms.sequence * terms.batch)
+    readings = (round(passes * factor, 9) for factor in (1, 2**20 / 1e6, 2**10 / 1e3))
+    return terms.batch * next(filter(float.is_integer, readings), max(1, round(passes)))
 
 
 def solve_failures(terms: Terms, workers: int) -> Result:
@@ -177,16 +242,25 @@ def _solve_checkpoints(**params: float) -> Result:
     return solve(find_mechanism("checkpoint").load(params), "mrp")
 
 
-def scale_step(terms: Terms, workers: int, global_batch: float) -> dict[str, float]:
-    """Return the duration, device hours and cost of the run if a step took one second."""
-    total = terms.samples or (terms.tokens or 0) / (terms.sequence or 1)
-    if not total:
-        return {}
-    duration = total / global_batch
-    if terms.lifetime is not None:
+class RunLength(NamedTuple):
+    """The steps of a run and the seconds of all its pauses, both stretched by failures."""
+
+    steps: float
+    pauses: float
+
+    def time(self, step_time: float) -> float:
+        """Return the seconds of the run."""
+        return self.steps * step_time + self.pauses
+
+
+def measure_length(terms: Terms, workers: int, global_batch: float) -> RunLength:
+    """Return the length of the run, which has no steps if it is unknown."""
+    samples = terms.samples or (terms.tokens or 0) / (terms.sequence or 1)
+    steps = terms.steps or (terms.epochs or 1) * samples / global_batch
+    if steps and terms.lifetime is not None:
         goodput = solve_failures(terms, workers)["goodput"]
-        duration = duration / goodput if goodput > 0 else math.inf
-    totals = {"duration": duration, "device_hours": duration * workers / 3600}
-    if terms.price is not None:
-        totals["cost"] = terms.price * totals["device_hours"]
-    return totals
+        steps = steps / goodput if goodput > 0 else math.inf
+    if not (terms.pause and terms.pause_every):
+        return RunLength(steps, 0.0)
+    interval = terms.pause_samples / global_batch if terms.pause_samples else terms.pause_every
+    return RunLength(steps, terms.pause * steps / interval)

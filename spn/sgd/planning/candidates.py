@@ -12,9 +12,9 @@ from spn.sgd.empirical import COARSE_LAYERS
 from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.memory import estimate_memory
+from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import Plan, list_parameters
-from spn.sgd.model.terms import scale_step
+from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
 from spn.sgd.prediction.breakdown import INSTANT
 from spn.sgd.prediction.run import Basis
 
@@ -26,16 +26,15 @@ BUCKET_FACTORS = (1 / 4, 1 / 16, 4)
 class Candidate:
     """A plan for one profile on one cluster.
 
-    ``values`` are the main parameters of its net. ``duration`` is that of the run if a step took
-    one second, and ``price`` is per second.
+    ``values`` are the main parameters of its net. ``price`` is per second.
     """
 
     basis: Basis
     cluster: str
     plan: Plan
     values: Mapping[str, float]
-    memory: float
-    duration: float
+    memory: Memory
+    length: RunLength
     price: float
 
     @property
@@ -142,20 +141,22 @@ def list_candidates(
     inputs = basis.inputs
     defaults = _list_defaults(inputs, mechanisms, min(batches))
     for devices, global_batch in batches.items():
-        totals = scale_step(inputs.terms, devices, global_batch)
+        length = measure_length(inputs.terms, devices, global_batch)
         workers = devices // inputs.tensor
         # A single worker has nothing to share, so all mechanisms are the same.
         for mechanism in mechanisms[:1] if workers == 1 else mechanisms:
             passes = global_batch / inputs.batch / workers
             for settings in _list_settings(inputs, mechanism, workers, passes, defaults[mechanism]):
+                if settings["accumulation"] > MAX_PASSES:
+                    continue
                 values = {**defaults[mechanism], **settings, "workers": workers}
                 yield Candidate(
                     basis=basis,
                     cluster=cluster,
                     plan=Plan(mechanism, devices).with_params(settings),
                     values=values,
-                    memory=sum(estimate_memory(inputs, mechanism, values).values()),
-                    duration=totals["duration"],
+                    memory=estimate_memory(inputs, mechanism, values),
+                    length=length,
                     price=(inputs.terms.price or 1) * devices / 3600,
                 )
 

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
-from spn.core.formatting import count
+from spn.core.formatting import count, format_memory
 from spn.core.result import value_to_json
 from spn.core.result_table import Row
 from spn.core.table import Table
+from spn.sgd.prediction.frameworks import Launch
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.result import (
     Prediction,
     convert_row,
     describe_run,
     find_cost,
-    format_bytes,
     format_duration,
     format_rate,
     tabulate,
@@ -49,7 +49,7 @@ class Goal:
         limits = {
             "deadline": ("duration", self.deadline, format_duration),
             "budget": ("cost", self.budget, format_rate),
-            "memory": ("memory", capacity, format_bytes),
+            "memory": ("memory", capacity, format_memory),
         }
         violated = {}
         margins = []
@@ -66,6 +66,8 @@ class Goal:
             lead = f"No plan stays within {' and '.join(violated.values())}. The nearest"
         elif self.deadline == math.inf:
             lead = "Fastest plan within the budget"
+        if row.result and row.result.details.get("memory_verdict") == "tight":
+            margins.append("Its memory is tight, and no plan with more room meets the goal.")
         return list(violated), [
             f"{lead}: {describe_plan(row)}.",
             describe_run(row.measures),
@@ -110,12 +112,15 @@ class Recommendation(Prediction):
         Which of "deadline", "budget" and "memory" it exceeds.
     trials : tuple of Row
         If the choice depends on an uncertain input, the best plan for each of up to three values.
+    launch : Launch or None
+        The settings of the best plan for the framework.
     """
 
     goal: Goal
     nearest: Row
     violated: Sequence[str]
     trials: tuple[Row, ...] = ()
+    launch: Launch | None = None
 
     @property
     def best(self) -> Row | None:
@@ -136,6 +141,12 @@ class Recommendation(Prediction):
         front = self.front
         yield "front", [row in front for row in self.rows]
         yield "best", [row is self.best for row in self.rows]
+
+    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+        """Yield the blocks of a prediction, and then the settings for the framework."""
+        yield from Prediction.blocks(self, verbose)
+        if self.launch:
+            yield self.launch.to_table()
 
     def _list_other_runs(self) -> list[tuple[Run, float]]:
         return list(self.runs)
@@ -159,12 +170,13 @@ class Recommendation(Prediction):
                 "cost",
                 "device hours",
                 "memory",
+                "verdict",
             ]
             cells = {name: cells.get(name, "") for name in names}
             cells["settings"] = " ".join(_list_settings(row))
             rows.append({" ": "*" if row is self.best else "", **cells})
         title = (
-            "Front of time against cost ({candidates:,} plans, {fitting:,} fit in memory, "
+            "Front of time against cost ({candidates:,} plans, {fitting:,} left by memory, "
             "{simulated:,} simulated)"
         )
         if hidden := len(self.front) - len(front):
@@ -184,6 +196,7 @@ class Recommendation(Prediction):
             "best": self.best and nearest,
             "nearest": nearest,
             "violated": self.violated,
+            "launch": self.launch and asdict(self.launch),
             "trials": [dict(row.coordinates) for row in self.trials],
         }
         return Prediction.to_dict(self) | dict(value_to_json(extra))

@@ -15,7 +15,7 @@ import numpy as np
 
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
-from spn.core.formatting import count
+from spn.core.formatting import count, format_memory
 from spn.core.keywords import convert_mapping
 from spn.core.result import Result
 from spn.core.result_table import Row
@@ -28,17 +28,18 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
 from spn.sgd.model.scenario import Plan, list_parameters, try_plans
 from spn.sgd.model.settings import is_sequence, list_values
-from spn.sgd.model.terms import expand_suffix
+from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
 from spn.sgd.planning.result import Goal, Recommendation, describe_plan, get_time_and_cost
 from spn.sgd.planning.search import FRONT_TOLERANCE, SCREENING_PRECISION, Search
 from spn.sgd.prediction import request
 from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.breakdown import break_down
+from spn.sgd.prediction.frameworks import describe_launch
 from spn.sgd.prediction.intervals import summarise_result
 from spn.sgd.prediction.measured import Run, read_runs
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import Assumption, format_bytes, format_quantity
+from spn.sgd.prediction.result import Assumption, format_quantity
 from spn.sgd.prediction.run import (
     Basis,
     add_interval,
@@ -93,7 +94,9 @@ def plan(  # noqa: PLR0913
     """Find the cheapest way to train by a deadline, or the fastest within a budget.
 
     The search varies the workers, mechanism, sharding, pipeline stages, accumulation and buckets.
-    It keeps ``global_batch`` if that is given, and otherwise the batch per worker.
+    It keeps the given or the recorded ``global_batch``. Without one, or if ``accumulation`` is
+    given, it keeps the batch per worker. A plan whose memory is tight is chosen only if no other
+    meets the goal.
 
     Parameters
     ----------
@@ -110,7 +113,7 @@ def plan(  # noqa: PLR0913
     cluster, bandwidth : optional
         One or several of each.
     params : mapping
-        Parameters and terms, including ``samples`` or ``tokens``; see docs/how-to/plan.md. A given
+        Parameters and terms, including the length of the run; see docs/how-to/plan.md. A given
         parameter is not searched. A sequence, as in ``price=[3, 4]``, has one value for each
         cluster or profile.
     detail, measured, explain, **options
@@ -159,8 +162,15 @@ def plan(  # noqa: PLR0913
                 len(variants) == len(networks), "clusters", "of different names", list(variants)
             )
             profiles.append(variants)
-        candidates = _list_all(profiles, mechanisms, counts, params, measured, context)
-        return _recommend(candidates, goal, context, explain)
+        candidates = _list_all(
+            _keep_recorded_batch(profiles), mechanisms, counts, params, measured, context
+        )
+        plans = _recommend(candidates, goal, context, explain)
+    recorded = {"global_batch"} - params.keys()
+    assumptions = (
+        replace(a, origin="measured") if a.name in recorded else a for a in plans.assumptions
+    )
+    return replace(plans, assumptions=tuple(assumptions))
 
 
 def _read_goal(
@@ -169,8 +179,8 @@ def _read_goal(
     needs = {
         "a goal": (deadline is not None or budget is not None, "--deadline 3d or --budget 5000"),
         "the length of the run": (
-            params.keys() & {"samples", "tokens"},
-            "-p samples=N or -p tokens=N",
+            params.keys() & LENGTHS,
+            "-p steps=N, epochs=N, samples=N or tokens=N",
         ),
         "a price for its budget": (
             budget is None or "price" in params,
@@ -180,6 +190,8 @@ def _read_goal(
     for what, (is_given, example) in needs.items():
         if not is_given:
             raise make_error(DataError, "E0840", f"a plan needs {what}", help=f"give {example}")
+    if isinstance(deadline, str) and deadline.isdecimal():
+        deadline = float(deadline)
     goal = Goal(
         math.inf if deadline is None else parse_quantity(deadline, "deadline", "time"),
         math.inf if budget is None else parse_quantity(expand_suffix(budget), "budget", "number"),
@@ -230,6 +242,33 @@ def _is_whole_job(source: object) -> bool:
     return isinstance(source, Profile)
 
 
+def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, Inputs]]:
+    """Give all profiles the global batch of the first recording, unless the user chose otherwise."""
+    first = next(iter(profiles[0].values()))
+    terms, job = first.terms, first.job
+    if terms.batch is None:
+        raise make_error(
+            DataError, "E0840", "a plan needs the samples of a pass", help="give -p batch=N"
+        )
+    if (
+        terms.global_batch is None
+        and first.settings.accumulation is None
+        and job
+        and job.recording.batch
+    ):
+        batch = first.batch if first.settings.compute is None else job.recording.batch
+        size = batch * job.settings["accumulation"] * (job.logged_workers or job.layout.replicas)
+        return [{name: x.with_terms(global_batch=size) for name, x in p.items()} for p in profiles]
+    if terms.steps and terms.global_batch is None:
+        message = (
+            "steps needs global_batch in a plan, since more workers would only enlarge each step"
+        )
+        raise make_error(
+            ModelError, "E0212", message, help="add -p global_batch=N, or give samples"
+        )
+    return profiles
+
+
 def _list_all(
     profiles: Sequence[Mapping[str, Inputs]],
     mechanisms: list[Mechanism],
@@ -252,7 +291,9 @@ def _list_all(
         )
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
-            cluster = replace(inputs.cluster, memory=inputs.cluster.memory or USUAL_MEMORY)
+            cluster = inputs.cluster
+            if inputs.capacity == math.inf:
+                cluster = replace(cluster, memory=USUAL_MEMORY)
             given = replace(inputs.with_params(aligned), job=basis.given.job, cluster=cluster)
             own = replace(basis.move(given), assumes_memory=inputs.capacity == math.inf)
             if inputs is first:
@@ -260,8 +301,16 @@ def _list_all(
             if batches := _list_batches(inputs, reference, workers):
                 candidates += list_candidates(own, name, searched, batches)
     if not candidates:
-        message = "no number of workers fills whole nodes and divides the batch into whole passes"
-        raise make_error(ModelError, "E0212", message, help="change --workers or global_batch")
+        size = reference.terms.global_batch
+        batch = f"the global_batch of {size:,.0f} samples" if size else "the batch"
+        message = (
+            f"no number of workers fills whole nodes and divides {batch} into 1 to {MAX_PASSES:,} "
+            f"whole passes of {reference.batch:g}"
+        )
+        help = (
+            "change --workers or -p global_batch, or give -p accumulation=N to let the batch grow"
+        )
+        raise make_error(ModelError, "E0212", message, help=help)
     return candidates
 
 
@@ -274,7 +323,9 @@ def _list_batches(
         workers = [n for n in ROUND_SIZES if n <= USUAL_LIMIT]
         if fixed:
             most = fixed / inputs.batch * inputs.tensor
-            workers += [n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if most % n == 0]
+            workers += [
+                n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if round(most, 6) % n == 0
+            ]
         workers = len(inputs.settings.slowdown) * inputs.tensor or workers
     counts = request.resolve_workers(Inputs(), [], workers, ())
     sharing = reference.tensor * (
@@ -327,7 +378,7 @@ def _find_finalists(
     elif search.failures:
         raise next(iter(search.failures.values()))
     else:
-        groups = [[min(candidates, key=lambda c: c.memory / c.basis.inputs.capacity)]]
+        groups = [[min(candidates, key=lambda c: c.memory.peak / c.basis.inputs.capacity)]]
     finalists = [_restore_schedule(group[0]) for group in groups]
     search.evaluate(finalists, precision)
     if not (solved := [c for c in finalists if c in search.results]):
@@ -341,7 +392,7 @@ def _restore_schedule(candidate: Candidate) -> Candidate:
     Candidates are compared without them, because only one mechanism would pay their overhead.
     """
     inputs = candidate.basis.inputs
-    if inputs.job is None:
+    if inputs.job is None or inputs.job.lacks_no_sync:
         return candidate
     plan = candidate.plan
     implied = {
@@ -375,13 +426,28 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
     }
 
 
+def _search(
+    candidates: list[Candidate], goal: Goal, context: Context
+) -> tuple[Search, list[Candidate], list[Candidate]]:
+    """Return the search, the candidates that its limit on memory admits, and the finalists."""
+    search = Search(context, goal)
+    roomy = [c for c in candidates if search.admits(c, c.memory)]
+    wider = Search(context, goal, needs_room=False, rows=search.rows)
+    possible = [c for c in candidates if wider.admits(c, c.memory)]
+    if roomy:
+        finalists = _find_finalists(search, candidates, roomy)
+        meets_goal = min(map(search.rank, finalists))[0] <= 1
+        if search.feasible and (meets_goal or roomy == possible):
+            return search, roomy, finalists
+    return wider, possible, _find_finalists(wider, candidates, possible)
+
+
 def _recommend(
     candidates: list[Candidate], goal: Goal, context: Context, explain: bool
 ) -> Recommendation:
-    search = Search(context, goal)
-    fitting = [c for c in candidates if c.memory <= c.basis.inputs.capacity]
+    search, fitting, finalists = _search(candidates, goal, context)
     shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
-    effects = _measure_finalists(search, _find_finalists(search, candidates, fitting))
+    effects = _measure_finalists(search, finalists)
     rows = {
         c: Row(
             _describe_candidate(c, shows_batch),
@@ -404,10 +470,12 @@ def _recommend(
     largest = max(c.plan.workers for c in candidates)
     if best.plan.workers == largest and (violated or goal.deadline == math.inf):
         is_exhausted = inputs.terms.global_batch is not None and best.values["accumulation"] == 1
-        advice = "More need a larger global batch" if is_exhausted else "Give --workers to try more"
+        advice = "Give --workers to try more"
+        if is_exhausted:
+            advice = "More need a larger global batch: give -p global_batch=N, or -p accumulation=1 to let it grow"
         summary.append(f"The search ended at {count(largest, 'worker')}. {advice}.")
     trials: list[Row] = []
-    if best.memory <= inputs.capacity and (prior := find_dominant(effects[best])):
+    if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects[best])):
         for candidate, value, outcome in _list_rivals(search, fitting, best, prior):
             trials.append(Row(_describe_candidate(candidate, shows_batch), outcome))
             summary.append(
@@ -423,7 +491,7 @@ def _recommend(
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
     simulated = sum(c in search.results for c in fitting)
     prediction = replace(
-        prediction.with_notes(*_list_doubts(search, best, rows[best])),
+        prediction.with_notes(*_list_doubts(search, best)),
         rows=tuple(rows.values()),
         summary=tuple(summary),
         assumptions=tuple(assumptions),
@@ -438,7 +506,12 @@ def _recommend(
     inherited = {field.name: getattr(prediction, field.name) for field in fields(prediction)}
     inherited["units"] = {"bucket": ("MiB", 2**20)}
     return Recommendation(
-        **inherited, goal=goal, nearest=rows[best], violated=violated, trials=tuple(trials)
+        **inherited,
+        goal=goal,
+        nearest=rows[best],
+        violated=violated,
+        trials=tuple(trials),
+        launch=None if violated else describe_launch(inputs, best.plan, best.values),
     )
 
 
@@ -473,7 +546,7 @@ def _list_rivals(
             for c in (best, *candidates)
             if c.basis is best.basis
         }
-        again = Search(search.context, search.goal, wants_front=False)
+        again = Search(search.context, search.goal, wants_front=False, needs_room=search.needs_room)
         again.evaluate([moved[best]], SCREENING_PRECISION)
         again.screen(list(moved.values()))
         if moved[best] not in again.feasible:
@@ -487,19 +560,17 @@ def _list_rivals(
             yield winner, value, add_interval(basis, winner.plan, again.results[winner], {})
 
 
-def _list_doubts(search: Search, best: Candidate, row: Row) -> Iterator[Note]:
+def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
     if search.failures:
         reason = next(iter(search.failures.values())).diagnostics[0].message
         yield f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
     if len({c.basis.inputs.cluster.name for c in search.results}) > 1:
         yield Caveat("all clusters are taken to compute as fast as the profiled device", "W0802")
     capacity = best.basis.inputs.capacity
-    if not (memory := row.measures.get("memory")):
-        return
-    if best.basis.assumes_memory and memory.value > SMALL_DEVICE / 2:
+    memory = best.memory
+    if best.basis.assumes_memory and memory.peak > SMALL_DEVICE / 2:
         yield Caveat("a device is taken to have 80 GiB: give --cluster or -p memory=SIZE", "W0802")
-    if memory.note and capacity / 2 < memory.value <= capacity:
-        message = (
-            f"the plan fits only if activations need under {format_bytes(capacity - memory.value)}"
-        )
-        yield Caveat(f"{message}: give -p activation_memory=SIZE, or use spn record", "W0802")
+    if memory.is_lower_bound and memory.peak <= capacity and not memory.has_room(capacity):
+        free = format_memory(capacity - sum(memory.backward.values()))
+        advice = "add the model's config.json, give -p activation_memory=SIZE, or use spn record"
+        yield Caveat(f"the plan can run only if activations need under {free}: {advice}", "W0802")

@@ -14,7 +14,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import ROUNDING
 from spn.experiments.runner import Context, run
 from spn.sgd.mechanism import Trait
-from spn.sgd.model.memory import fits_memory
+from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import SIMULATION, Plan, parameter_values
 from spn.sgd.planning.candidates import Candidate
 from spn.sgd.planning.result import Goal
@@ -33,10 +33,16 @@ class Search:
     context: Context
     goal: Goal
     wants_front: bool = True  # or only the best plan
+    needs_room: bool = True  # or admits plans whose memory is tight
     rows: dict[Case, Row] = field(default_factory=dict)
     results: dict[Candidate, Result] = field(default_factory=dict)
     feasible: set[Candidate] = field(default_factory=set)  # fit in memory according to their nets
     failures: dict[Candidate, SpnError] = field(default_factory=dict)
+
+    def admits(self, candidate: Candidate, memory: Memory) -> bool:
+        """Return whether a candidate with this memory may be recommended."""
+        capacity = candidate.basis.inputs.capacity
+        return memory.has_room(capacity) if self.needs_room else memory.peak <= capacity
 
     def simulate(self, cases: Iterable[Case], precision: float) -> None:
         """Add the cases to ``rows``, unless they are already known to this precision."""
@@ -67,7 +73,8 @@ class Search:
             if row.result:
                 self.results[candidate] = row.result
                 values = parameter_values(row.result)
-                if fits_memory(candidate.basis.inputs, candidate.plan.mechanism, values):
+                memory = estimate_memory(candidate.basis.inputs, candidate.plan.mechanism, values)
+                if self.admits(candidate, memory):
                     self.feasible.add(candidate)
             elif row.error:
                 self.failures[candidate] = row.error
@@ -81,7 +88,7 @@ class Search:
     def get_duration(self, candidate: Candidate, end: str = "value") -> float:
         """Return the seconds of the run at the "value", "low" or "high" end of its throughput."""
         steps: float = getattr(self.results[candidate].measures["steps"], end)
-        return candidate.duration * candidate.plan.workers / steps if steps > 0 else math.inf
+        return candidate.length.time(candidate.plan.workers / steps) if steps > 0 else math.inf
 
     def screen(self, candidates: Sequence[Candidate]) -> list[list[Candidate]]:
         """Return for each hardware the candidates that may be the fastest on it, in their order.
@@ -92,7 +99,7 @@ class Search:
         # Pipelines have the largest nets, and their bubble alone often rules them out.
         pipelines = [c for c in candidates if Trait.PIPELINE in c.traits]
         self._explore([c for c in candidates if Trait.PIPELINE not in c.traits])
-        bounds = {c: c.duration * c.bound_step_time(c.relaxed_work) for c in pipelines}
+        bounds = {c: c.length.time(c.bound_step_time(c.relaxed_work)) for c in pipelines}
         self._explore(self._prune(pipelines, bounds))
         groups = defaultdict(list)
         for candidate in (c for c in candidates if c in self.feasible):
@@ -111,7 +118,7 @@ class Search:
 
     def _explore(self, candidates: Sequence[Candidate]) -> None:
         if not self.wants_front:  # The computation alone rules out most, without any simulation.
-            work = {c: c.duration * c.bound_step_time(c.relaxed_work) for c in candidates}
+            work = {c: c.length.time(c.bound_step_time(c.relaxed_work)) for c in candidates}
             candidates = self._prune(list(candidates), work)
         bounds = self._bound_durations(candidates)
         waiting = sorted(candidates, key=lambda c: bounds[c] * c.price)
@@ -156,5 +163,5 @@ class Search:
             result = self.rows[basis, plan].result
             relaxed = plan.workers / result["steps"] if result else 0.0
             # Rounding keeps equal bounds equal, so that the simplest plan is tried first.
-            bounds[c] = float(f"{c.duration * c.bound_step_time(relaxed):.11g}")
+            bounds[c] = float(f"{c.length.time(c.bound_step_time(relaxed)):.11g}")
         return bounds

@@ -20,8 +20,9 @@ from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import Configuration, configure, find_unequal_inputs
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.memory import estimate_memory, fits_memory
+from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import Plan, parameter_values
+from spn.sgd.prediction.frameworks import find_framework_name
 from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
 
 Simulate = Callable[[Sequence[Plan]], list[Result | None]]  # None if invalid
@@ -38,16 +39,6 @@ _DOUBLED: dict[str, tuple[str, ChangeKind, str]] = {
     "prefetch": ("memory", "setting", "set_modules_to_forward_prefetch"),
     "microbatches": ("smaller kernels", "setting", "n_microbatches={}"),
     "shards": ("more servers", "setting", ""),
-}
-FRAMEWORK_NAMES = {
-    "all-reduce": "DistributedDataParallel",
-    "zero1": "ZeroRedundancyOptimizer",
-    "zero2": "fully_shard(reshard_after_forward=False)",
-    "fsdp": "fully_shard",
-    "hsdp": "ShardingStrategy.HYBRID_SHARD",
-    "local-sgd": "PostLocalSGDOptimizer",
-    "gpipe": "ScheduleGPipe",
-    "1f1b": "Schedule1F1B",
 }
 
 
@@ -74,12 +65,19 @@ def try_changes(
     yield from _try_repairs(inputs, focus, result, simulate)
     if focus.workers == 1 or (job and job.size is None and inputs.settings.size is None):
         return
+    if job and job.lacks_no_sync and "collectives" in focus.tables:
+        # Given the accumulation, the library's net replaces the recorded collectives.
+        once = Plan(
+            focus.requested, focus.workers, (("accumulation", inputs.get_count("accumulation")),)
+        )
+        change = Change("exchange gradients only in the last pass", 0, setting="no_sync()")
+        yield Trial("no_sync", change, result, simulate([once])[0])
     parts = next((b.parts for b in prediction.breakdowns if b.mechanism == focus.mechanism), {})
     least = MIN_GAIN * sum(parts.values())
     if parts and parts["network"] + parts["waiting"] < least:
         return  # All changes shorten those two parts.
     values = parameter_values(result)
-    if fits_memory(inputs, focus.requested, values):
+    if estimate_memory(inputs, focus.requested, values).peak <= inputs.capacity:
         if job and "bucket" in job.settings and Trait.BUCKETS in traits:
             values.setdefault("bucket", job.settings["bucket"])
         candidates = list(_list_doublings(inputs, focus, values))
@@ -136,11 +134,10 @@ def _is_affordable(
     """Return whether a change is known to fit in memory, or needs no more than the job has."""
     old = estimate_memory(inputs, current, parameter_values(before))
     new = estimate_memory(inputs, other, parameter_values(after))
-    if "activations" in new and inputs.capacity < math.inf:
-        return sum(new.values()) <= inputs.capacity
-    # Otherwise half of a device stays free for the activations.
-    free = (SMALL_DEVICE if math.isinf(inputs.capacity) else inputs.capacity) / 2
-    return sum(new.values()) <= min(inputs.capacity, max(free, sum(old.values())))
+    needs_no_more = new.peak <= min(old.peak, inputs.capacity)
+    return needs_no_more or new.has_room(
+        SMALL_DEVICE if math.isinf(inputs.capacity) else inputs.capacity
+    )
 
 
 def _try_parameters(
@@ -193,24 +190,12 @@ def _try_mechanisms(
             continue
         after = known.get(other) or simulate([Plan(other, focus.workers)])[0]
         if after and _is_affordable(inputs, mechanism, before, other, after):
-            change = Change(f"use {other}", 0, setting=_find_framework_name(other))
+            change = Change(f"use {other}", 0, setting=find_framework_name(inputs, other))
             if Trait.SYNCHRONOUS not in traits & other_traits:
                 change = replace(change, kind="optimisation", cost=_name_drawback(other, after))
             elif Trait.SHARDED_OPTIMIZER in traits and not _is_fully_sharded(other, after):
                 change = replace(change, cost="memory")
             yield Trial(change.description, change, before, after)
-
-
-def _find_framework_name(mechanism: Mechanism) -> str:
-    """Return what PyTorch calls a mechanism, if it provides it."""
-    if mechanism.is_bundled and mechanism.name in FRAMEWORK_NAMES:  # saves reading the others
-        return FRAMEWORK_NAMES[mechanism.name]
-    if Trait.SERVER in mechanism.traits:
-        return ""
-    for name, setting in FRAMEWORK_NAMES.items():
-        if mechanism.is_equivalent(find_mechanism(name)):
-            return setting
-    return ""
 
 
 def _is_fully_sharded(mechanism: Mechanism, result: Result) -> bool:

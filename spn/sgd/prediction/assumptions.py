@@ -23,11 +23,12 @@ from spn.sgd.model.configuration import (
     is_traced_bucket,
 )
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.memory import find_optimizer_ratio
 from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.prediction.fitting import Tuning
 from spn.sgd.prediction.priors import UNKNOWN, Prior
-from spn.sgd.prediction.result import Assumption, format_bytes, format_quantity, format_time
+from spn.sgd.prediction.result import Assumption, format_quantity, format_time
 from spn.sgd.prediction.sensitivity import describe_range
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
@@ -109,7 +110,7 @@ def _list_values(
     inputs = inputs.with_defaults(mechanism.presets).with_params(means)
     origins = _find_origins(inputs, configuration)
     if job and job.servers and "shard_size" in configuration.values and not inputs.settings.shards:
-        parts = (f"{name} {format_bytes(size)}" for name, size in job.servers.items())
+        parts = (f"{name} {format_quantity(size, DATA)}" for name, size in job.servers.items())
         origins["shards"] = "measured", f"traced servers: {', '.join(parts)}"
     if job and job.frozen and "weights" not in inputs.params:
         is_recorded = "frozen_bytes" in job.recording.sizes or job.servers
@@ -142,7 +143,7 @@ def _list_values(
             listed["bucket"] = Assumption("bucket", bucket, text, "given", "as traced")
     if inputs.tensor > 1:
         _restore_node_values(inputs, listed)
-    listed |= {entry.name: entry for entry in _list_terms(inputs, plan.workers)}
+    listed |= {entry.name: entry for entry in list_terms(inputs, plan.workers)}
     if job:
         listed |= {a.name: a for a in _structural_assumptions(inputs, job, configuration)}
     return listed
@@ -167,21 +168,31 @@ def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
         listed["bandwidth"] = replace(entry, value=rate, text=format_quantity(rate, BANDWIDTH))
 
 
-def _list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
+def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
+    """Yield the given terms, and the defaults that matter with them. A later entry prevails."""
     terms = inputs.terms
     if terms.lifetime is not None and (source := solve_failures(terms, workers).provenance):
         for name in FAILURE_TERMS[:-1]:
             seconds = source.parameters[name]
             yield Assumption(name, seconds, format_quantity(seconds, TIME), "assumed")
+    if inputs.has_half_precision and find_optimizer_ratio(inputs, 1.0) is None:
+        yield Assumption("master_weights", "true", "true", "assumed", "32-bit weights and moments")
+    if terms.estimates_activations:
+        yield Assumption("recompute", "false", "false", "assumed", "activation checkpointing")
+        yield Assumption("flash_attention", "true", "true", "assumed", "keeps no attention scores")
     for name, value in inputs.given_terms.to_dict().items():
-        if isinstance(value, str):
-            yield Assumption(name, str(value), str(value), "given")
+        if isinstance(value, str | bool):
+            yield Assumption(name, str(value).lower(), str(value).lower(), "given")
             continue
         kind = TERMS[name].split()[0]
         text = format_quantity(value, _DIMENSIONS.get(kind, NUMBER), 7)
         if name == "batch" and terms.counts_tokens:
             text += " tokens (-p sequence=N makes them samples)"
         yield Assumption(name, value, text, "given")
+    if shape := terms.shape:
+        name = "parameters" if terms.parameters in (None, shape.parameters) else "all parameters"
+        text = f"{shape.parameters / 1e9:.3g}B in {shape.layers} layers"
+        yield Assumption(name, shape.parameters, text, "estimated", shape.path)
 
 
 def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tuple[Origin, str]]:

@@ -10,7 +10,7 @@ from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_gr
 from spn.core.formatting import count
 from spn.sgd.caveat import Caveat, as_caveat
 from spn.sgd.job.profile import Profile
-from spn.sgd.job.variation import find_loader
+from spn.sgd.job.variation import find_loader, has_timed_variation
 from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import Configuration, follows_schedule
@@ -174,10 +174,17 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
 
 def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
     workers = outcome.synchronised
-    if workers > max(job.workers, largest_supported_group(len(job.steps))):
+    steps = len(job.steps)
+    advice = f"record {SAMPLES_PER_MEMBER * workers:,} steps"
+    if has_timed_variation(job):
+        steps = len(job.recording.times) * job.workers
+        advice = (
+            f"let the recorded job run for {SAMPLES_PER_MEMBER * workers // job.workers:,} steps"
+        )
+    if workers > max(job.workers, largest_supported_group(steps)):
         message = (
-            f"the slowest of {workers:,} workers is extrapolated from {count(len(job.steps), 'step')}, "
-            f"which can miss rare slow ones: record {SAMPLES_PER_MEMBER * workers:,} steps"
+            f"the slowest of {workers:,} workers is extrapolated from {count(steps, 'step')}, "
+            f"which can miss rare slow ones: {advice}"
         )
         yield Caveat(message, "W0403", recording_error(job, outcome))
     if 1 < len(job.runs) != workers:

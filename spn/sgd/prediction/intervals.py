@@ -25,6 +25,7 @@ from spn.sgd.job.variation import (
     expected_wait,
     find_host_stalls,
     find_loader,
+    has_timed_variation,
     list_loader_waits,
     sample_steps,
     separate_workers,
@@ -124,6 +125,8 @@ def sampling_error(job: Profile, attribute: str) -> float:
     # Workers wait for each other, so only different steps count as independent.
     times = np.mean(seconds, axis=0)
     times = times[: steps - steps % period].reshape(-1, period).mean(axis=1)
+    if has_timed_variation(job):
+        times = job.recording.times
     if len(times) < 2:
         return math.nan
     test = independence(times)

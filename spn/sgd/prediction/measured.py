@@ -272,7 +272,7 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
             row[name] = job.settings.get(name, 1)
     if modelled:
         row |= _undo_changes(job, modelled, inputs)
-    batch = job.recording.sizes.get("batch_size")
+    batch = job.recording.batch
     if batch and inputs.terms.batch not in (None, batch):
         row["batch"] = batch
     return row

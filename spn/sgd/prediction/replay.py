@@ -21,6 +21,7 @@ from spn.sgd.prediction.intervals import sampling_error
 
 TOLERANCE = 0.05
 MAX_TOLERANCE = 0.15  # however few and noisy the steps are
+COUNT_TOLERANCE = 0.1
 _INSTANT = 1e15  # bytes/s
 _NETWORK = ("bandwidth", "delay", "per_node", "local_bandwidth", "local_delay")
 
@@ -107,6 +108,59 @@ class Replay:
         if self.overhead > self.unexplained / 2 > 0:
             return f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on any network."
         return f"{text} The intervals allow for as much."
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Count:
+    """The samples per second of a recorded job, as counted and as modelled, outside pauses.
+
+    ``disagreement`` says why they differ and how to state the right value, if they do.
+    """
+
+    counted: float
+    modelled: float
+    disagreement: str = ""
+
+
+def check_count(inputs: Inputs, replay: Replay | None, context: Context) -> Count | None:
+    """Compare the model of the recorded set-up with the samples that the recorder counted."""
+    job = inputs.job
+    recording = inputs.recording
+    if not (job and recording.batch and recording.step_time):
+        return None
+    if replay:
+        step_time = replay.modelled + replay.overhead
+    else:
+        traced, plan = _as_traced(inputs, job)
+        step_time = plan.workers / evaluate(traced, [plan], context).rows[0].measures["steps"].value
+    # Together with another time, a given batch describes another job.
+    is_restated = inputs.settings.compute is None and not inputs.terms.counts_tokens
+    batch = inputs.batch if is_restated else recording.batch
+    passes = job.settings["accumulation"]
+    samples = recording.samples or recording.batch * passes
+    replicas = job.logged_workers or job.layout.replicas
+    check = Count(
+        counted=replicas * samples / recording.step_time,
+        modelled=replicas * batch * passes / step_time,
+    )
+    if abs(check.modelled / check.counted - 1) <= COUNT_TOLERANCE:
+        return check
+    counted = f"a worker consumed {samples:.4g} samples in a step of {passes:g} × {batch:g}"
+    if batch != recording.batch:
+        reason = (
+            f"{counted}. The given batch is used with the recorded times: if it is meant as another "
+            "batch, record that, or give its time as -p compute=TIME"
+        )
+    elif abs(batch * passes / samples - 1) > COUNT_TOLERANCE / 2:
+        reason = f"{counted} by the framework's settings: if the count is right, give -p batch={samples / passes:.4g}"
+    else:
+        reason = (
+            f"a step took {quantity(recording.step_time, TIME, 3)}, but {quantity(step_time, TIME, 3)} "
+            f"in the model: fit it with --measured {job.layout.devices}={recording.step_time:.4g}s -p compute=fit"
+        )
+    return replace(
+        check, disagreement=f"the model does not reproduce the counted samples/s, since {reason}"
+    )
 
 
 def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:

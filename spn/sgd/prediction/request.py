@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 import numpy as np
 
 from spn.core.errors import DataError, ModelError, make_error, suggest
-from spn.core.formatting import join_names
+from spn.core.formatting import count, join_names
 from spn.core.model import (
     UNKNOWN_PASSES,
     FileSetting,
@@ -23,6 +25,7 @@ from spn.core.provenance import canonical
 from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat
 from spn.sgd.job.profile import Profile
+from spn.sgd.job.transformer import Transformer, read_transformer
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, list_mechanisms
 from spn.sgd.model.configuration import (
     Configuration,
@@ -30,27 +33,89 @@ from spn.sgd.model.configuration import (
     find_unequal_inputs,
     is_traced_bucket,
 )
-from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
 from spn.sgd.model.settings import convert_value, list_values
-from spn.sgd.model.terms import TERMS
+from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
 from spn.sgd.prediction.measured import Run
 from spn.simulation.options import require
 
 Mechanisms = MechanismSource | Iterable[MechanismSource]
+# What Trainer, DeepSpeed, Lightning and Megatron call our terms, where the spelling is no guide.
+_FRAMEWORK_TERMS = {
+    "per_device_train_batch_size": "batch",
+    "train_micro_batch_size_per_gpu": "batch",
+    "micro_batch_size": "batch",
+    "train_batch_size": "global_batch",
+    "gradient_accumulation_steps": "accumulation",
+    "accumulate_grad_batches": "accumulation",
+    "gradient_checkpointing": "recompute",
+    "num_train_epochs": "epochs",
+    "max_length": "sequence",
+    "seq_length": "sequence",
+}
 _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
 )
 
 
-def require_step_time(mechanisms: Sequence[Mechanism], given: set[str]) -> None:
-    """Reject a prediction that would rest on the example time of a library model."""
+def find_missing_time(mechanisms: Sequence[Mechanism], given: set[str]) -> str:
+    """Return a parameter for which a model would use the example time of the library, if any."""
     for mechanism in mechanisms:
         names = mechanism.parameters & {"compute", "step", "step_time"}
         declared = mechanism.own_declarations.keys() - {"step_time"}  # an example in checkpoint.spn
         if names and not names & {*given, *declared, *mechanism.presets}:
-            help = f"give a trace or a log, or the time on one device, as in -p {min(names)}=300ms"
-            raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
+            return min(names)
+    return ""
+
+
+def require_step_time(mechanisms: Sequence[Mechanism], given: set[str]) -> None:
+    """Reject a prediction that would rest on the example time of a library model."""
+    if name := find_missing_time(mechanisms, given):
+        help = (
+            f"give a trace or a log, or the time on one device, as in -p {name}=300ms. For memory "
+            "alone, give spn predict a config.json or -p parameters=N, and no length of the run"
+        )
+        raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
+
+
+def asks_only_memory(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> bool:
+    """Return whether a request describes a model and neither the time nor the length of its run."""
+    terms = inputs.terms
+    has_model = terms.parameters or (inputs.settings.size and terms.memory)
+    if inputs.job or not has_model or terms.to_dict().keys() & LENGTHS:
+        return False
+    mechanisms = mechanisms or [find_default_mechanism(None)]
+    has_weights = all("weights" in mechanism.parameters for mechanism in mechanisms)
+    return has_weights and bool(find_missing_time(mechanisms, set(inputs.params)))
+
+
+def separate_shape(sources: JobSources) -> tuple[list[JobSource], Transformer | None]:
+    """Return the sources without the configuration of a model, and the shape that it describes."""
+    others, shapes = [], []
+    for source in list_sources(sources):
+        if isinstance(source, str | os.PathLike) and (shape := read_transformer(Path(source))):
+            shapes.append(shape)
+        else:
+            others.append(source)
+    require(len(shapes) < 2, "a model's configuration", "given once", [s.path for s in shapes])
+    return others, shapes[0] if shapes else None
+
+
+def describe_weights(shape: Transformer, terms: Terms, has_size: bool) -> dict[str, Setting]:
+    """Return the values that a model's shape implies, given whether its gradients are known."""
+    dtype = terms.dtype or shape.dtype
+    if dtype not in list(Dtype):
+        message = f"{shape.path} does not say in which precision the model is trained"
+        raise make_error(DataError, "E0840", message, help="give -p dtype=bf16 or -p dtype=fp32")
+    values: dict[str, Setting] = {"dtype": str(dtype)}
+    if terms.parameters and terms.parameters < shape.parameters / 2:  # These are adapters.
+        values["weights"] = (
+            (shape.parameters + terms.parameters) * Dtype(dtype).bytes / (terms.tensor or 1)
+        )
+    elif not has_size:
+        values["parameters"] = shape.parameters
+    return values
 
 
 def read_mechanisms(
@@ -100,7 +165,7 @@ def adopt_declared(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Inputs:
         return values.pop() if len(values) == 1 else None
 
     if inputs.terms.batch is None and (batch := find_common("batch")):
-        inputs = replace(inputs, given_terms=replace(inputs.given_terms, batch=batch))
+        inputs = inputs.with_terms(batch=batch)
     is_open = inputs.job is None and inputs.terms.global_batch is None
     if is_open and (passes := find_common("accumulation")):
         inputs = inputs.with_defaults({"accumulation": int(passes)})
@@ -125,7 +190,7 @@ def check_parameters(
     for name in params:
         if name not in declared:
             message = f"{name} is not a parameter of {' or '.join(map(str, mechanisms))}"
-            help = suggest(name, {*declared, *TERMS})
+            help = suggest(_FRAMEWORK_TERMS.get(name, name), sorted({*declared, *TERMS}))
             if owners := [
                 m.name for m in map(find_mechanism, list_mechanisms()) if name in m.parameters
             ]:
@@ -213,23 +278,45 @@ def keep_global_batch(
     uneven = [n for n in counts if any(round(passes(m, n), 9) % 1 for m in mechanisms)]
     is_range = is_default or len(counts) == counts[-1] - counts[0] + 1
     if uneven == counts or (uneven and not is_range):
-        message = f"{uneven[0]} workers cannot divide the global batch into whole passes"
+        message = f"{uneven[0]} workers cannot divide the global batch of {global_batch:,.0f} into whole passes of {inputs.batch:g}"
         help = "global_batch must be a multiple of batch times the data-parallel workers"
+        raise make_error(ModelError, "E0212", message, help=help)
+    too_few = [n for n in counts if n not in uneven and passes(mechanisms[0], n) > MAX_PASSES]
+    uneven += too_few
+    if too_few and (len(uneven) == len(counts) or not is_range):
+        message = f"a global_batch of {global_batch:,.0f} samples needs over {MAX_PASSES:,} passes on {count(too_few[0], 'worker')}"
+        help = "use more workers or, if it counts tokens, add the unit, as in global_batch=4Mtokens"
         raise make_error(ModelError, "E0212", message, help=help)
     return [n for n in counts if n not in uneven]
 
 
 def check_batch(inputs: Inputs) -> None:
-    """Reject a given batch that is not the one whose time was recorded."""
-    recorded = inputs.recording.sizes.get("batch_size")
-    if inputs.terms.counts_tokens:
-        if inputs.given_terms.batch is None:
-            help = "give the tokens in a sample, as in -p sequence=2048"
-            raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
-    elif recorded and recorded != inputs.batch and inputs.settings.compute is None:
-        message = f"the recorded times are for a batch of {recorded}"
-        help = "record the other batch, give its time as -p compute=TIME, or raise global_batch"
-        raise make_error(ModelError, "E0212", message, help=help)
+    """Reject a length in tokens if the recorded batch counts samples of unknown length."""
+    if inputs.terms.counts_tokens and inputs.given_terms.batch is None:
+        help = "give the tokens in a sample, as in -p sequence=2048"
+        raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
+
+
+def divide_logged_step(inputs: Inputs, has_layout: bool) -> Inputs:
+    """Divide a logged step among the passes of the global batch, which it already contains.
+
+    For a log of several workers, the fit of ``compute`` does that.
+    """
+    job = inputs.job
+    global_batch = inputs.terms.global_batch
+    if (
+        not (job and job.logged_workers == 1 and global_batch)
+        or inputs.settings.compute is not None
+    ):
+        return inputs
+    passes = global_batch / inputs.batch
+    if passes > 1 and not (has_layout or job.recording.facts):
+        message = f"{job.path} does not show its workers, so the passes that a logged step accumulates are unknown"
+        help = "give the workers of the logged run, as in --layout data=8, or the time of one pass as -p compute=TIME"
+        raise make_error(DataError, "E0840", message, help=help)
+    if job.recording.batch:  # Its batch is that of a whole step.
+        return inputs
+    return inputs.with_params({"compute": job.step_time / passes})
 
 
 def _count_replica(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> int:

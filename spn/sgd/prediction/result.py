@@ -8,19 +8,20 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal, Self, get_args
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, TIME, Dimension
-from spn.core.formatting import count, number, quantity
+from spn.core.formatting import count, format_memory, number, quantity
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
 from spn.core.table import Align, Column, Table
 from spn.sgd.caveat import Caveat, Note, as_caveat
 from spn.sgd.hardware.network import Origin
-from spn.sgd.job.profile import Profile
+from spn.sgd.job.profile import Profile, Recording
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.replay import Replay
+from spn.sgd.prediction.replay import Count, Replay
 
 MAX_WARNINGS = 3
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
+_VERDICTS = ("memory_verdict", "recomputed_verdict")
 ChangeKind = Literal["fault", "setting", "optimisation"]
 _CHANGE_TITLES = {
     "setting": "same training",
@@ -94,7 +95,9 @@ class Prediction(ResultTable):
     ``step_time`` (seconds), ``efficiency`` (a single worker's step time divided by this) and, if
     the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
     As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
-    ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device).
+    ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device). That is the
+    larger of ``backward_memory`` and ``update_memory``. ``to_pandas()`` and ``to_dict()`` add its
+    ``memory_verdict``: "fits", "tight", "does not fit" or "unknown".
     Given measured runs, ``to_pandas()`` adds ``measured_steps`` and the relative ``error`` of a
     prediction that did not use that run.
 
@@ -102,6 +105,8 @@ class Prediction(ResultTable):
     ----------
     replay : Replay or None
         Check of the model against the trace, unless that is of one worker or a log.
+    count : Count or None
+        Check of the model against the samples per second that ``spn record`` counted.
     assumptions : tuple of Assumption
         Each input and where it comes from.
     breakdowns : tuple of Breakdown
@@ -128,6 +133,7 @@ class Prediction(ResultTable):
     replayed: Configuration | None = None
     job: Profile | None = None
     replay: Replay | None = None
+    count: Count | None = None
     assumptions: tuple[Assumption, ...] = ()
     breakdowns: tuple[Breakdown, ...] = ()
     changes: tuple[Change, ...] = ()
@@ -148,8 +154,10 @@ class Prediction(ResultTable):
     def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
         yield from ResultTable._list_columns(self)
         if "memory" in self.measures:
-            records = map(convert_row, self.rows)
-            yield "memory_is_lower_bound", [r.get("memory_is_lower_bound") for r in records]
+            records = list(map(convert_row, self.rows))
+            for name in ("memory_is_lower_bound", *_VERDICTS):
+                if any(name in record for record in records):
+                    yield name, [record.get(name) for record in records]
         if any(runs := self._list_measured()):
             yield "measured_steps", [pair[0].value if pair else math.nan for pair in runs]
             yield "error", [pair[1] / pair[0].value - 1 if pair else math.nan for pair in runs]
@@ -185,9 +193,8 @@ class Prediction(ResultTable):
             cells[cost.replace("_", " ")] = format_rate(row.result[cost])
         memory = row.measures.get("memory")
         if memory and (self.capacity < math.inf or not memory.note):
-            cells["memory"] = f"{'≥ ' if memory.note else ''}{format_bytes(memory.value)}"
-            if memory.value > self.capacity:
-                cells["memory"] = f"too much: {cells['memory']}"
+            cells["memory"] = format_peak(memory)
+            cells["verdict"] = row.result.details["memory_verdict"]
         return cells
 
     @property
@@ -213,9 +220,11 @@ class Prediction(ResultTable):
             yield self.next_measurement
         if self.job and self.job.source:
             yield f"Read {self.job.source}"
+        if self.job and self.count:
+            yield _describe_count(self.job.recording, self.count)
         if self.replay:
             yield str(self.replay)
-        elif self.job and not self.job.source:
+        elif self.job and not (self.job.source or self.count):
             steps = f"{count(len(self.job.steps), 'step')} of {format_time(self.job.step_time)}"
             yield f"Read {steps}. Checking the model needs a timeline of several workers."
         yield from self._warning_lines(verbose)
@@ -243,8 +252,7 @@ class Prediction(ResultTable):
             yield self._breakdown_table()
         else:
             yield from map(str, self.breakdowns)
-        if self.memory:
-            yield self.memory
+        yield from self.memory.splitlines()
         yield from self._advice_blocks()
         yield from self._input_blocks(verbose)
         staged = any(a.name == "microbatches" for a in self.assumptions)
@@ -314,6 +322,7 @@ class Prediction(ResultTable):
             "memory": self.memory,
             "next_measurement": self.next_measurement,
             "replay": replay,
+            "count": self.count and asdict(self.count),
             "traced": self.job and self.job.to_dict(),
             "warnings": doubts + list(map(str, self.caveats)),
             "diagnostics": [
@@ -326,6 +335,25 @@ class Prediction(ResultTable):
             },
         }
         return data | dict(value_to_json(extra))
+
+
+def _describe_count(recording: Recording, check: Count) -> str:
+    text = (
+        f"Counted {format_rate(check.counted)} samples/s in the recorded job; its model gives "
+        f"{format_rate(check.modelled)} ({_signed(check.modelled / check.counted - 1)})."
+    )
+    if not (recording.pause and recording.step_time):
+        return f"{text} No pause was seen in {count(len(recording.numbers), 'step')}."
+    slowdown = 1 + recording.pause / recording.pause_every / recording.step_time
+    return (
+        f"{text} With its pause of {format_time(recording.pause)} every {recording.pause_every:,.0f} "
+        f"steps, it made {format_rate(check.counted / slowdown)} samples/s."
+    )
+
+
+def format_peak(memory: Estimate) -> str:
+    """Format an amount of memory, and mark a lower bound."""
+    return f"{'≥ ' if memory.note else ''}{format_memory(memory.value)}"
 
 
 def _format_setting(name: str, value: object) -> str:
@@ -357,13 +385,14 @@ def convert_row(row: Row) -> dict[str, Any]:
             record |= {f"{name}_low": estimate.low, f"{name}_high": estimate.high}
         if name == "memory":
             record["memory_is_lower_bound"] = bool(estimate.note)
-    return record
+    details = row.result.details if row.result else {}
+    return record | {name: details[name] for name in _VERDICTS if name in details}
 
 
 def tabulate(rows: list[dict[str, str]], title: str = "") -> Table:
     """Return a table of cells that are keyed by their column."""
     names = dict.fromkeys(name for row in rows for name in row)
-    words = ("mechanism", "cluster", "settings")
+    words = ("mechanism", "cluster", "settings", "verdict", "verdict then")
     columns = tuple(Column(name, Align.LEFT if name in words else Align.RIGHT) for name in names)
     return Table(columns, tuple(tuple(row.get(name, "") for name in names) for row in rows), title)
 
@@ -392,10 +421,12 @@ def describe_run(measures: Mapping[str, Estimate]) -> str:
     text = f"The run takes {with_interval('duration', format_duration)} and {hours} device hours"
     if "cost" in measures:
         text += f", and costs {with_interval('cost', format_rate)}"
+    if "pauses" in measures:
+        text += f". It includes {format_duration(measures['pauses'].value)} of pauses"
     if "goodput" in measures:
         text += (
             f". Failures and a checkpoint every {format_duration(measures['checkpoint_interval'].value)} "
-            f"take {100 * (1 - measures['goodput'].value):.2g} % of that"
+            f"take {100 * (1 - measures['goodput'].value):.2g} % of the run"
         )
     return f"{text}."
 
@@ -406,11 +437,6 @@ def format_duration(seconds: float) -> str:
         if seconds >= 2 * length:
             return f"{format_rate(seconds / length)} {unit}"
     return format_time(seconds)
-
-
-def format_bytes(size: float) -> str:
-    """Format an amount of memory, always in decimal units so that amounts can be compared."""
-    return f"{format_rate(size / 1e9)} GB" if size >= 1e9 else f"{format_rate(size / 1e6)} MB"
 
 
 def format_time(seconds: float) -> str:

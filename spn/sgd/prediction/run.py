@@ -16,7 +16,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH
-from spn.core.formatting import count
+from spn.core.formatting import count, format_memory
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
@@ -24,26 +24,31 @@ from spn.experiments.runner import Context
 from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.hardware.cluster import parse_quantity
-from spn.sgd.mechanism import Mechanism, Trait
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import LINK_LOADS, align_means
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
-from spn.sgd.model.memory import estimate_memory, find_optimizer_ratio
+from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import Plan, evaluate, parameter_values
 from spn.sgd.model.settings import SETTINGS, list_values
-from spn.sgd.model.terms import check_terms, parse_request, scale_step, solve_failures
-from spn.sgd.prediction import intervals, request
+from spn.sgd.model.terms import (
+    check_terms,
+    convert_global_batch,
+    measure_length,
+    parse_request,
+    solve_failures,
+)
+from spn.sgd.prediction import intervals, request, verdicts
 from spn.sgd.prediction.assumptions import list_assumptions
 from spn.sgd.prediction.breakdown import explain_prediction
 from spn.sgd.prediction.caveats import find_caveats
 from spn.sgd.prediction.fitting import Posterior, Tuning, find_logged_run, fit_runs
 from spn.sgd.prediction.measured import Run, read_runs, separate_recordings
 from spn.sgd.prediction.priors import ALL, list_priors
-from spn.sgd.prediction.replay import Replay, configure_traced, replay_job
+from spn.sgd.prediction.replay import Count, Replay, check_count, configure_traced, replay_job
 from spn.sgd.prediction.result import (
     Prediction,
     describe_run,
     find_rate,
-    format_bytes,
     format_quantity,
     format_rate,
     format_time,
@@ -91,7 +96,8 @@ def predict(  # noqa: PLR0913
     traces : path, Trace, Profile or sequence of them
         A folder from ``spn record`` or the traces of one job, one per rank, and optionally
         the output of nccl-tests or iperf3. Of recordings with different numbers of workers, the
-        largest is modelled, and all count as measured runs.
+        largest is modelled, and all count as measured runs. A transformer's ``config.json`` gives
+        its parameters and activations. Without any step time, only memory is predicted.
     mechanism : str, path, Model or sequence of them, optional
         Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or models. By default the
         traced mechanism. A model keeps the values with which it was loaded, unless they are given.
@@ -160,8 +166,10 @@ def predict(  # noqa: PLR0913
     with Context.from_options("simulate", options).session() as context:
         traces, measured = separate_recordings(traces, measured, reading)
         inputs = read_request(traces, mechanisms, params, cluster, detail, reading)
-        mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
         params = with_unknowns(inputs, params)
+        if measured is None and request.asks_only_memory(inputs, mechanisms):
+            return _predict_memory(inputs, mechanisms, workers)
+        mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
         plans, runs, warnings = _list_plans(inputs, mechanisms, workers, params, measured)
         basis = fit_basis(inputs, plans, params, runs, warnings, context)
         prediction, results = predict_plans(basis, plans, context)
@@ -178,6 +186,18 @@ def predict(  # noqa: PLR0913
         return table
 
 
+def _predict_memory(
+    inputs: Inputs, mechanisms: list[Mechanism], workers: int | list[int] | None
+) -> Prediction:
+    mechanisms = mechanisms or list(map(find_mechanism, verdicts.MEMORY_MECHANISMS))
+    warnings = list(request.check_parameters(inputs, mechanisms, inputs.params))
+    counts = request.resolve_workers(inputs, mechanisms, workers, ())
+    counts = request.keep_global_batch(inputs, mechanisms, counts, workers is None)
+    return verdicts.predict_memory(
+        inputs, list(starmap(Plan, product(mechanisms, counts))), warnings
+    )
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Basis:
     """What predictions rest on: the fitted inputs, and the measurements that check them."""
@@ -187,7 +207,13 @@ class Basis:
     tuning: Tuning
     replay: Replay | None = None
     warnings: Sequence[Note] = ()
+    count: Count | None = None
     assumes_memory: bool = False  # of a device
+
+    @property
+    def capacity(self) -> float:
+        """The bytes of a device on which a verdict may rest; infinite if they are only assumed."""
+        return math.inf if self.assumes_memory else self.inputs.capacity
 
     @property
     def inputs(self) -> Inputs:
@@ -272,11 +298,22 @@ def read_request(
     exact = () if is_declared else known.pop(EXACT, ())
     terms, settings = parse_request(known, mechanisms)
     has_server = any(Trait.SERVER in mechanism.traits for mechanism in mechanisms)
-    inputs = read_inputs(traces, settings, cluster, has_server=has_server, **reading)
-    inputs = replace(inputs, given_terms=terms, coarse=detail == "coarse")
+    traces, shape = request.separate_shape(traces)
+    read = partial(read_inputs, traces, cluster=cluster, has_server=has_server, **reading)
+    inputs = read(settings=settings)
+    if shape:
+        has_size = bool(settings.size or (inputs.job and inputs.job.size))
+        terms, settings = parse_request(
+            request.describe_weights(shape, terms, has_size) | known, mechanisms
+        )
+        inputs = replace(inputs, settings=settings) if has_size else read(settings=settings)
+    inputs = replace(inputs, given_terms=replace(terms, shape=shape), coarse=detail == "coarse")
     inputs = request.adopt_declared(inputs, mechanisms)
-    check_terms(inputs.terms)
+    check_terms(inputs.given_terms, inputs.terms)
     request.check_batch(inputs)
+    inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
+    if not _is_unknown(params.get("compute")):
+        inputs = request.divide_logged_step(inputs, has_layout=bool(reading.get("layout")))
     tensor = terms.tensor or inputs.tensor
     require(tensor == inputs.tensor, "tensor", f"the traced degree {inputs.tensor}", tensor)
     return _state_exact(inputs, exact, mechanisms) if exact else inputs
@@ -322,9 +359,14 @@ def fit_basis(
     if (logged or lacks_time) and has_parameter:
         unknown.append("compute")
     inputs, replay = replay_job(inputs, context)
+    check = check_count(inputs, replay, context)
+    if check and check.disagreement:
+        warnings.append(
+            Caveat(check.disagreement, "W0801", abs(check.modelled / check.counted - 1))
+        )
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
     posterior = fit_runs(inputs, runs, priors, context)
-    return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings)
+    return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings, check)
 
 
 def _add_bandwidths(
@@ -416,6 +458,7 @@ def predict_plans(
         outcomes = {p.configure(inputs): summaries[p] for p in last}
         assumptions = tuple(list_assumptions(inputs, last, tuning))
         caveats = find_caveats(inputs, assumptions, outcomes)
+        memory = estimate_memory(inputs, last[0].mechanism, parameter_values(results[last[0]]))
         prediction = Prediction(
             rows=tuple(rows.values()),
             measure="steps",
@@ -428,14 +471,15 @@ def predict_plans(
             focus=last[0].configure(inputs, editable=True),
             job=inputs.job,
             replay=basis.replay,
-            memory=_describe_memory(inputs, last[0], results[last[0]]),
+            count=basis.count,
+            memory=verdicts.describe_memory(inputs, last[0], memory, basis.capacity),
             capacity=inputs.capacity,
             replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
             runs=basis.posterior.runs,
             next_measurement=suggest_measurement(tuning, effects, basis.runs),
         )
-    notes = *basis.warnings, *_check_memory(inputs, rows), *warnings
+    notes = *basis.warnings, *_check_memory(inputs, rows), *verdicts.check_shape(inputs), *warnings
     return prediction.with_notes(*notes, *caveats, *violations), results
 
 
@@ -486,14 +530,13 @@ def add_interval(basis: Basis, plan: Plan, result: Result, effects: Effects) -> 
     if result.measures.keys() & LINK_LOADS:
         measures["link_load"] = approximate(value=outcome.load)
     values = parameter_values(result)
-    if memory := estimate_memory(inputs, plan.mechanism, values):
-        note = "" if "activations" in memory else "lower bound"
-        measures["memory"] = approximate(value=sum(memory.values()), unit="B", note=note)
-    if inputs.terms.batch is not None:
-        measures |= _measure_run(inputs, plan.workers, values, measures)
+    measures |= _measure_run(inputs, plan.workers, values, measures)
     # The other notes concern the simulator.
     notes = tuple(n for n in result.notes if n.startswith("warning[") or not result.converged)
-    return replace(result, measures=measures, notes=notes)
+    memory = estimate_memory(inputs, plan.mechanism, values)
+    return verdicts.add_memory(
+        replace(result, measures=measures, notes=notes), memory, basis.capacity
+    )
 
 
 def _measure_run(
@@ -501,33 +544,34 @@ def _measure_run(
 ) -> dict[str, Estimate]:
     """Convert the measures of a `step` to samples, tokens, time and money."""
     terms = inputs.terms
-    per_worker = inputs.count_samples(values)
-    rate = step["steps"].scaled(per_worker)
-    measures = {"global_batch": Estimate(value=round(per_worker * workers))}
-    if not terms.counts_tokens:
-        measures["samples_per_second"] = rate
-    if terms.sequence or terms.tokens:
-        measures["tokens_per_second"] = rate.scaled(terms.sequence or 1)
-    for name, factor in scale_step(terms, workers, per_worker * workers).items():
-        unit = "s" if name == "duration" else ""
-        measures[name] = replace(step["step_time"].scaled(factor), unit=unit)
+    measures = {}
+    per_worker = 1.0
+    if terms.batch is not None:
+        per_worker = inputs.count_samples(values)
+        rate = step["steps"].scaled(per_worker)
+        measures["global_batch"] = Estimate(value=round(per_worker * workers))
+        if not terms.counts_tokens:
+            measures["samples_per_second"] = rate
+        if terms.sequence or terms.tokens:
+            measures["tokens_per_second"] = rate.scaled(terms.sequence or 1)
+    length = measure_length(terms, workers, per_worker * workers)
+    if not length.steps:
+        return measures
+    seconds = step["step_time"]
+    interval = length.time(seconds.low), length.time(seconds.high)
+    measures["duration"] = replace(seconds, value=length.time(seconds.value), interval=interval)
+    measures["device_hours"] = replace(measures["duration"].scaled(workers / 3600), unit="")
+    if terms.price is not None:
+        measures["cost"] = measures["device_hours"].scaled(terms.price)
+    if length.pauses:
+        measures["pauses"] = Estimate(value=length.pauses, unit="s")
     if terms.lifetime is not None:
         failures = solve_failures(terms, workers)
-        interval = parameter_values(failures)["interval"]
         measures["goodput"] = failures.measures["goodput"]
-        measures["checkpoint_interval"] = Estimate(value=interval, unit="s")
+        measures["checkpoint_interval"] = Estimate(
+            value=parameter_values(failures)["interval"], unit="s"
+        )
     return measures
-
-
-def _describe_memory(inputs: Inputs, plan: Plan, result: Result) -> str:
-    parts = estimate_memory(inputs, plan.mechanism, parameter_values(result))
-    if not parts:
-        return ""
-    texts = {name: f"{name} {format_bytes(size)}" for name, size in parts.items() if size}
-    if "optimizer" in texts and find_optimizer_ratio(inputs, 1.0) is None:
-        texts["optimizer"] += " if Adam"
-    total = f"Memory per device: {format_bytes(sum(parts.values()))} ({', '.join(texts.values())})"
-    return f"{total}." if "activations" in parts else f"{total}, a lower bound without activations."
 
 
 def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[Caveat]:
@@ -536,7 +580,7 @@ def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[Caveat]:
     return [
         Caveat(
             f"{name} with {count(plan.workers, 'worker')} does not fit in memory: it needs "
-            f"{format_bytes(needs[plan])} of {format_bytes(inputs.capacity)}",
+            f"{format_memory(needs[plan])} of {format_memory(inputs.capacity)}",
             "W0808",
         )
         for name, plan in largest.items()

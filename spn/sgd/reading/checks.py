@@ -63,9 +63,13 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
     steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
     warnings += _check_optimizer(job)
     warnings += _check_hidden_behaviour(trace, job)
-    if Trait.PIPELINE not in job.traits:
+    if Trait.PIPELINE not in job.traits and not job.recording.is_counted:
         warnings += _check_regularity(select_training(job.steps), passes)
-    if trace.named("CheckpointFunctionBackward").any() and job.schedule is None:
+    if (
+        trace.named("CheckpointFunctionBackward").any()
+        and job.schedule is None
+        and not job.recording.is_counted
+    ):
         warnings.append(
             "with reentrant checkpoints, a shared weight counts once for each use: check the size "
             "of the gradients, and correct it with -p size=BYTES"
@@ -76,12 +80,13 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
             "bytes that a step sends with -p size=BYTES"
         )
     marks_per_file = np.bincount(trace.mark_part).max(initial=0)
-    if len(job.steps) <= len(trace.parts) and 1 < passes <= marks_per_file:
+    has_times = len(job.recording.times) > 0
+    if not has_times and len(job.steps) <= len(trace.parts) and 1 < passes <= marks_per_file:
         warnings.append(
             f"the recording may have begun within the accumulation, of which it shows {passes} "
             "passes: set -p accumulation=N, or call profiler.step() once per optimizer step"
         )
-    elif steps < 3:
+    elif not has_times and steps < 3:
         warnings.append(
             "fewer than three steps were recorded, so warm-up and variation between steps are "
             "unknown: record ten or more, with schedule(wait=1, warmup=2, active=10)"
@@ -160,7 +165,15 @@ def _check_optimizer(job: Profile) -> Iterator[str]:
             "no step runs the optimizer, so its time and any sharding are unknown: record later "
             "steps, or give -p update=TIME, and --layout shard=N if it is sharded"
         )
-    if select_typical(job.steps)[0].early_updates:
+    if not select_typical(job.steps)[0].early_updates:
+        return
+    if job.recording.facts:
+        if job.workers == 1:
+            yield (
+                "a step updates its parameters several times, as in a GAN, but added workers are taken "
+                "to exchange all gradients once: record two workers"
+            )
+    else:
         yield (
             "the optimizer runs between the backward passes of a profiler step, but they are "
             "modelled with one exchange and one update: call profiler.step() after each optimizer "

@@ -17,6 +17,7 @@ from spn.sgd.job.steps import NS
 from spn.sgd.reading.groups import Groups, ask_for_layout
 from spn.traces.records import Collective
 
+ZERO_STAGES = {1: "zero1", 2: "zero2", 3: "fsdp"}
 UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"
 
 
@@ -37,7 +38,9 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
     mechanism = _name_collective_mechanism(schedule)
     if mechanism == "all-reduce" and job.layout.shard > 1:
         mechanism = "zero1"
-    if mechanism in ("zero1", "fsdp") and not is_hybrid:
+    if job.workers > 1:
+        mechanism = ZERO_STAGES.get(job.recording.facts.get("zero_stage", 0), mechanism)
+    if mechanism in ZERO_STAGES.values() and not is_hybrid:
         job = replace(job, layout=replace(job.layout, data=1, shard=group))
     if reduces_every_pass(schedule):
         reduced /= job.settings["accumulation"]
@@ -53,7 +56,7 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         settings["period"] = schedule.period
     elif is_hybrid:
         settings["shards"] = group
-    elif schedule.payloads[schedule.is_gradient].any() and mechanism != "fsdp":
+    elif schedule.payloads[schedule.is_gradient].any() and mechanism not in ("zero2", "fsdp"):
         settings["bucket"] = _find_bucket(schedule, settings.get("compression", 1))
     link, overheads = estimate_costs(schedule, group)
     if link and not size:
@@ -71,7 +74,6 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
 
 
 def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[Note]:
-    passes = job.settings["accumulation"]
     if job.workers > 1 and not schedule.is_gradient.any():
         yield Caveat(
             "the trace shows no exchange of gradients, so its mechanism is unknown: record whole "
@@ -83,11 +85,6 @@ def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterato
         yield (
             "the trace does not record the group of its all-to-alls, so they are taken to span all "
             "workers: if experts are divided among fewer, give --layout expert=N"
-        )
-    if mechanism == "all-reduce" and passes > 1 and reduces_every_pass(schedule):
-        yield (
-            f"gradients are reduced in every pass; -p accumulation={passes} "
-            "predicts the job with no_sync(), which reduces them once"
         )
     averages = sum(any(is_gradient(t, s) for t in s.transfers) for s in job.runs[0])
     if mechanism == "local-sgd" and averages < 2:
@@ -160,4 +157,5 @@ def _name_collective_mechanism(schedule: Schedule) -> str:
     weights = schedule.payloads if schedule.payloads.any() else np.ones(len(gradient))
     if not gradient.any() or weights[spreading].sum() < weights[gradient].sum() / 3:
         return "all-reduce"
-    return "fsdp" if spreading[: gradient.argmax()].sum() > spreading.sum() / 3 else "zero1"
+    last = np.flatnonzero(gradient)[-1]
+    return "fsdp" if spreading[:last].sum() > spreading.sum() / 3 else "zero1"

@@ -42,7 +42,7 @@ from spn.sgd.reading.groups import (
 )
 from spn.sgd.reading.horovod import read_horovod
 from spn.sgd.reading.pipelines import detect_pipeline, read_named_passes
-from spn.sgd.reading.recording import apply_recording, read_recording
+from spn.sgd.reading.recording import apply_recording, read_recording, select_steps
 from spn.sgd.reading.servers import detect_server
 from spn.sgd.reading.tables import (
     check_level,
@@ -134,7 +134,7 @@ def read_profile(
     if step_time is not None:
         if trace.is_table():
             raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
-        recording = replace(recording, step_time=step_time, source="")
+        recording = replace(recording, step_time=step_time, source="", notes=())
     analyse = partial(_analyse, trace, unused, recording, mark, warmup, stated)
     job = analyse(size)
     return job if job.size else replace(job, with_size=analyse)
@@ -171,8 +171,8 @@ def _analyse(
     stated: Mapping[str, int],
     size: float | None,
 ) -> Profile:
-    job = detect_job(trace, mark, warmup, size or recording.sizes.get("trainable_bytes"), stated)
-    job = apply_recording(job, trace, recording)
+    size = size or recording.sizes.get("trainable_bytes")
+    job = apply_recording(detect_job(trace, mark, warmup, size, stated, recording), trace)
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
     return replace(job, notes=(*warnings, *job.notes))
 
@@ -188,13 +188,17 @@ def detect_job(
     warmup: int | None = None,
     size: float | None = None,
     stated: Mapping[str, int] | None = None,
+    recording: Recording | None = None,
 ) -> Profile:
     """Analyse the records of one job, given the degrees of its layout that the user has `stated`."""
     if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
         message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
         raise make_error(DataError, "E0840", message, help="give one file for each rank")
     check_same_columns(trace)
-    job, groups = _read_steps(trace, read_groups(trace, stated or {}), mark, warmup)
+    recording = recording or Recording()
+    groups = read_groups(trace, stated or {})
+    job, groups = _read_steps(trace, groups, mark, warmup, has_times=bool(recording.facts))
+    job = replace(job, steps=select_steps(job.steps, recording), recording=recording)
     if not job.steps:
         help = "record at least three steps, and call profiler.step() after each"
         help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
@@ -221,9 +225,12 @@ def detect_job(
 
 
 def _read_steps(
-    trace: Trace, groups: Groups, mark: str | None, warmup: int | None
+    trace: Trace, groups: Groups, mark: str | None, warmup: int | None, has_times: bool
 ) -> tuple[Profile, Groups]:
-    """Return a profile with the steps alone, and what they reveal of the layout."""
+    """Return a profile with the steps alone, and what they reveal of the layout.
+
+    `has_times` says whether unprofiled steps were timed, so that the profiled ones may drift.
+    """
     if trace.origin.format == "Horovod timeline":
         return read_horovod(trace, groups, mark, warmup), groups
     if trace.origin.format == "Chakra":
@@ -246,6 +253,8 @@ def _read_steps(
     if not len(complete):
         return Profile(steps=[]), groups
     warnings = _check_marks(trace, complete, mark, warmup)
+    if has_times:
+        warnings = []
     if not trace.timed().any():
         skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
         steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]

@@ -2,26 +2,44 @@
 
 from __future__ import annotations
 
+import csv
 import json
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 
+from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.core.formatting import count
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import count, quantity
 from spn.sgd.caveat import Caveat
-from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording
+from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording, select_typical
 from spn.sgd.job.schedule import find_schedule
+from spn.sgd.job.slow_steps import find_level_change
 from spn.sgd.job.steps import NS, Step
+from spn.sgd.job.variation import FEW_STEPS
+from spn.sgd.mechanism import Trait
 from spn.traces import Layer, Trace
+from spn.traces.records import Flags, Ints
 
 MIN_PAUSE = 3  # relative to the 95th percentile, which still includes regular waits for data
 # Rough seconds that the profiler adds to an operator. They only decide whether to warn.
 OPERATOR_COST = 2e-6
 DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
 MAX_OVERHEAD = 0.05
+MIN_LEVEL_EFFECT = 0.1  # of the mean step
+MAX_SHORTFALL = 0.04  # of the mean batch, as caused by the last batch of each epoch
+_COUNTS = (
+    "batch_size",
+    "input_size",
+    "accumulation",
+    "dataset_size",
+    "local_world_size",
+    "steps_before_profile",
+)
 
 
 def read_recording(traces: Sequence[Path]) -> Recording:
@@ -36,30 +54,155 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     try:
         facts = json.loads(file.read_text())
         sizes = {key: int(facts[key]) for key in RECORDED_SIZES if key in facts}
-        rows = Path(f"{stem}.steps.csv").read_text().splitlines()[1:]
-        times = np.array([float(row.partition(",")[0]) for row in rows])
-    except (OSError, TypeError, ValueError) as error:
+        facts |= {key: int(facts[key]) for key in _COUNTS if key in facts}
+        with open(f"{stem}.steps.csv") as table:
+            rows = list(csv.DictReader(table))
+        times = np.array([float(row["duration_s"]) for row in rows])
+        numbers = np.array([int(row.get("step", i)) for i, row in enumerate(rows)])
+        counts = np.array([[int(row.get(n, 0)) for n in ("samples", "tokens")] for row in rows])
+    except (KeyError, OSError, TypeError, ValueError) as error:
         message = f"the recording in {file.parent} is damaged: {error}"
         raise make_error(DataError, "E0802", message, help="copy or record it again") from None
     if not rows:
         message = f"the recording in {file.parent} has no steps"
         help = "record a longer run, without the script's own profiler"
         raise make_error(DataError, "E0805", message, help=help)
-    early = times[: facts.get("steps_before_profile")]
-    if facts.get("device") == "cuda" and np.median(times) > np.quantile(early, 0.75):
-        times = early  # CUDA's tracing library has left the process slower.
+    if facts.get("device") == "cuda":
+        times = _remove_lasting_overhead(times, facts.get("steps_before_profile", len(times)))
     is_pause = times > MIN_PAUSE * np.quantile(times, 0.95, method="lower")
-    steps = times[~is_pause]
-    source = f"mean of {count(len(steps), 'step')}"
+    usual = times[~is_pause]
+    samples, tokens = counts[~is_pause].mean(axis=0).tolist()
+    recording = Recording(
+        step_time=float(usual.mean()),
+        source=f"mean of {count(len(usual), 'step')} in {quantity(usual.sum(), TIME, 3)}",
+        times=usual,
+        numbers=numbers[~is_pause],
+        samples=samples,
+        tokens=tokens,
+        batch=facts.get("batch_size"),
+        sizes=sizes,
+        facts=facts,
+        notes=(*_warn_versions(file.parent), *_warn_level(usual, numbers[~is_pause])),
+    )
     if is_pause.any():
-        source += f", without {times[is_pause].sum():.3g} s of pauses"
-    return Recording(step_time=float(steps.mean()), source=source, sizes=sizes)
+        pause = float(times[is_pause].mean() - usual.mean())
+        return replace(recording, pause=pause, pause_every=_find_interval(numbers, is_pause))
+    return recording
 
 
-def apply_recording(job: Profile, trace: Trace, recording: Recording) -> Profile:
-    """Return the job as it runs without the profiler."""
-    job = replace(job, size=job.size or recording.sizes.get("trainable_bytes"))
-    job = replace(job, recording=recording, frozen=recording.sizes.get("frozen_bytes", job.frozen))
+def _remove_lasting_overhead(times: Floats, profile: int) -> Floats:
+    """Undo a jump at the `profile`, since CUDA's tracing library can leave a process slower."""
+    before, after = times[:profile], times[profile : 2 * profile]
+    if len(after) and np.median(after) > np.quantile(before, 0.75):
+        return np.append(before, times[profile:] * np.median(before) / np.median(after))
+    return times
+
+
+def _find_interval(numbers: Ints, is_pause: Flags) -> float:
+    """Return the steps between pauses: their period if they keep one, and otherwise the mean."""
+    paused = numbers[is_pause]
+    # A pause after step 100 is part of step 101. A resumed job counts from another step.
+    for period in (np.gcd.reduce(paused - 1), np.gcd.reduce(paused - paused[0])):
+        if period > 0 and np.array_equal((numbers - paused[0]) % period == 0, is_pause):
+            return float(period)
+    return len(numbers) / len(paused)
+
+
+def _warn_versions(folder: Path) -> Iterator[str]:
+    if later := sorted({str(file.parent) for file in folder.glob("version_*/rank*.gz")}):
+        yield f"this is the first recording in {folder}: for a later one, give {' or '.join(later)}"
+
+
+def _warn_level(times: Floats, numbers: Ints) -> Iterator[Caveat]:
+    change = find_level_change(times)
+    if change and len(times) - change >= FEW_STEPS:
+        before, after = times[:change].mean(), times[change:].mean()
+        if (effect := abs(after / times.mean() - 1)) > MIN_LEVEL_EFFECT:
+            message = (
+                f"steps take {quantity(before, TIME, 3)} at first and {quantity(after, TIME, 3)} from "
+                f"step {numbers[change]}, and their mean is used: if that lasts, give it as --step-time"
+            )
+            yield Caveat(message, "W0801", effect)
+
+
+def select_steps(steps: list[Step], recording: Recording) -> list[Step]:
+    """Leave out the profiled steps with a pause, and join passes that share their samples.
+
+    The three backward passes of a GAN are not an accumulation that more workers could divide.
+    """
+    if recording.pause and steps:
+        limit = min(step.duration for step in steps) + 0.75 * recording.pause
+        paused = {step.number for step in steps if step.duration > limit}
+        steps = [step for step in steps if step.number not in paused] or steps
+    if not (recording.facts and steps):
+        return steps
+    takes_all_samples = recording.facts.get("input_size") == round(recording.samples)
+    is_accumulated = recording.facts.get("accumulation", 1) > 1
+    if select_typical(steps)[0].early_updates or (takes_all_samples and not is_accumulated):
+        return [
+            replace(s, backward=s.backward[:1], gradient_times=s.gradient_times[-1:]) for s in steps
+        ]
+    return steps
+
+
+def _complete_old_recording(job: Profile, trace: Trace) -> Recording:
+    """Count in the trace what the recorder of spn 0.3 did not."""
+    recording = job.recording
+    gaps = np.diff([step.number for step in job.runs[0]])
+    calls = int(np.median(gaps)) if len(gaps) else 1  # It ended a step with each optimizer call.
+    if calls > 1 and recording.step_time and recording.source:
+        step_time, pause_every = calls * recording.step_time, recording.pause_every / calls
+        recording = replace(
+            recording, step_time=step_time, pause_every=pause_every, times=np.zeros(0)
+        )
+    is_load = trace.matching(r"^enumerate\(DataLoader\)") & (trace.part == 0) & (trace.step >= 0)
+    if recording.batch and is_load.any():
+        loads = np.median(np.unique(trace.step[is_load], return_counts=True)[1])
+        recording = replace(recording, samples=recording.batch * loads, batch=None)
+    sizes = dict(recording.sizes)
+    # It took a second copy of the weights for frozen parameters.
+    if (
+        job.size
+        and not job.frozen
+        and math.isclose(sizes.get("frozen_bytes", 0), job.size, rel_tol=0.01)
+    ):
+        copy = sizes.pop("frozen_bytes")
+        if calls > 1:  # DeepSpeed trains a shard of master weights.
+            shard = sizes.get("trainable_bytes", 0) + sizes.get("optimizer_bytes", 0)
+            sizes |= {"trainable_bytes": copy, "optimizer_bytes": shard * job.workers}
+        else:
+            sizes["other_bytes"] = copy
+    return replace(recording, sizes=sizes)
+
+
+def _find_batch(recording: Recording, passes: float) -> float | None:
+    """Return the samples of a pass: the framework's setting, or else the count.
+
+    If the loader and the model's input agree, the setting is a placeholder, as DeepSpeed allows.
+    """
+    counted = recording.samples / passes
+    if math.isclose(counted, round(counted), rel_tol=MAX_SHORTFALL):
+        counted = round(counted)
+    entering = recording.facts.get("input_size", 0)
+    if entering and math.isclose(counted, entering, rel_tol=MAX_SHORTFALL):
+        return float(entering)
+    if recording.batch:
+        return float(recording.batch * recording.facts.get("accumulation", passes) / passes)
+    return counted or None
+
+
+def apply_recording(job: Profile, trace: Trace) -> Profile:
+    """Return the job with what was counted, as it runs without the profiler."""
+    recording = job.recording
+    if recording.facts and not recording.is_counted:
+        recording = _complete_old_recording(job, trace)
+    recording = replace(recording, batch=_find_batch(recording, job.settings["accumulation"]))
+    job = replace(job, recording=recording, notes=(*recording.notes, *job.notes))
+    is_plain = job.workers == 1 and Trait.SHARDED_PARAMETERS not in job.traits
+    if not job.size or (recording.is_counted and is_plain):
+        job = replace(job, size=recording.sizes.get("trainable_bytes") or job.size)
+    if "frozen_bytes" in recording.sizes:
+        job = replace(job, frozen=recording.sizes["frozen_bytes"] / job.storage_ratio)
     if trace.is_table():
         if recording.sizes:
             warning = (

@@ -61,7 +61,8 @@ NESTING_SLACK_NS: Final = 1000  # ends may disagree by a microsecond of rounding
 Event = Mapping[str, Any]
 
 # Actions that determine how an event's arguments are processed.
-_SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE, _LAYER = range(9)
+_SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE, _LAYER, _STORE = range(10)
+_STORES: Final = ("aten::detach", "aten::add_")  # keep a gradient, or add it to an earlier one
 # The number of activations that precede the weights among the inputs of an operator; None for all.
 _LAYERS: Final = {
     **{
@@ -126,6 +127,10 @@ class Events:
     signatures: set[str] = field(default_factory=set)  # evidence of which profiler wrote the file
     # Tensor shapes as text: of each gradient by entry, and of the inputs of layers.
     gradient_shapes: dict[int, str] = field(default_factory=dict)
+    # The entry, start and end of the latest gradient, and the end of the operator that stores it.
+    gradient: tuple[int, int, int] = (-1, 0, 0)
+    stored_ns: int = 0
+    shard_sizes: dict[int, int] = field(default_factory=dict)  # entry of a gradient -> local bytes
     activation_shapes: set[str] = field(default_factory=set)
     weight_shapes: set[str] = field(default_factory=set)
     weights: dict[int, tuple[str, int]] = field(default_factory=dict)  # entry -> shape, bytes
@@ -208,6 +213,9 @@ class Events:
         elif action == _LAYER:
             self._count_index(arguments)
             self._add_layer(event["name"], arguments)
+        elif action == _STORE:
+            self._count_index(arguments)
+            self._add_store(arguments, start_ns, start_ns + duration_ns)
         elif action == _NODE:
             label, size = self._node(event, arguments, label)
         else:
@@ -225,6 +233,8 @@ class Events:
                 self._count_index(arguments)
                 if event.get("name") == classify.GRADIENT:
                     self.gradient_shapes[self.entry] = "".join(_shapes(arguments)[:1])
+                    self.gradient = self.entry, start_ns, start_ns + duration_ns
+                    self.stored_ns = 0
                 if (step := arguments.get("step")).__class__ is int and 0 <= step < MAX_INTEGER:
                     self.step_numbers.extend((self.entry, step))
             elif action == _DEVICE and ("bytes" in arguments or "dtype" in arguments):
@@ -237,6 +247,16 @@ class Events:
                 self.table.communicators[self.entry] = str(arguments["Process Group Name"])
         self.table.add(label, thread, start_ns, duration_ns, size, group, key, self.entry)
 
+    def _add_store(self, arguments: Mapping[str, Any], start_ns: int, end_ns: int) -> None:
+        """Note the size of a DTensor's shard, for which its operator is called again within itself."""
+        entry, first, last = self.gradient
+        if not first <= start_ns < last:
+            return
+        if not self.stored_ns:
+            self.stored_ns = end_ns
+        elif end_ns <= self.stored_ns and (size := _size_input(arguments, 0)) >= 0:
+            self.shard_sizes[entry] = size
+
     def _add_layer(self, name: str, arguments: Mapping[str, Any]) -> None:
         """Note the shapes of an operator's activations and weights."""
         shapes = _shapes(arguments)
@@ -246,10 +266,7 @@ class Events:
             self.weight_shapes.update(() if count is None else shapes[count:])
         index = _WEIGHTS.get(name, len(shapes))
         if index < len(shapes) and isinstance(arguments.get("Input type"), list):
-            weight = {
-                key: arguments[key][index : index + 1] for key in ("Input Dims", "Input type")
-            }
-            self.weights[self.entry] = shapes[index], classify.size(weight)
+            self.weights[self.entry] = shapes[index], _size_input(arguments, index)
 
     def _node(self, event: Event, arguments: Mapping[str, Any], label: int) -> tuple[int, int]:
         """Label a TensorFlow operation, whose name and inputs are in the arguments."""
@@ -304,6 +321,8 @@ class Events:
             return label, _SIZED
         if name in _LAYERS or name in _WEIGHTS:
             return label, _LAYER
+        if name in _STORES:
+            return label, _STORE
         return label, _INDEX if lower in ("cpu_op", "operator", "cpu_instant_event") else _PLAIN
 
     def _note_profiler(self, category: str, name: str) -> None:
@@ -525,6 +544,12 @@ def _shapes(arguments: Mapping[str, Any]) -> list[str]:
     return re.findall(r"\[[\d, ]+\]", str(shapes)) if isinstance(shapes, list) else []
 
 
+def _size_input(arguments: Mapping[str, Any], index: int) -> int:
+    """Return the bytes of one input of an operator, or -1 if they are unknown."""
+    lists = {key: arguments.get(key) for key in ("Input Dims", "Input type")}
+    return classify.size({k: x[index : index + 1] for k, x in lists.items() if isinstance(x, list)})
+
+
 def _clear_activation_gradients(events: Events, columns: Columns) -> None:
     """Give no size to gradients of inputs, as in reentrant checkpoints: they are never sent."""
     shapes = events.activation_shapes - events.weight_shapes
@@ -618,6 +643,8 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
         metadata |= {"positions": positions} if positions else {}
     if ratio := _weigh_frozen_parameters(events, columns):
         metadata["frozen_ratio"] = ratio
+    is_shard = np.isin(columns.entry, list(events.shard_sizes)) & (columns.bytes > 0)
+    columns.bytes[is_shard] = [events.shard_sizes[entry] for entry in columns.entry[is_shard]]
     if format_ == "TensorFlow timeline" and not events.marks:
         marks = _tensorflow_marks(table, columns)
         step = step_of(launched, marks)

@@ -1,0 +1,185 @@
+"""The parameters and activations of a transformer, from its Hugging Face ``config.json``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from spn.core.errors import DataError, make_error
+
+MAX_CONFIG_BYTES = 2**22  # The names of 21,000 classes take 1.7 MB.
+LOSS_BYTES = 12  # per logit: its log-probability and two gradients, with 32 bits each
+# tests/verify compares the parameters of these with those that transformers builds.
+CHECKED_TYPES = (
+    "bert", "bloom", "distilbert", "falcon", "gemma", "gemma2", "gemma3_text", "gpt2", "gpt_bigcode",
+    "gpt_neox", "gptj", "granite", "llama", "mistral", "mixtral", "olmo", "olmo2", "opt", "phi", "phi3",
+    "qwen2", "qwen2_moe", "qwen3", "qwen3_moe", "roberta", "smollm3", "starcoder2", "vit", "xlm-roberta",
+)  # fmt: skip
+# Keys of architectures that are not one stack of attention and feed-forward layers.
+_OTHER_ARCHITECTURES = ("is_encoder_decoder", "vision_config", "kv_lora_rank", "state_size")
+_LEARNED_POSITIONS = ("bert", "distilbert", "gpt2", "gpt_bigcode", "opt", "roberta", "xlm-roberta")
+
+
+class Activations(NamedTuple):
+    """The bytes that a pass keeps for its backward pass, and that it briefly needs besides."""
+
+    kept: float
+    transient: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Transformer:
+    """The shape of a transformer. A width is the number of values for one token.
+
+    Attributes
+    ----------
+    path, kind, dtype : str
+        The file, its ``model_type``, and the type of its weights or else "".
+    hidden, queries, keys : int
+        Widths between the layers, and of all queries and all keys.
+    feed_forward, saved : int
+        Inner width of all experts of a layer, and of what they keep for the backward pass.
+    logits : int
+        Width of the output, or 0 if the model does not predict tokens.
+    embeddings : int
+        Parameters outside the layers.
+    patches : int
+        Tokens of an image, or 0 for text.
+    """
+
+    path: str
+    kind: str
+    dtype: str
+    layers: int
+    heads: int
+    hidden: int
+    queries: int
+    keys: int
+    feed_forward: int
+    saved: int
+    logits: int
+    embeddings: int
+    patches: int
+    is_gated: bool
+    has_dropout: bool
+
+    @property
+    def parameters(self) -> int:
+        """The number of weights, without those of biases and norms."""
+        matrices = 3 if self.is_gated else 2
+        per_layer = self.hidden * (2 * self.queries + 2 * self.keys + matrices * self.feed_forward)
+        return self.layers * per_layer + self.embeddings
+
+    def estimate_activations(
+        self, sequence: float, value_bytes: int, tensor: int, *, recompute: bool, flash: bool
+    ) -> Activations:
+        """Return the bytes of one sample on each of `tensor` devices.
+
+        This is the count of Korthikanti et al. (2022), arXiv:2205.05198, section 4, with the widths
+        of the model. For their 16-bit GPT, a layer keeps s h (10 + 24 / t + 5 a s / (h t)) bytes,
+        or only its input if it is recomputed. Flash attention removes the last term.
+        """
+        mask_bytes = 1 if self.has_dropout else 0
+        replicated = self.hidden * (4 * value_bytes + 2 * mask_bytes)
+        divided: float = value_bytes * (2 * self.queries + 2 * self.keys + self.saved)
+        if not flash:
+            score_bytes = 2 * value_bytes + 1 if self.has_dropout else value_bytes
+            divided += score_bytes * self.heads * sequence
+        layer = sequence * (replicated + divided / tensor)
+        loss = sequence * self.logits * (value_bytes + LOSS_BYTES) / tensor
+        if recompute:
+            return Activations(self.layers * sequence * self.hidden * value_bytes, max(layer, loss))
+        return Activations(self.layers * layer, loss)
+
+
+def read_transformer(path: Path) -> Transformer | None:
+    """Read a model's configuration or its folder, or return None for any other input.
+
+    Raises
+    ------
+    DataError
+        If the model is not a plain encoder or decoder (E0840).
+    """
+    if path.is_dir():
+        has_traces = any(path.rglob("*trace.json*"))
+        return None if has_traces else read_transformer(path / "config.json")
+    try:
+        if not path.is_file() or path.stat().st_size > MAX_CONFIG_BYTES:
+            return None
+        text = path.read_bytes()
+        config = json.loads(text) if b'"model_type"' in text or b'"hidden_size"' in text else None
+    except (OSError, ValueError):
+        return None  # The reader of traces reports this.
+    if not isinstance(config, dict) or config.keys().isdisjoint({"model_type", "hidden_size"}):
+        return None
+    try:
+        return _convert_config(config, str(path))
+    except ValueError as error:
+        message = f"{path} does not describe a plain encoder or decoder: {error}"
+        help = "leave it out, and give -p parameters=N -p dtype=bf16 with activation_memory or peak_memory"
+        raise make_error(DataError, "E0840", message, help=help) from None
+
+
+def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
+    def get(*names: str, default: int | None = None) -> int:
+        value = next((config[name] for name in names if config.get(name)), default)
+        if not isinstance(value, int) or value < 0:
+            raise ValueError(f"it has no number {names[0]}")
+        return value
+
+    for key in filter(config.get, _OTHER_ARCHITECTURES):
+        raise ValueError(f"it has {key}")
+    kind = str(config.get("model_type", ""))
+    hidden = get("hidden_size", "n_embd", "n_embed", "d_model", "dim")
+    heads = get("num_attention_heads", "n_head", "n_heads")
+    head = get("head_dim", default=hidden // heads)
+    key_heads = get("num_key_value_heads", "num_kv_heads", default=heads)
+    if config.get("multi_query") and not config.get("new_decoder_architecture"):
+        key_heads = 1
+    inner = get(
+        "moe_intermediate_size",
+        "intermediate_size",
+        "n_inner",
+        "ffn_dim",
+        "ffn_hidden_size",
+        "hidden_dim",
+        default=4 * hidden,
+    )
+    shared = get("shared_expert_intermediate_size", default=0)
+    is_gated = config.get("hidden_act") in ("silu", "swiglu") or "rms_norm_eps" in config
+    is_gated |= kind in ("llama", "mistral", "mixtral", "qwen2", "qwen3")  # by their defaults
+    tensors = 4 if is_gated else 2
+    if "gelu_new" in (config.get("activation_function"), config.get("hidden_act")):
+        tensors += 3  # transformers composes this activation of several operators.
+    patches = logits = 0
+    if "patch_size" in config:
+        patches = (get("image_size") // get("patch_size")) ** 2 + 1
+        embeddings = hidden * (patches + get("num_channels", default=3) * get("patch_size") ** 2)
+    else:
+        logits = 0 if "Classification" in str(config.get("architectures")) else get("vocab_size")
+        is_tied = config.get("tie_word_embeddings", not is_gated or kind.startswith("gemma"))
+        embeddings = get("word_embed_proj_dim", default=hidden) * get("vocab_size")
+        if not is_tied:
+            embeddings += hidden * logits
+        if kind in _LEARNED_POSITIONS:
+            embeddings += hidden * get("max_position_embeddings", "n_positions", default=0)
+    return Transformer(
+        path=path,
+        kind=kind,
+        dtype=str(config.get("dtype") or config.get("torch_dtype") or ""),
+        layers=get("num_hidden_layers", "n_layer", "n_layers", "num_layers"),
+        heads=heads,
+        hidden=hidden,
+        queries=heads * head,
+        keys=key_heads * head,
+        feed_forward=inner * get("num_local_experts", "num_experts", default=1) + shared,
+        saved=tensors * (inner * get("num_experts_per_tok", default=1) + shared),
+        logits=logits,
+        embeddings=embeddings,
+        patches=patches,
+        is_gated=is_gated,
+        has_dropout=any(map(config.get, ("resid_pdrop", "hidden_dropout_prob", "dropout"))),
+    )

@@ -1,0 +1,150 @@
+"""What the training frameworks call the mechanisms and settings of a plan."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from spn.core.table import Column, Table
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.scenario import Plan
+
+_ZERO_STAGES = {"all-reduce": 0, "zero1": 1, "zero2": 2, "fsdp": 3}
+_MECHANISMS = {
+    "PyTorch": {
+        "all-reduce": "DistributedDataParallel",
+        "zero1": "ZeroRedundancyOptimizer",
+        "zero2": "fully_shard(reshard_after_forward=False)",
+        "fsdp": "fully_shard",
+        "hsdp": "ShardingStrategy.HYBRID_SHARD",
+        "local-sgd": "PostLocalSGDOptimizer",
+        "gpipe": "ScheduleGPipe",
+        "1f1b": "Schedule1F1B",
+    },
+    "Trainer": {
+        "zero1": 'deepspeed={"zero_optimization": {"stage": 1}, ...}',
+        "all-reduce": "neither fsdp nor deepspeed",
+        "zero2": 'fsdp=True, fsdp_config={"reshard_after_forward": False}',
+        "fsdp": "fsdp=True",
+    },
+    "Accelerate": {
+        **{name: f"--use_deepspeed --zero_stage {n}" for name, n in _ZERO_STAGES.items()},
+        "all-reduce": "neither --use_fsdp nor --use_deepspeed",
+        "fsdp": "--use_fsdp",
+    },
+    "Lightning": {
+        "all-reduce": 'strategy="ddp"',
+        "zero1": 'strategy="deepspeed_stage_1"',
+        "zero2": 'strategy="deepspeed_stage_2"',
+        "fsdp": 'strategy="fsdp"',
+    },
+    "DeepSpeed": {
+        name: f'"zero_optimization": {{"stage": {n}}}' for name, n in _ZERO_STAGES.items()
+    },
+}
+_PYTORCH_SETTINGS = {
+    "nodes": "torchrun --nnodes={}",
+    "processes per node": "torchrun --nproc-per-node={}",
+    "micro-batch": "DataLoader(batch_size={})",
+    "workers per copy": "init_device_mesh with the shape ({replicas}, {})",
+    "bucket (MiB)": "bucket_cap_mb={}",
+}
+_SETTINGS = {
+    "Trainer": {
+        "micro-batch": "per_device_train_batch_size={}",
+        "accumulation": "gradient_accumulation_steps={}",
+        "bucket (MiB)": "ddp_bucket_cap_mb={}",
+    },
+    "Accelerate": {
+        "nodes": "accelerate launch --num_machines {}",
+        "processes per node": "accelerate launch --num_processes {workers}",
+        "accumulation": "Accelerator(gradient_accumulation_steps={})",
+    },
+    "Lightning": {
+        "nodes": "num_nodes={}",
+        "processes per node": "devices={}",
+        "accumulation": "accumulate_grad_batches={}",
+    },
+    "DeepSpeed": {
+        "nodes": "deepspeed --num_nodes {}",
+        "processes per node": "deepspeed --num_gpus {}",
+        "micro-batch": '"train_micro_batch_size_per_gpu": {}',
+        "accumulation": '"gradient_accumulation_steps": {}',
+        "workers per copy": "",
+        "bucket (MiB)": '"reduce_bucket_size", which counts elements',
+    },
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Launch:
+    """The values with which to start a plan, and how its `framework` spells each."""
+
+    framework: str
+    values: dict[str, float | str]
+    spellings: dict[str, str]
+
+    def to_table(self) -> Table:
+        """Tabulate the settings."""
+        columns = Column("setting"), Column("value"), Column(f"in {self.framework}")
+        rows = ((name, str(value), self.spellings[name]) for name, value in self.values.items())
+        return Table(columns, tuple(rows), "Settings of the plan")
+
+
+def find_framework(inputs: Inputs) -> str:
+    """Return the recorded framework, or else PyTorch."""
+    name = str(inputs.recording.facts.get("framework"))
+    return name if name in _MECHANISMS else "PyTorch"
+
+
+def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
+    """Return what the job's framework calls a mechanism, if it provides it."""
+    is_tensorflow = inputs.job and inputs.job.graph
+    if is_tensorflow or Trait.SERVER in mechanism.traits:
+        return ""
+    names = _MECHANISMS["PyTorch"] | _MECHANISMS[find_framework(inputs)]
+    if mechanism.is_bundled and mechanism.name in names:  # saves reading the others
+        return names[mechanism.name]
+    return next(
+        (names[name] for name in names if mechanism.is_equivalent(find_mechanism(name))), ""
+    )
+
+
+def describe_launch(inputs: Inputs, plan: Plan, values: Mapping[str, float]) -> Launch:
+    """Return the settings of a plan whose net has these parameter `values`."""
+    framework = find_framework(inputs)
+    settings: dict[str, float | str] = {}
+    for name, value in _list_settings(inputs, plan, values):
+        settings[name] = int(value) if value == int(value) else round(value, 3)
+    templates = _PYTORCH_SETTINGS | _SETTINGS.get(framework, {})
+    if Trait.BUCKETS in plan.mechanism.traits and min(plan.workers, values["accumulation"]) > 1:
+        templates.setdefault("accumulation", "no_sync() in all passes but the last")
+    replicas = int(values["workers"] // values.get("shards", 1))
+    spellings = {
+        name: templates.get(name, "").format(value, workers=plan.workers, replicas=replicas)
+        for name, value in settings.items()
+    }
+    is_sharded = plan.mechanism.traits & {Trait.SHARDED_OPTIMIZER, Trait.PIPELINE}
+    settings["sharding"] = plan.mechanism.name if is_sharded else "none"
+    spellings["sharding"] = find_framework_name(inputs, plan.mechanism) if plan.workers > 1 else ""
+    return Launch(framework, settings, spellings)
+
+
+def _list_settings(
+    inputs: Inputs, plan: Plan, values: Mapping[str, float]
+) -> Iterator[tuple[str, float]]:
+    yield "nodes", math.ceil(plan.workers / inputs.per_node)
+    yield "processes per node", min(plan.workers, inputs.per_node)
+    passes = values.get("microbatches", values["accumulation"])
+    yield "micro-batch", inputs.batch * values["accumulation"] / passes
+    yield "accumulation", passes
+    if inputs.tensor > 1:
+        yield "tensor degree", inputs.tensor
+    if "stages" in values:
+        yield "pipeline stages", values["stages"]
+    if values.get("shards", math.inf) < values["workers"]:
+        yield "workers per copy", values["shards"]
+    if "bucket" in dict(plan.params):
+        yield "bucket (MiB)", values["bucket"] / 2**20

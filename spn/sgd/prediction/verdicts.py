@@ -1,0 +1,165 @@
+"""Whether plans fit in memory, in words and as a table of their own."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from spn.core.errors import ModelError
+from spn.core.formatting import count, format_memory
+from spn.core.result import Estimate, Result
+from spn.core.result_table import Row
+from spn.core.table import Table
+from spn.sgd.caveat import Note
+from spn.sgd.empirical import HEADROOM
+from spn.sgd.job.transformer import CHECKED_TYPES
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.memory import Memory, Verdict, estimate_memory, find_optimizer_ratio, list_parts
+from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.prediction.assumptions import list_terms
+from spn.sgd.prediction.result import Prediction, format_peak, tabulate
+
+MEMORY_MECHANISMS = ("all-reduce", "zero1", "zero2", "fsdp")  # compared unless one is asked for
+NO_STEP_TIME = (
+    "The time of a step is unknown, so only memory is estimated. For speed, add a recording or "
+    "-p compute=TIME."
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+class MemoryPrediction(Prediction):
+    """A prediction for a job without a step time, whose only measures are those of memory."""
+
+    def to_table(self) -> Table:
+        """Tabulate the peaks and their verdicts."""
+        rows = []
+        for row in self.rows:
+            cells = {name: str(value) for name, value in row.coordinates.items()}
+            if row.result:
+                cells["backward pass"] = format_peak(row.measures["backward_memory"])
+                cells["update"] = format_peak(row.measures["update_memory"])
+                cells["verdict"] = row.result.details["memory_verdict"]
+                if other := row.measures.get("recomputed_memory"):
+                    cells["with recomputation"] = format_peak(other)
+                    cells["verdict then"] = row.result.details["recomputed_verdict"]
+            rows.append(cells)
+        return tabulate(rows)
+
+    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+        """Yield the table, the parts of one row and the inputs."""
+        yield from self.leading_blocks(verbose)
+        yield from self.memory.splitlines()
+        yield from self._input_blocks(verbose)
+
+
+def add_memory(result: Result, memory: Memory, capacity: float) -> Result:
+    """Return a result with the peaks in bytes as measures, and the verdict among its details."""
+    if not memory.peak:
+        return result
+    measures = {
+        "memory": _estimate(memory.peak, memory.is_lower_bound),
+        "backward_memory": _estimate(sum(memory.backward.values()), memory.missing > 0),
+        "update_memory": _estimate(sum(memory.update.values()), False),
+    }
+    details = {**result.details, "memory_verdict": memory.judge(capacity).value}
+    return replace(result, measures={**result.measures, **measures}, details=details)
+
+
+def _estimate(size: float, is_lower_bound: bool) -> Estimate:
+    note = "lower bound" if is_lower_bound else ""
+    return Estimate(value=size, unit="B", kind="approximate", method="predict", note=note)
+
+
+def predict_memory(
+    inputs: Inputs, plans: Sequence[Plan], warnings: Sequence[Note]
+) -> MemoryPrediction:
+    """Estimate the memory of each plan, without simulating it."""
+    terms = inputs.terms
+    recomputing = inputs.with_terms(recompute=True)
+    rows = []
+    memories = {}
+    for plan in plans:
+        coordinates = {"mechanism": plan.mechanism.name, "workers": plan.workers}
+        try:
+            values = {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
+        except ModelError as error:
+            rows.append(Row(coordinates, error=error))
+            continue
+        memory = memories[plan] = estimate_memory(inputs, plan.mechanism, values)
+        result = add_memory(
+            Result(measures={}, method="predict", reason="no step time"), memory, inputs.capacity
+        )
+        if terms.estimates_activations and terms.recompute is None and not memory.missing:
+            other = estimate_memory(recomputing, plan.mechanism, values)
+            result = replace(
+                result,
+                measures={**result.measures, "recomputed_memory": _estimate(other.peak, False)},
+                details={
+                    **result.details,
+                    "recomputed_verdict": other.judge(inputs.capacity).value,
+                },
+            )
+        rows.append(Row(coordinates, result))
+    if not memories:
+        raise next(row.error for row in rows if row.error)
+    smallest = min(memories, key=lambda plan: memories[plan].peak)
+    prediction = MemoryPrediction(
+        rows=tuple(rows),
+        measure="memory",
+        summary=(NO_STEP_TIME,),
+        focus=smallest.configure(inputs, editable=True),
+        memory=describe_memory(inputs, smallest, memories[smallest], inputs.capacity),
+        capacity=inputs.capacity,
+        assumptions=tuple({a.name: a for a in list_terms(inputs, smallest.workers)}.values()),
+    )
+    return prediction.with_notes(*warnings, *check_shape(inputs))
+
+
+def check_shape(inputs: Inputs) -> Iterator[str]:
+    """Warn about an architecture whose configuration may mean something else."""
+    shape = inputs.terms.shape
+    if shape and shape.kind not in CHECKED_TYPES:
+        yield (
+            f"{shape.path} is read as a usual transformer with {shape.parameters:,} parameters, which "
+            f"has not been checked for the type {shape.kind!r}: if that is wrong, give -p parameters=N"
+        )
+
+
+def describe_memory(inputs: Inputs, plan: Plan, memory: Memory, capacity: float) -> str:
+    """Return lines with the verdict, and with what fills a device at each peak."""
+    if not memory.peak:
+        return ""
+    size = format_memory(memory.peak)
+    if capacity < math.inf:
+        size += f" of {format_memory(capacity)}"
+    if memory.is_lower_bound:
+        size += ", a lower bound without activations"
+    setup = f"{plan.mechanism} with {count(plan.workers, 'worker')}"
+    lines = [f"Memory per device for {setup}: {size}. {_explain_verdict(inputs, memory, capacity)}"]
+    is_assumed = find_optimizer_ratio(inputs, 1.0) is None
+    peaks = {}
+    if "activations" in memory.backward:
+        peaks["backward pass"] = memory.backward
+    elif not memory.missing:  # Its gradients outweigh the activations.
+        peaks["end of the backward pass"] = memory.backward
+    for title, parts in (peaks | {"update": memory.update}).items():
+        listed = list_parts(parts)
+        if is_assumed:
+            listed = listed.replace("optimizer", "optimizer (if Adam)")
+        lines.append(f"The {title} holds {format_memory(sum(parts.values()))}: {listed}.")
+    return "\n".join(lines)
+
+
+def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:
+    verdict = memory.judge(capacity)
+    if verdict is Verdict.TIGHT:
+        return f"That is tight: under {100 * HEADROOM:.0f} % may remain for the allocator and the driver."
+    if verdict is not Verdict.UNKNOWN:
+        return f"It {verdict}."
+    needs = ["-p memory=SIZE"] if math.isinf(capacity) else []
+    if memory.is_lower_bound and inputs.terms.shape:
+        needs.append("-p batch=N -p sequence=N")
+    elif memory.is_lower_bound:
+        needs.append("the model's config.json or -p activation_memory=SIZE")
+    return f"The verdict is unknown: give {', and '.join(needs)}."
