@@ -113,6 +113,9 @@ def find_objects() -> dict[str, list[Any]]:
 def read_settings(objects: dict[str, list[Any]]) -> dict[str, Any]:
     """Return what the frameworks declare. One that wraps another comes later, and prevails."""
     settings: dict[str, Any] = {"framework": "PyTorch"}
+    switches = (vars(module).get("gradient_checkpointing") for module in objects["torch.Module"])
+    if any(switches) or objects["torch.CheckpointWrapper"]:
+        settings["recompute"] = True
     for engine in objects["deepspeed.DeepSpeedEngine"]:
         if engine.optimizer:
             settings["framework"] = "DeepSpeed"
@@ -299,15 +302,19 @@ class SampleCounter:
     def note_call(self, module: Any, *inputs: Any) -> None:
         """Count the input of a pass, unless that begins elsewhere or follows an update, as in a GAN."""
         self.called.add(id(module))
-        if not self.awaits_input or self.has_updated or not self.torch.is_grad_enabled():
+        if self.has_updated or not self.torch.is_grad_enabled():
             return
         with suppress(Exception):
             samples, tokens = measure_batch(self.torch, inputs)
-            if samples and self.torch._C._current_graph_task_id() < 0:
+            if self.awaits_input and samples and self.torch._C._current_graph_task_id() < 0:
                 self.awaits_input = False
                 self.entry = self.entry or id(module)
                 if self.entry == id(module):
                     self.inputs.append((samples, tokens))
+            # Recurrent layers and attention declare that the first dimension is the sequence.
+            is_sequence_first = vars(module).get("batch_first") is False and inputs[0].ndim == 3
+            if is_sequence_first and samples == self.inputs[-1][0]:
+                self.inputs[-1] = inputs[0].size(1), self.inputs[-1][1]
 
     def end_step(self) -> tuple[int, int]:
         """Return the samples and tokens since the last call; 0 stands for unknown."""
@@ -471,7 +478,7 @@ class Recorder:
         self.pid: int | None = None  # set by the first step, so launchers and loaders have none
         self.is_finished = self.is_busy = self.script_is_profiling = False
         self.optimizers: weakref.WeakSet[Any] = weakref.WeakSet()
-        self.updates: list[tuple[int, int]] = []  # ids of the optimizer and of its first parameter
+        self.updates: list[tuple[int, ...]] = []  # in order of appearance
         self.trainable: Any = weakref.WeakValueDictionary()  # parameters by id
         self.models: set[int] = set()  # ids of the modules that contain all of them
         self.is_pipeline = False
@@ -567,29 +574,31 @@ class Recorder:
             raise RuntimeError("the optimizer is part of a CUDA graph")
         if self.torch._C._current_graph_task_id() >= 0:
             raise RuntimeError("the optimizer runs inside the backward pass")
-        first = next(
-            (group["params"][0] for group in optimizer.param_groups if group["params"]), None
-        )
-        if first is None:
+        # Checked now, because a GAN freezes each network during the other's update.
+        trained = [
+            p for group in optimizer.param_groups for p in group["params"] if p.requires_grad
+        ]
+        if not trained:
             return
         if self.pid is None:
-            self._begin(first.device)
-        update = id(optimizer), id(first)
+            self._begin(trained[0].device)
+        update = id(optimizer), id(trained[0]), len(trained)
         if update not in self.updates:
             self.updates.append(update)
-            self._start_again(optimizer)
+            self._start_again(optimizer, trained)
         self.counter.has_updated = True
         if update == self.updates[-1] and not self.depth:
             self._end_step()
 
-    def _start_again(self, optimizer: Any) -> None:
+    def _start_again(self, optimizer: Any, trained: list[Any]) -> None:
         """Drop the earlier steps, since they lacked this update."""
         if self.profiler or self.profiled:
-            raise RuntimeError("a new optimizer began another phase of training")
+            self.facts["next_phase"] = self.steps
+            raise RuntimeError(
+                "another phase of training began, with a new optimizer or other parameters"
+            )
         self.optimizers.add(optimizer)
-        # Checked now, because a GAN freezes each network during the other's update.
-        for group in optimizer.param_groups:
-            self.trainable.update({id(p): p for p in group["params"] if p.requires_grad})
+        self.trainable.update({id(p): p for p in trained})
         self.module_hooks.close()
         self.watched = None
         self.facts.clear()
@@ -692,6 +701,7 @@ class Recorder:
             nodes, len(self.trainable), self.steps_to_profile, may_skip=not self.is_pipeline
         )
         self.profiler = StepProfiler(self.torch, *limits)
+        self.facts["skipped_passes"] = self.profiler.skipped
         observe = self._protect(self._observe_mode)
         self.module_hooks.enter_context(watch_calls(self.torch.nn.Module, "train", observe))
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from spn import calibrate, predict, read_trace
+from spn import calibrate, predict, read_profile, read_trace
 from spn.recorder import StepTimer
 from tests.sgd.synthetic import write_job
 
@@ -63,6 +63,7 @@ def test_counts_settings_and_given_values(tmp_path):
     counted = count_steps(tmp_path, [0.1] * 30, samples=64)()
     assert counted["tokens_per_second"] == pytest.approx([6400], rel=1e-4)
     assert not counted.count.disagreement
+    assert "sample had 10 tokens" in str(count_steps(tmp_path, [0.1] * 30)(params={"sequence": 20}))
     ask = count_steps(tmp_path, [0.1] * 30, samples=64, batch_size=8, accumulation=2)
     assert "give -p batch=32" in str(ask())
     given = ask(params={"batch": 32})
@@ -70,7 +71,7 @@ def test_counts_settings_and_given_values(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("epoch", "pauses"), [(800, 100), (8000, 500)])
+@pytest.mark.parametrize(("epoch", "pauses"), [(800, 100), (400, 50), (8000, 500)])
 def test_pauses_follow_the_steps_or_the_epochs(tmp_path, epoch, pauses):
     ask = count_steps(tmp_path, ([0.1] * 49 + [3.1]) * 2 + [0.1] * 30, dataset_size=epoch)
     seconds = 0.1 * 100 * epoch / 32 + 3 * pauses
@@ -96,6 +97,18 @@ def test_a_gpu_recording_gives_the_nodes_and_the_verdict(tmp_path):
     assert {a["name"]: a["value"] for a in data["assumptions"]}["per_node"] == 2
     assert data["rows"][0]["memory"] == pytest.approx(9 * 2**30)
     assert data["rows"][0]["memory_verdict"] == "tight"
+
+
+def test_one_rank_keeps_its_zero_stage_and_the_period_of_long_pauses(tmp_path):
+    times = np.full(250, 0.1)
+    times[[99, 199]] += 3
+    times[17] += 0.5
+    count_steps(tmp_path, times, zero_stage=2)
+    job = read_profile(tmp_path)
+    assert job.mechanism == "zero2"
+    assert (job.recording.pause, job.recording.pause_every) == pytest.approx(
+        (3 + 0.5 * 100 / 250, 100)
+    )
 
 
 def test_cuda_steps_are_timed_on_the_device_without_waiting():

@@ -207,7 +207,7 @@ def test_length_of_a_run(length, seconds):
     ("text", "samples"), [("4M tokens", 1024), ("0.5Mtokens", 128), ("4096000 tokens", 1000)]
 )
 def test_global_batch_in_tokens(text, samples):
-    table = predict(JOB | {"batch": 2, "sequence": 4096, "global_batch": text}, workers=1)
+    table = predict(JOB | {"batch": 2, "sequence": "4k", "global_batch": text}, workers=1)
     assert table["global_batch"] == [samples]
 
 

@@ -131,6 +131,24 @@ def test_stop_and_record_again():
         assert len(spn.read_profile(folder).steps) == 2 * 3
 
 
+RECURRENT = """
+import torch
+model = torch.nn.Sequential(torch.nn.Embedding(10, 4).requires_grad_(False), torch.nn.GRU(4, 4))
+optimizer = torch.optim.Adam(model.parameters())
+for step in range(70):
+    model[0].requires_grad_(step >= 50)
+    model(torch.randint(10, (12, 3)))[0].sum().backward()
+    optimizer.step()
+"""
+
+
+def test_sequence_first_input_and_a_second_phase():
+    run(PYTHON, "recorder.py", "-o", "run", "--", PYTHON, "-c", RECURRENT)
+    job = spn.read_profile("run")
+    assert (job.recording.batch, job.recording.tokens) == (3, 36)
+    assert "after step 50" in str(job.warnings)
+
+
 def record_language_model(features, workers):
     """Record the job, and return the samples per second that it counted itself."""
     for package in {"transformers", *features.split()} & {
@@ -206,7 +224,8 @@ def test_parameters_of_each_checked_architecture():
 
 
 @pytest.mark.parametrize(
-    ("kind", "dtype"), [("llama", "float32"), ("llama", "bfloat16"), ("gpt_neox", "bfloat16")]
+    ("kind", "dtype"),
+    [("llama", "float32"), ("llama", "bfloat16"), ("qwen3", "bfloat16"), ("gpt_neox", "bfloat16")],
 )
 def test_activations_against_the_allocator(kind, dtype):
     """They have to be within the headroom of a verdict."""

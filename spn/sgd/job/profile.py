@@ -38,6 +38,8 @@ RECORDED_SETTINGS = {
     "framework": "framework",
     "zero_stage": "ZeRO stage",
     "dataset_size": "samples per epoch",
+    "recompute": "recompute",
+    "skipped_passes": "passes left out of a profiled step",
     "host": "host",
     "device_name": "device",
     "local_world_size": "processes per host",
@@ -109,7 +111,7 @@ class Recording:
             if size:
                 yield RECORDED_SIZES[key], size, format_memory(size), ""
         for key, name in RECORDED_SETTINGS.items():
-            if key in self.facts:
+            if self.facts.get(key):
                 yield name, self.facts[key], str(self.facts[key]), ""
 
     def describe(self) -> Iterator[str]:

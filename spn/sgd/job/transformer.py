@@ -84,6 +84,8 @@ class Transformer:
         """
         mask_bytes = 1 if self.has_dropout else 0
         replicated = self.hidden * (4 * value_bytes + 2 * mask_bytes)
+        if self.is_gated:  # Such models have RMSNorm, which also keeps its input in 32 bits.
+            replicated += 2 * 4 * self.hidden
         divided: float = value_bytes * (2 * self.queries + 2 * self.keys + self.saved)
         if not flash:
             score_bytes = 2 * value_bytes + 1 if self.has_dropout else value_bytes

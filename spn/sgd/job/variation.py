@@ -169,6 +169,13 @@ def has_timed_variation(job: Profile) -> bool:
     return len(job.recording.times) >= FEW_STEPS and not (has_other_causes or find_loader(job))
 
 
+def count_observed_steps(job: Profile) -> int:
+    """Return the steps of single workers on which the distribution of a step rests."""
+    if has_timed_variation(job):
+        return len(job.recording.times) * job.workers
+    return len(job.steps)
+
+
 def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
     """Return one row of the profiled `times` for each timed step, with that step's deviation.
 

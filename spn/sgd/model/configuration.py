@@ -38,7 +38,7 @@ from spn.sgd.job.profile import (
     reduces_every_pass,
     select_typical,
 )
-from spn.sgd.job.variation import find_loader, fit_mixture
+from spn.sgd.job.variation import count_observed_steps, find_loader, fit_mixture
 from spn.sgd.job.workload import (
     Table,
     Workload,
@@ -380,7 +380,7 @@ def configure(
         values={model.size_parameter: workers}
         | {n: v for n, v in values.items() if n in model.parameters},
         tables=tables,
-        recorded_steps=len(job.steps) if job else 0,
+        recorded_steps=count_observed_steps(job) if job else 0,
         period=max(1, int(period)),
         saved_update=saved_update,
         omissions=omissions,

@@ -95,6 +95,7 @@ class Inputs:
         if self.job is None or not recording.facts:
             return {}
         terms = {"batch": recording.batch, "update_memory": recording.sizes.get("temporary_bytes")}
+        terms["recompute"] = recording.facts.get("recompute")
         if recording.tokens and recording.samples:
             terms["sequence"] = recording.tokens / recording.samples
             if given.batch and recording.batch and self.settings.compute is None:
@@ -108,8 +109,11 @@ class Inputs:
         if recording.pause:
             terms |= {"pause": recording.pause, "pause_every": recording.pause_every}
             per_step = recording.samples * self.job.layout.replicas
-            if abs(epoch - per_step * recording.pause_every) < per_step and not given.pause_every:
-                terms["pause_samples"] = epoch
+            if 0 < per_step <= epoch and not given.pause_every:
+                # The last batch of an epoch may be dropped, or be short.
+                for steps in (math.floor(epoch / per_step), math.ceil(epoch / per_step)):
+                    if recording.pause_every % steps == 0:
+                        terms["pause_samples"] = epoch * recording.pause_every / steps
         if self.settings.size is None and given.peak_memory is None:  # It is the same model.
             terms["peak_memory"] = recording.sizes.get("peak_memory_bytes") or None
             if self.settings.compute is not None:  # Then `batch` may be another one.

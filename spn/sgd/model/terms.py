@@ -177,6 +177,8 @@ def expand_suffix(value: Setting) -> Setting:
 
 
 def _parse_term(name: str, value: Setting) -> Any:
+    if name == "sequence" and (context := re.fullmatch(r"(\d+) ?[kK]", str(value))):
+        value = 1024 * int(context[1])  # as in "a context of 4k"
     if TERMS[name].startswith(("count", "number")):
         value = expand_suffix(value)
     parameter = parse_parameter(value, name, TERMS[name])

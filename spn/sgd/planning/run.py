@@ -26,6 +26,7 @@ from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
+from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import Plan, list_parameters, try_plans
 from spn.sgd.model.settings import is_sequence, list_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
@@ -358,12 +359,23 @@ def _fit_profile(
     warnings: list[str] = []
     if measured is not None:
         runs, warnings = read_runs(measured, [default], request.list_declared(mechanisms), inputs)
+        warnings += _warn_impossible_runs(inputs, runs)
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
     warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
     plans = [Plan(m, n) for m in unstaged for n in counts]
     return fit_basis(
         inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, [*warnings], context
     )
+
+
+def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
+    for run in runs if inputs.capacity < math.inf else ():
+        values = {name: float(p.value) for name, p in list_parameters(inputs, [run.plan]).items()}
+        if (peak := estimate_memory(inputs, run.plan.mechanism, values).peak) > inputs.capacity:
+            yield (
+                f"the run with {count(run.workers, 'worker')} is taken for {run.mechanism}, which would need "
+                f"{format_memory(peak)}: if it was sharded, say so, as in --measured fsdp:{run.workers}=TIME"
+            )
 
 
 def _find_finalists(
@@ -467,13 +479,15 @@ def _recommend(
             prediction, breakdowns=break_down(inputs, {best.plan: result}, simulate, context)
         )
     violated, summary = goal.judge(rows[best], inputs.capacity)
-    largest = max(c.plan.workers for c in candidates)
-    if best.plan.workers == largest and (violated or goal.deadline == math.inf):
-        is_exhausted = inputs.terms.global_batch is not None and best.values["accumulation"] == 1
-        advice = "Give --workers to try more"
-        if is_exhausted:
-            advice = "More need a larger global batch: give -p global_batch=N, or -p accumulation=1 to let it grow"
-        summary.append(f"The search ended at {count(largest, 'worker')}. {advice}.")
+    is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
+    if "memory" in violated and "activations" in best.memory.backward:
+        summary.append(
+            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true)."
+        )
+    elif is_largest and (violated or goal.deadline == math.inf):
+        summary.append(
+            f"The search ended at {count(best.plan.workers, 'worker')}. {_advise_growth(best)}."
+        )
     trials: list[Row] = []
     if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects[best])):
         for candidate, value, outcome in _list_rivals(search, fitting, best, prior):
@@ -513,6 +527,16 @@ def _recommend(
         trials=tuple(trials),
         launch=None if violated else describe_launch(inputs, best.plan, best.values),
     )
+
+
+def _advise_growth(largest: Candidate) -> str:
+    inputs = largest.basis.inputs
+    if inputs.terms.global_batch is None:
+        return "Give --workers to try more"
+    passes = round(inputs.terms.global_batch / inputs.batch)
+    if largest.values["accumulation"] == 1:
+        return "More need a larger global batch: give -p global_batch=N, or -p accumulation=1 to let it grow"
+    return f"More must fill whole nodes and divide the {passes:,} passes of a step: change --workers or global_batch"
 
 
 def _measure_finalists(search: Search, finalists: Sequence[Candidate]) -> dict[Candidate, Effects]:

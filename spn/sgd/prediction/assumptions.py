@@ -178,7 +178,8 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
     if inputs.has_half_precision and find_optimizer_ratio(inputs, 1.0) is None:
         yield Assumption("master_weights", "true", "true", "assumed", "32-bit weights and moments")
     if terms.estimates_activations:
-        yield Assumption("recompute", "false", "false", "assumed", "activation checkpointing")
+        if terms.recompute is None:
+            yield Assumption("recompute", "false", "false", "assumed", "activation checkpointing")
         yield Assumption("flash_attention", "true", "true", "assumed", "keeps no attention scores")
     for name, value in inputs.given_terms.to_dict().items():
         if isinstance(value, str | bool):

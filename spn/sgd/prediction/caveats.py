@@ -10,7 +10,7 @@ from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_gr
 from spn.core.formatting import count
 from spn.sgd.caveat import Caveat, as_caveat
 from spn.sgd.job.profile import Profile
-from spn.sgd.job.variation import find_loader, has_timed_variation
+from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_variation
 from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import Configuration, follows_schedule
@@ -177,11 +177,9 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
     steps = len(job.steps)
     advice = f"record {SAMPLES_PER_MEMBER * workers:,} steps"
     if has_timed_variation(job):
-        steps = len(job.recording.times) * job.workers
-        advice = (
-            f"let the recorded job run for {SAMPLES_PER_MEMBER * workers // job.workers:,} steps"
-        )
-    if workers > max(job.workers, largest_supported_group(steps)):
+        steps = len(job.recording.times)
+        advice = f"let spn record time {SAMPLES_PER_MEMBER * workers // job.workers:,} steps"
+    if workers > max(job.workers, largest_supported_group(count_observed_steps(job))):
         message = (
             f"the slowest of {workers:,} workers is extrapolated from {count(steps, 'step')}, "
             f"which can miss rare slow ones: {advice}"

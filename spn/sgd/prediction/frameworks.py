@@ -15,7 +15,7 @@ _ZERO_STAGES = {"all-reduce": 0, "zero1": 1, "zero2": 2, "fsdp": 3}
 _MECHANISMS = {
     "PyTorch": {
         "all-reduce": "DistributedDataParallel",
-        "zero1": "ZeroRedundancyOptimizer",
+        "zero1": "ZeroRedundancyOptimizer, gradient_as_bucket_view=True",
         "zero2": "fully_shard(reshard_after_forward=False)",
         "fsdp": "fully_shard",
         "hsdp": "ShardingStrategy.HYBRID_SHARD",
@@ -50,6 +50,7 @@ _PYTORCH_SETTINGS = {
     "micro-batch": "DataLoader(batch_size={})",
     "workers per copy": "init_device_mesh with the shape ({replicas}, {})",
     "bucket (MiB)": "bucket_cap_mb={}",
+    "recomputation": "model.gradient_checkpointing_enable()",
 }
 _SETTINGS = {
     "Trainer": {
@@ -93,10 +94,14 @@ class Launch:
         return Table(columns, tuple(rows), "Settings of the plan")
 
 
-def find_framework(inputs: Inputs) -> str:
-    """Return the recorded framework, or else PyTorch."""
+def find_framework(inputs: Inputs, mechanism: Mechanism) -> str:
+    """Return the recorded framework, or else PyTorch if that needs no more memory than estimated."""
     name = str(inputs.recording.facts.get("framework"))
-    return name if name in _MECHANISMS else "PyTorch"
+    if name in _MECHANISMS:
+        return name
+    # ZeroRedundancyOptimizer cannot shard master weights.
+    is_zero1 = mechanism.traits >= {Trait.SHARDED_OPTIMIZER, Trait.BUCKETS}
+    return "DeepSpeed" if is_zero1 and inputs.has_master_weights else "PyTorch"
 
 
 def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
@@ -104,7 +109,7 @@ def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
     is_tensorflow = inputs.job and inputs.job.graph
     if is_tensorflow or Trait.SERVER in mechanism.traits:
         return ""
-    names = _MECHANISMS["PyTorch"] | _MECHANISMS[find_framework(inputs)]
+    names = _MECHANISMS["PyTorch"] | _MECHANISMS[find_framework(inputs, mechanism)]
     if mechanism.is_bundled and mechanism.name in names:  # saves reading the others
         return names[mechanism.name]
     return next(
@@ -114,10 +119,15 @@ def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
 
 def describe_launch(inputs: Inputs, plan: Plan, values: Mapping[str, float]) -> Launch:
     """Return the settings of a plan whose net has these parameter `values`."""
-    framework = find_framework(inputs)
+    framework = find_framework(inputs, plan.mechanism)
     settings: dict[str, float | str] = {}
     for name, value in _list_settings(inputs, plan, values):
         settings[name] = int(value) if value == int(value) else round(value, 3)
+    if inputs.terms.dtype:
+        suffix = " with master weights" if inputs.has_master_weights and not inputs.job else ""
+        settings["precision"] = f"{inputs.terms.dtype}{suffix}"
+    if inputs.terms.recompute:
+        settings["recomputation"] = "each layer"
     templates = _PYTORCH_SETTINGS | _SETTINGS.get(framework, {})
     if Trait.BUCKETS in plan.mechanism.traits and min(plan.workers, values["accumulation"]) > 1:
         templates.setdefault("accumulation", "no_sync() in all passes but the last")
@@ -138,7 +148,10 @@ def _list_settings(
     yield "nodes", math.ceil(plan.workers / inputs.per_node)
     yield "processes per node", min(plan.workers, inputs.per_node)
     passes = values.get("microbatches", values["accumulation"])
-    yield "micro-batch", inputs.batch * values["accumulation"] / passes
+    batch = inputs.batch
+    if inputs.job and inputs.job.steps[0].early_updates:  # A GAN's pass can take several batches.
+        batch = inputs.recording.facts.get("input_size", batch)
+    yield "micro-batch", batch * values["accumulation"] / passes
     yield "accumulation", passes
     if inputs.tensor > 1:
         yield "tensor degree", inputs.tensor

@@ -144,6 +144,17 @@ def check_count(inputs: Inputs, replay: Replay | None, context: Context) -> Coun
         modelled=replicas * batch * passes / step_time,
     )
     if abs(check.modelled / check.counted - 1) <= COUNT_TOLERANCE:
+        tokens = batch * passes * (inputs.terms.sequence or 0)
+        if (
+            is_restated
+            and recording.tokens
+            and abs(tokens / recording.tokens - 1) > COUNT_TOLERANCE
+        ):
+            message = (
+                f"a recorded sample had {recording.tokens / samples:.4g} tokens, but the given sequence is "
+                "used with the recorded times: leave it out, or give its time as -p compute=TIME"
+            )
+            return replace(check, disagreement=message)
         return check
     counted = f"a worker consumed {samples:.4g} samples in a step of {passes:g} × {batch:g}"
     if batch != recording.batch:

@@ -208,8 +208,10 @@ class Prediction(ResultTable):
         caveats = self.caveats
         shown = [c for c in caveats if c.weight >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
         for caveat in caveats:
-            # A point that is missing or did not converge is never passed over.
+            # A point that is missing, did not converge or contradicts the count is never passed over.
             is_failure = caveat.message.startswith(("failed", "interrupted", "NOT CONVERGED"))
+            if self.count and caveat.message == self.count.disagreement:
+                is_failure = True
             if verbose or is_failure or caveat.code in ("W0808", "W0809") or caveat in shown:
                 yield caveat.headline()
 

@@ -189,7 +189,8 @@ def predict(  # noqa: PLR0913
 def _predict_memory(
     inputs: Inputs, mechanisms: list[Mechanism], workers: int | list[int] | None
 ) -> Prediction:
-    mechanisms = mechanisms or list(map(find_mechanism, verdicts.MEMORY_MECHANISMS))
+    usual = ("all-reduce",) if workers in (1, [1]) else verdicts.MEMORY_MECHANISMS
+    mechanisms = mechanisms or list(map(find_mechanism, usual))
     warnings = list(request.check_parameters(inputs, mechanisms, inputs.params))
     counts = request.resolve_workers(inputs, mechanisms, workers, ())
     counts = request.keep_global_batch(inputs, mechanisms, counts, workers is None)
@@ -361,9 +362,7 @@ def fit_basis(
     inputs, replay = replay_job(inputs, context)
     check = check_count(inputs, replay, context)
     if check and check.disagreement:
-        warnings.append(
-            Caveat(check.disagreement, "W0801", abs(check.modelled / check.counted - 1))
-        )
+        warnings.append(Caveat(check.disagreement, "W0801"))
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
     posterior = fit_runs(inputs, runs, priors, context)
     return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings, check)

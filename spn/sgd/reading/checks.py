@@ -51,6 +51,8 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
     if Trait.PIPELINE in job.traits:
         # A stage computes the gradient of its input for the previous one.
         warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
+    if job.recording.is_counted:
+        warnings = [w for w in warnings if not w.startswith(INPUT_GRADIENTS)]
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
@@ -146,7 +148,9 @@ def check_kernels(trace: Trace, in_steps: Flags) -> None:
     if (trace.layer == Layer.DEVICE).any():
         is_lacking = last >= 0 and (launches > last).mean() > MAX_LOST_KERNELS
     else:
-        is_lacking = len(launches) > 0 or trace.matching("^nccl:|^aten::cudnn_").any()
+        is_lacking = (
+            len(launches) > 0 or trace.matching("^nccl:|^aten::cudnn_(?!is_acceptable)").any()
+        )
     if is_lacking:
         message = f"no step of {trace.origin.path} has all its GPU kernels"
         help = (

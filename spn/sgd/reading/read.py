@@ -252,9 +252,9 @@ def _read_steps(
     complete = find_steps(trace, mark, warmup)
     if not len(complete):
         return Profile(steps=[]), groups
-    warnings = _check_marks(trace, complete, mark, warmup)
-    if has_times:
-        warnings = []
+    warnings = _check_marks(trace, complete, mark)
+    if not has_times:
+        warnings = [*_check_drift(trace, complete, warmup), *warnings]
     if not trace.timed().any():
         skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
         steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
@@ -265,8 +265,15 @@ def _read_steps(
     ), groups
 
 
-def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | None) -> list[Note]:
-    """Reject steps without their kernels or backward pass, and warn if they are guessed or keep changing."""
+def _check_drift(trace: Trace, complete: Steps, warmup: int | None) -> list[Note]:
+    own = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
+    earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
+    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
+    return check_level(complete.local[own], numbers)
+
+
+def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
+    """Reject steps without their kernels or backward pass, and warn if they are guessed."""
     backward = trace.matching("^autograd::engine")
     in_steps = members(trace, complete, mark) >= 0
     check_kernels(trace, in_steps)
@@ -274,10 +281,7 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | 
         message = f"no step of {trace.origin.path} contains its backward pass"
         help = "call profiler.step() after each step, or name its first operation with --mark"
         raise make_error(DataError, "E0805", message, help=help)
-    own = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
-    earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
-    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
-    warnings = check_level(complete.local[own], numbers)
+    warnings: list[Note] = []
     has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)  # unlike layers
     if complete.marked_by.startswith(PERIODIC) and not has_updates:
         if lacks_backward(trace):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import json
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from spn.sgd.job.slow_steps import find_level_change
 from spn.sgd.job.steps import NS, Step
 from spn.sgd.job.variation import FEW_STEPS
 from spn.sgd.mechanism import Trait
+from spn.sgd.reading.collectives import ZERO_STAGES
 from spn.traces import Layer, Trace
 from spn.traces.records import Flags, Ints
 
@@ -82,11 +83,17 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         batch=facts.get("batch_size"),
         sizes=sizes,
         facts=facts,
-        notes=(*_warn_versions(file.parent), *_warn_level(usual, numbers[~is_pause])),
+        notes=(*_warn_incomplete(file.parent, facts), *_warn_level(usual, numbers[~is_pause])),
     )
     if is_pause.any():
-        pause = float(times[is_pause].mean() - usual.mean())
-        return replace(recording, pause=pause, pause_every=_find_interval(numbers, is_pause))
+        excess = np.where(is_pause, times - usual.mean(), 0.0)
+        interval = _find_period(numbers, is_pause)
+        regular = is_pause
+        if not interval:  # Short stalls must not hide the period of the long pauses.
+            regular = excess > excess.max() / 2
+            interval = _find_period(numbers, regular) or len(times) / regular.sum()
+        pause = excess[regular].mean() + excess[~regular].sum() * interval / len(times)
+        return replace(recording, pause=float(pause), pause_every=float(interval))
     return recording
 
 
@@ -98,17 +105,22 @@ def _remove_lasting_overhead(times: Floats, profile: int) -> Floats:
     return times
 
 
-def _find_interval(numbers: Ints, is_pause: Flags) -> float:
-    """Return the steps between pauses: their period if they keep one, and otherwise the mean."""
+def _find_period(numbers: Ints, is_pause: Flags) -> float:
+    """Return the steps between pauses, or 0 if they are irregular."""
     paused = numbers[is_pause]
     # A pause after step 100 is part of step 101. A resumed job counts from another step.
     for period in (np.gcd.reduce(paused - 1), np.gcd.reduce(paused - paused[0])):
         if period > 0 and np.array_equal((numbers - paused[0]) % period == 0, is_pause):
             return float(period)
-    return len(numbers) / len(paused)
+    return 0.0
 
 
-def _warn_versions(folder: Path) -> Iterator[str]:
+def _warn_incomplete(folder: Path, facts: Mapping[str, object]) -> Iterator[str]:
+    if step := facts.get("next_phase"):
+        yield (
+            f"the job changed its optimizer or its trained parameters after step {step}, and only the "
+            f"steps before are modelled: for the others, run `spn record --warmup {step}`"
+        )
     if later := sorted({str(file.parent) for file in folder.glob("version_*/rank*.gz")}):
         yield f"this is the first recording in {folder}: for a later one, give {' or '.join(later)}"
 
@@ -201,6 +213,8 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
     is_plain = job.workers == 1 and Trait.SHARDED_PARAMETERS not in job.traits
     if not job.size or (recording.is_counted and is_plain):
         job = replace(job, size=recording.sizes.get("trainable_bytes") or job.size)
+    if job.workers == 1 and (declared := ZERO_STAGES.get(recording.facts.get("zero_stage", 0))):
+        job = replace(job, mechanism=declared, schedule=None)  # One rank omits some collectives.
     if "frozen_bytes" in recording.sizes:
         job = replace(job, frozen=recording.sizes["frozen_bytes"] / job.storage_ratio)
     if trace.is_table():
