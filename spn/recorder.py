@@ -43,10 +43,11 @@ PROFILED_STEPS = 10
 TIMED_STEPS = 10_000
 TIMED_BEFORE_PROFILE = 20  # CUDA's tracing library can slow a process even after it has stopped
 STEPS_BEFORE_STOP = 45  # with --stop, besides the warm-up and the profile
-# The profiler needs about 4 kB for an operator. The other two figures are from Llama with AdamW.
+# The profiler needs about 4 kB for an operator. The other figures are from Llama with AdamW.
 MAX_OPERATORS = 70_000
 OPERATORS_PER_NODE = 11  # of the autograd graph, in the forward and the backward pass
 OPERATORS_PER_UPDATE = 32  # of one tensor
+NODES_PER_MODULE = 5
 SKIPPED_PASSES = "SkippedPasses#"  # marks where the profile leaves out that many passes
 LOCAL_WORLD_SIZES = (
     "LOCAL_WORLD_SIZE",
@@ -177,9 +178,8 @@ class Weights:
         self.all = {p for p in self.all if not torch.nn.parameter.is_lazy(p) and not p.is_meta}
         self.masters: set[Any] = set()
         self.trained = optimized
-        if self.all and self.all.isdisjoint(
-            optimized
-        ):  # The optimizer has copies, as in DeepSpeed.
+        # The optimizer may have copies of the parameters, as in DeepSpeed.
+        if self.all.isdisjoint(optimized):
             engines = [e for e in objects["deepspeed.DeepSpeedEngine"] if e.optimizer]
             candidates = {p for engine in engines for p in engine.parameters()} or self.all
             if originals := {p for p in candidates if p.requires_grad}:
@@ -322,9 +322,10 @@ class SampleCounter:
         counted = [batch for batch in batches if id(batch[0]) in self.previous]
         self.previous = {id(dataset) for dataset, _, _ in batches}
         self.awaits_input, self.has_updated = True, False
-        if counted and not self.dataset_size:
-            with suppress(Exception):  # A stream has no length.
-                self.dataset_size = len(counted[0][0])
+        # The length of a stream may be that of one rank's part.
+        if counted and not isinstance(counted[0][0], self.torch.utils.data.IterableDataset):
+            with suppress(Exception):
+                self.dataset_size = self.dataset_size or len(counted[0][0])
         counts = [batch[1:] for batch in counted if batch[1]] or self.inputs
         return sum(samples for samples, _ in counts), sum(tokens for _, tokens in counts)
 
@@ -379,7 +380,7 @@ def limit_profile(nodes: list[int], tensors: int, steps: int, may_skip: bool) ->
         operators = OPERATORS_PER_NODE * sum(passes) + OPERATORS_PER_UPDATE * tensors
         return min(steps, MAX_OPERATORS // max(1, operators))
 
-    are_alike = len(nodes) > 2 and max(nodes[1:]) < 2 * min(nodes)
+    are_alike = len(nodes) > 2 and max(nodes[1:]) < 2 * min(nodes[1:])
     if may_skip and are_alike and count_steps(nodes) < steps:
         return max(1, count_steps(nodes[-2:])), len(nodes) - 2
     return max(1, count_steps(nodes)), 0
@@ -481,7 +482,8 @@ class Recorder:
         self.updates: list[tuple[int, ...]] = []  # in order of appearance
         self.trainable: Any = weakref.WeakValueDictionary()  # parameters by id
         self.models: set[int] = set()  # ids of the modules that contain all of them
-        self.is_pipeline = False
+        self.may_skip = True  # passes, which a GAN or a pipeline may not
+        self.is_reentrant = False
         self.nodes = [0]  # autograd's count of nodes when the step and each backward pass began
         self.counter = SampleCounter(torch)
         self.facts: dict[str, Any] = {}
@@ -562,7 +564,10 @@ class Recorder:
 
     def _observe_backward(self, *_: Any) -> None:
         if self.torch._C._current_graph_task_id() >= 0:  # A checkpoint has a pass of its own.
+            self.is_reentrant = True
             return
+        if self.counter.has_updated:
+            self.may_skip = False
         self.counter.awaits_input = True
         self.nodes.append(self.torch.autograd._get_sequence_nr())
         if self.profiler:
@@ -618,9 +623,8 @@ class Recorder:
             self.rank = torch.distributed.get_rank()
             self.world_size = torch.distributed.get_world_size()
         if device.type == "cpu" and torch.cuda.is_initialized() and torch.cuda.memory_allocated():
-            device = torch.device(
-                "cuda", torch.cuda.current_device()
-            )  # The optimizer is offloaded.
+            # The optimizer is offloaded.
+            device = torch.device("cuda", torch.cuda.current_device())
         # Line buffering keeps the steps of a process that is killed.
         self.table = self._path("steps.csv").open("x", buffering=1)
         self.timer = StepTimer(torch.cuda, device)
@@ -652,6 +656,8 @@ class Recorder:
             self._time_step(f"{self.world_size},{self.steps},{samples},{tokens}")
         if self.profiled and self.steps >= self.last_step:
             self._finish()
+            if self.rank == 0:
+                report("ending the job, as --stop asks")
             sys.exit(0)  # All ranks get here in the same step.
         self.nodes = [self.torch.autograd._get_sequence_nr()]
         self.started = self.timer.now()
@@ -687,9 +693,10 @@ class Recorder:
         if self.counter.inputs:
             self.facts["input_size"] = self.counter.inputs[0][0]
         self.models = set(map(id, weights.list_models()))
-        self.is_pipeline = bool(
-            objects["torch._PipelineStageBase"] or objects["deepspeed.PipelineEngine"]
-        )
+        if objects["torch._PipelineStageBase"] or objects["deepspeed.PipelineEngine"]:
+            self.may_skip = False
+            # Several micro-batches enter before the first backward pass.
+            self.counter.inputs = self.counter.inputs[:1] * (len(self.nodes) - 1)
         # With a dispatcher, rank 0 loads the batches of all ranks.
         self.counter.trusts_loaders = not objects["accelerate.DataLoaderDispatcher"]
         self._save_facts()
@@ -697,9 +704,9 @@ class Recorder:
     def _start_profiler(self) -> None:
         self.facts["steps_before_profile"] = self.timed
         nodes = [self.nodes[i] - self.nodes[i - 1] for i in range(1, len(self.nodes))]
-        limits = limit_profile(
-            nodes, len(self.trainable), self.steps_to_profile, may_skip=not self.is_pipeline
-        )
+        if self.is_reentrant:  # Such checkpoints build their graphs during the backward pass.
+            nodes = [max(count, NODES_PER_MODULE * len(self.counter.called)) for count in nodes]
+        limits = limit_profile(nodes, len(self.trainable), self.steps_to_profile, self.may_skip)
         self.profiler = StepProfiler(self.torch, *limits)
         self.facts["skipped_passes"] = self.profiler.skipped
         observe = self._protect(self._observe_mode)

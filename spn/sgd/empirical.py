@@ -67,6 +67,6 @@ COARSE_LAYERS = 12
 # unknown. GPT-3 has 12,288 / 96, and Llama has 4,096 / 32 and 16,384 / 126.
 WIDTH_PER_LAYER = 128
 
-# The share of a device that has to stay free for a job to fit. Estimates are off by up to a tenth,
+# The share of a device that has to stay free for a job to fit. Calibrated peaks are off by 6 to 9 %,
 # and in the A100 runs of docs/validation.md the driver needed at least 6 % more than the tensors.
 HEADROOM = 0.15

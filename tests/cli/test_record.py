@@ -53,7 +53,8 @@ def test_a_used_folder_is_kept_and_the_job_runs(spn):
 def count_steps(folder, times, samples=16, **facts):
     """Give the trace, which has two passes per step, these unprofiled steps from step 2 on."""
     shutil.copy(TRACE, folder)
-    rows = [f"{time},{k},{samples},{10 * samples}" for k, time in enumerate(times, start=2)]
+    steps = enumerate(zip(times, np.resize(samples, len(times)), strict=True), start=2)
+    rows = [f"{time},{k},{n},{10 * n}" for k, (time, n) in steps]
     (folder / "rank0.steps.csv").write_text("\n".join(["duration_s,step,samples,tokens", *rows]))
     (folder / "rank0.recording.json").write_text(json.dumps({"format": 2, **facts}))
     return partial(predict, folder, seed=1, explain=False, workers=1, bandwidth="1 TB/s")
@@ -97,6 +98,12 @@ def test_a_gpu_recording_gives_the_nodes_and_the_verdict(tmp_path):
     assert {a["name"]: a["value"] for a in data["assumptions"]}["per_node"] == 2
     assert data["rows"][0]["memory"] == pytest.approx(9 * 2**30)
     assert data["rows"][0]["memory_verdict"] == "tight"
+
+
+def test_the_short_batch_of_an_epoch_keeps_the_batch_size(tmp_path):
+    count_steps(tmp_path, [0.1, 0.1, 0.05] * 10, samples=[64, 64, 32])
+    job = read_profile(tmp_path)
+    assert (job.recording.batch, job.step_time) == pytest.approx((32, 0.1))
 
 
 def test_one_rank_keeps_its_zero_stage_and_the_period_of_long_pauses(tmp_path):

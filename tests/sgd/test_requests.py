@@ -50,9 +50,8 @@ def test_own_file_gets_nothing_from_its_name(tmp_path, monkeypatch, name, line, 
     (tmp_path / f"{name}.spn").write_text(f'import "sgd/all_reduce.spn"\n{line}')
     prediction = predict(mechanism=f"{name}.spn", params=CONSTANT)
     assert prediction["step_time"][0] == pytest.approx(seconds)
-    assert (
-        prediction["memory"][0] == 6 * 2.5e9
-    )  # with gradients, buckets and Adam's three, unsharded
+    # Gradients, buckets, two moments and temporaries are as large as the weights, and unsharded.
+    assert prediction["memory"][0] == 6 * 2.5e9
 
 
 def test_declared_value_keeps_the_recorded_collectives(tmp_path):

@@ -22,7 +22,7 @@ def describe(kind, layers, hidden, heads, **others):
 
 
 GROUPED = {"num_key_value_heads": 8, "vocab_size": 32000}
-# From the papers: arXiv 2010.11929, 2301.03988, 2310.06825, 2401.04088, 2307.09288 and 2205.01068.
+# The models are those of arXiv 2010.11929, 2301.03988, 2310.06825, 2401.04088, 2307.09288 and 2205.01068.
 SHAPES = {
     "vit_b_16": describe("vit", 12, 768, 12, image_size=224, patch_size=16),
     "gpt_bigcode-santacoder": describe(

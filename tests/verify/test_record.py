@@ -31,9 +31,8 @@ def cluster(tmp_path, monkeypatch):
     require("torch")
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("PYTHONPATH", raising=False)
-    monkeypatch.setenv(
-        "PATH", str(Path(PYTHON).parent), prepend=os.pathsep
-    )  # DeepSpeed needs ninja.
+    # DeepSpeed needs the ninja beside its interpreter.
+    monkeypatch.setenv("PATH", str(Path(PYTHON).parent), prepend=os.pathsep)
     monkeypatch.setenv("OMP_NUM_THREADS", "1")
     shutil.copy(recorder.__file__, tmp_path)
 
@@ -147,6 +146,29 @@ def test_sequence_first_input_and_a_second_phase():
     job = spn.read_profile("run")
     assert (job.recording.batch, job.recording.tokens) == (3, 36)
     assert "after step 50" in str(job.warnings)
+
+
+PIPELINE = """
+import torch
+from torch.distributed import pipelining
+torch.distributed.init_process_group("gloo")
+rank = torch.distributed.get_rank()
+layer = torch.nn.Linear(512, 512)
+stage = pipelining.PipelineStage(layer, rank, 2, torch.device("cpu"))
+schedule = pipelining.ScheduleGPipe(stage, 4, loss_fn=torch.nn.MSELoss())
+optimizer = torch.optim.Adam(layer.parameters())
+for batch in torch.randn(50, 256, 512):
+    schedule.step(target=batch) if rank else schedule.step(batch)
+    optimizer.step()
+    optimizer.zero_grad()
+"""
+
+
+def test_a_pipeline_without_a_loader():
+    Path("job.py").write_text(PIPELINE)
+    run(PYTHON, "recorder.py", "-o", "run", "--", PYTHON, *TORCHRUN, "job.py")
+    table = spn.predict("run", workers=2, seed=1, explain=False)
+    assert (table.job.mechanism, table["global_batch"]) == ("gpipe", [256])
 
 
 def record_language_model(features, workers):

@@ -59,7 +59,7 @@ class Recording:
     times, numbers : ndarray, shape (steps,)
         Seconds and numbers of the unprofiled steps that contain no pause.
     samples, tokens : float
-        What one worker consumed in such a step on average, or 0 if that was not counted.
+        What one worker consumed in a full step, or 0 if that was not counted.
     batch : float or None
         Samples of one pass.
     pause, pause_every : float

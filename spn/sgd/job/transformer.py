@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from spn.core.errors import DataError, make_error
 
-MAX_CONFIG_BYTES = 2**22  # The names of 21,000 classes take 1.7 MB.
+MAX_CONFIG_BYTES = 2**22  # A larger file is a trace.
 LOSS_BYTES = 12  # per logit: its log-probability and two gradients, with 32 bits each
 # tests/verify compares the parameters of these with those that transformers builds.
 CHECKED_TYPES = (

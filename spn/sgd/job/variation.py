@@ -203,7 +203,10 @@ def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
     # The slowest traced rank must stay as slow, since the recorded step time follows from it.
     totals = (profiled.mean() + deviations - deviations.mean()).clip(NS)
     totals *= find_slowest(profiled) / find_slowest(totals)
-    return np.outer(totals, times.mean(axis=0) / profiled.mean())
+    # Ranks also wait for each other within a step, so the operations keep their own variation.
+    examples = np.arange(len(totals)) % len(times)
+    varied = times[examples] * (totals / profiled[examples].clip(NS))[:, None]
+    return _restore_means(varied, times.mean(axis=0) * totals.mean() / profiled.mean())
 
 
 def _find_own_share(job: Profile, times: Floats) -> float:

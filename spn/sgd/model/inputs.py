@@ -114,11 +114,25 @@ class Inputs:
                 for steps in (math.floor(epoch / per_step), math.ceil(epoch / per_step)):
                     if recording.pause_every % steps == 0:
                         terms["pause_samples"] = epoch * recording.pause_every / steps
-        if self.settings.size is None and given.peak_memory is None:  # It is the same model.
+        is_timed_anew = self.settings.compute is not None
+        has_other_length = is_timed_anew and given.sequence not in (
+            None,
+            terms.get("sequence", given.sequence),
+        )
+        is_same_job = self.settings.size is None and not (
+            has_other_length or self.changes_recompute
+        )
+        if is_same_job and given.peak_memory is None:
             terms["peak_memory"] = recording.sizes.get("peak_memory_bytes") or None
-            if self.settings.compute is not None:  # Then `batch` may be another one.
+            if is_timed_anew:  # Then `batch` may be another one.
                 terms["peak_batch"] = recording.batch
         return terms
+
+    @property
+    def changes_recompute(self) -> bool:
+        """Whether the request turns recomputation on or off in a recorded job."""
+        recorded = bool(self.recording.facts.get("recompute"))
+        return self.recording.is_counted and self.given_terms.recompute not in (None, recorded)
 
     @property
     def batch(self) -> float:

@@ -135,9 +135,8 @@ def _describe_measured(
     job = inputs.job
     traced = {"size": values["size"], "weights": values["weights"], "workers": 1}
     if job is None:
-        return find_mechanism("all-reduce"), traced | {
-            "accumulation": inputs.get_count("accumulation")
-        }
+        traced["accumulation"] = inputs.get_count("accumulation")
+        return find_mechanism("all-reduce"), traced
     traced |= job.settings | {"workers": job.workers}
     mechanism = find_mechanism(job.mechanism)
     if Trait.PIPELINE in mechanism.traits:

@@ -37,6 +37,7 @@ _ALTERNATIVES = {
         "parameters",
         "size",
     ): "both describe what is trained; -p weights=SIZE includes frozen parameters",
+    ("recompute", "activation_memory"): "the given activations replace the estimate",
     ("global_batch", "accumulation"): "the global batch determines the accumulation",
 }
 # Each term needs one of these others.

@@ -482,7 +482,8 @@ def _recommend(
     is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
     if "memory" in violated and "activations" in best.memory.backward:
         summary.append(
-            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true)."
+            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true beside a config.json). "
+            "That repeats the forward pass, so compute must be timed with it."
         )
     elif is_largest and (violated or goal.deadline == math.inf):
         summary.append(

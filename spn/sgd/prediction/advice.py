@@ -273,4 +273,5 @@ def _list_doublings(
             text = f"raise {name} to {doubled}"
             if name == "shards" and "shard_size" in focus.values:
                 text += ", with equal parts"
-            yield name, doubled, Change(text, 0, cost, kind, setting.format(doubled))
+            spelled = "" if "zero_stage" in inputs.recording.facts else setting.format(doubled)
+            yield name, doubled, Change(text, 0, cost, kind, spelled)

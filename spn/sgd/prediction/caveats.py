@@ -61,6 +61,9 @@ def find_caveats(
 
 def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
     kept = [name for name in ("compute", "update") if name not in inputs.params]
+    if inputs.changes_recompute and "compute" in kept:
+        message = "recompute changes only the memory, although it repeats the forward pass"
+        yield Caveat(f"{message}: record that job, or give its time as -p compute=TIME", "W0802")
     if job.size and inputs.terms.parameters is not None and kept:
         options = " ".join(f"-p {name}=TIME" for name in kept)
         message = f"the traced times do not grow with parameters: for another model, give {options}"

@@ -122,7 +122,9 @@ class Count:
     disagreement: str = ""
 
 
-def check_count(inputs: Inputs, replay: Replay | None, context: Context) -> Count | None:
+def check_count(
+    inputs: Inputs, replay: Replay | None, context: Context, *, fits_time: bool
+) -> Count | None:
     """Compare the model of the recorded set-up with the samples that the recorder counted."""
     job = inputs.job
     recording = inputs.recording
@@ -164,6 +166,8 @@ def check_count(inputs: Inputs, replay: Replay | None, context: Context) -> Coun
         )
     elif abs(batch * passes / samples - 1) > COUNT_TOLERANCE / 2:
         reason = f"{counted} by the framework's settings: if the count is right, give -p batch={samples / passes:.4g}"
+    elif fits_time:  # The user has already followed the advice below.
+        return check
     else:
         reason = (
             f"a step took {quantity(recording.step_time, TIME, 3)}, but {quantity(step_time, TIME, 3)} "

@@ -360,7 +360,7 @@ def fit_basis(
     if (logged or lacks_time) and has_parameter:
         unknown.append("compute")
     inputs, replay = replay_job(inputs, context)
-    check = check_count(inputs, replay, context)
+    check = check_count(inputs, replay, context, fits_time="compute" in unknown)
     if check and check.disagreement:
         warnings.append(Caveat(check.disagreement, "W0801"))
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)

@@ -32,7 +32,7 @@ OPERATOR_COST = 2e-6
 DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
 MAX_OVERHEAD = 0.05
 MIN_LEVEL_EFFECT = 0.1  # of the mean step
-MAX_SHORTFALL = 0.04  # of the mean batch, as caused by the last batch of each epoch
+MAX_ROUNDING = 0.02  # of the mean batch
 _COUNTS = (
     "batch_size",
     "input_size",
@@ -72,9 +72,9 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         times = _remove_lasting_overhead(times, facts.get("steps_before_profile", len(times)))
     is_pause = times > MIN_PAUSE * np.quantile(times, 0.95, method="lower")
     usual = times[~is_pause]
-    samples, tokens = counts[~is_pause].mean(axis=0).tolist()
+    samples, tokens, filling = _count_full_step(counts[~is_pause])
     recording = Recording(
-        step_time=float(usual.mean()),
+        step_time=float(usual.mean()) / filling,
         source=f"mean of {count(len(usual), 'step')} in {quantity(usual.sum(), TIME, 3)}",
         times=usual,
         numbers=numbers[~is_pause],
@@ -85,16 +85,41 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         facts=facts,
         notes=(*_warn_incomplete(file.parent, facts), *_warn_level(usual, numbers[~is_pause])),
     )
-    if is_pause.any():
-        excess = np.where(is_pause, times - usual.mean(), 0.0)
-        interval = _find_period(numbers, is_pause)
-        regular = is_pause
-        if not interval:  # Short stalls must not hide the period of the long pauses.
-            regular = excess > excess.max() / 2
-            interval = _find_period(numbers, regular) or len(times) / regular.sum()
-        pause = excess[regular].mean() + excess[~regular].sum() * interval / len(times)
-        return replace(recording, pause=float(pause), pause_every=float(interval))
-    return recording
+    return _add_pauses(recording, times, numbers, is_pause) if is_pause.any() else recording
+
+
+def _count_full_step(counts: Ints) -> tuple[float, float, float]:
+    """Return the samples and tokens of a full step, and how full the mean step is.
+
+    An epoch of 160 samples in batches of 64 takes as long as 2.5 full steps. If most steps differ
+    in their samples, the mean one counts as full.
+    """
+    known = counts[counts[:, 0] > 0]
+    if not len(known):
+        return 0.0, 0.0, 1.0
+    samples, tokens = known.mean(axis=0).tolist()
+    full = float(np.median(known[:, 0]))
+    if np.mean(known[:, 0] == full) <= 0.5:
+        full = samples
+    return full, tokens * full / samples, samples / full
+
+
+def _add_pauses(recording: Recording, times: Floats, numbers: Ints, is_pause: Flags) -> Recording:
+    excess = np.where(is_pause, times - recording.times.mean(), 0.0)
+    interval = _find_period(numbers, is_pause)
+    regular = is_pause
+    if not interval:  # Short stalls must not hide the period of the long pauses.
+        regular = excess > excess.max() / 2
+        interval = _find_period(numbers, regular) or len(times) / int(regular.sum())
+    pause = float(excess[regular].mean() + excess[~regular].sum() * interval / len(times))
+    notes = recording.notes
+    if regular.sum() == 1:
+        message = (
+            f"the pause before step {numbers[regular][0]} was seen only once, but is taken to recur: "
+            "give -p pause_every=N, or -p pause=0s if it does not"
+        )
+        notes += (Caveat(message, "W0801", pause / (pause + interval * recording.times.mean())),)
+    return replace(recording, pause=pause, pause_every=interval, notes=notes)
 
 
 def _remove_lasting_overhead(times: Floats, profile: int) -> Floats:
@@ -193,12 +218,9 @@ def _find_batch(recording: Recording, passes: float) -> float | None:
     If the loader and the model's input agree, the setting is a placeholder, as DeepSpeed allows.
     """
     counted = recording.samples / passes
-    if math.isclose(counted, round(counted), rel_tol=MAX_SHORTFALL):
+    if math.isclose(counted, round(counted), rel_tol=MAX_ROUNDING):
         counted = round(counted)
-    entering = recording.facts.get("input_size", 0)
-    if entering and math.isclose(counted, entering, rel_tol=MAX_SHORTFALL):
-        return float(entering)
-    if recording.batch:
+    if recording.batch and counted != recording.facts.get("input_size"):
         return float(recording.batch * recording.facts.get("accumulation", passes) / passes)
     return counted or None
 
