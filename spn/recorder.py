@@ -106,7 +106,7 @@ def find_objects() -> dict[str, list[Any]]:
     found = defaultdict(list)
     for item in gc.get_objects():
         with suppress(TypeError):  # A class need not be hashable.
-            for name in list_names(type(item)):  # type: ignore[arg-type]
+            for name in list_names(type(item)):  # type: ignore[arg-type]  # as above
                 found[name].append(item)
     return found
 
@@ -189,6 +189,7 @@ class Weights:
         for wrapper in objects["torch.FullyShardedDataParallel"]:
             if (flat := wrapper._flat_param) is not None:
                 self.lengths[flat] = sum(flat._numels)
+                # Without use_orig_params, there are lengths but no parameters.
                 self.lengths.update(zip(flat._params or (), flat._numels))  # noqa: B905
 
     def count_elements(self, parameter: Any) -> int:
@@ -482,7 +483,7 @@ class Recorder:
         self.updates: list[tuple[int, ...]] = []  # in order of appearance
         self.trainable: Any = weakref.WeakValueDictionary()  # parameters by id
         self.models: set[int] = set()  # ids of the modules that contain all of them
-        self.may_skip = True  # passes, which a GAN or a pipeline may not
+        self.may_skip = True  # False for GANs and pipelines, whose passes differ
         self.is_reentrant = False
         self.nodes = [0]  # autograd's count of nodes when the step and each backward pass began
         self.counter = SampleCounter(torch)
