@@ -72,7 +72,7 @@ class Draw(ModelCommand):
 
     def run(self) -> int:
         from spn.io.loading import load_unexpanded
-        from spn.viz.diagram.draw import chosen_format, draw
+        from spn.viz.diagram.draw import choose_format, draw
         from spn.viz.diagram.raster import missing_characters
 
         solver = None
@@ -107,7 +107,7 @@ class Draw(ModelCommand):
             return Code.OK
         stem = Path(self.file).stem + ("_gantt" if self.gantt else "")
         path = self.output or f"{stem}.{self.format or 'svg'}"
-        form = chosen_format(path, self.format)
+        form = choose_format(path, self.format)
         write(drawing.render(form), path)
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")

@@ -65,10 +65,10 @@ class FitDurations(TraceCommand):
     def run(self) -> int:
         path = trace_path(self.file)
         if self.plot:
-            from spn.viz.diagram.draw import chosen_format
+            from spn.viz.diagram.draw import choose_format
             from spn.viz.plot import FORMATS
 
-            chosen_format(self.plot, None, FORMATS)
+            choose_format(self.plot, None, FORMATS)
         if self.family not in RANKED_FAMILIES:
             self.reject(f"with --family {self.family}", "criterion")
         if self.name is None:

@@ -36,10 +36,10 @@ class CountStates(ModelCommand):
     def run(self) -> int:
         from spn.statespace.states import states, states_headline, states_notes
         from spn.statespace.summary_format import markings_grid, never_left_grid
-        from spn.viz.diagram.draw import chosen_format, draw
+        from spn.viz.diagram.draw import choose_format, draw
 
         if self.draw:
-            chosen_format(self.draw)
+            choose_format(self.draw)
         else:
             self.reject("without --draw", "theme")
         with status.stage("exploring markings"):

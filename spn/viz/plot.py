@@ -18,7 +18,7 @@ from spn.core.keywords import list_names
 from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series, subsample_indices
-from spn.viz.diagram.draw import chosen_format
+from spn.viz.diagram.draw import choose_format
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -78,7 +78,7 @@ class Plot:
 
         Raises ModelError for an unknown format and DataError if the file cannot be written.
         """
-        write(self.render(chosen_format(path, form, FORMATS)), path)
+        write(self.render(choose_format(path, form, FORMATS)), path)
 
     def __repr__(self) -> str:
         return f"Plot({self.title or ', '.join(chart.title for chart in self.charts)})"

@@ -19,36 +19,36 @@ from typing import Final
 import graphviz
 
 from spn.core.net.model import ArcKind
-from spn.viz.diagram.fold import columns
+from spn.viz.diagram.fold import assign_columns
 from spn.viz.diagram.labels import wrap_text
-from spn.viz.diagram.metrics import LINE, width
+from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
 from spn.viz.diagram.model import Diagram, Frame, FrameKind, Line, Look, Node, drop_arrangement
 from spn.viz.theme import LIGHT, Theme
 
 MAX_DOTS: Final = 5
 # font sizes in points
-NAME = 10.0
-NOTE = 8.0
-ARC = 9.0
+NAME_SIZE = 10.0
+NOTE_SIZE = 8.0
+ARC_SIZE = 9.0
 RADIUS: Final = 18  # of a place
 HEIGHT: Final = 36  # of a transition
 # widths of immediate and timed transitions
-BAR = 4
-BOX = 11
-SMALL: Final = 24  # height of a place or bar in an overview
+BAR_WIDTH = 4
+BOX_WIDTH = 11
+OVERVIEW_HEIGHT: Final = 24  # height of a place or bar in an overview
 BOX_LENGTH: Final = 16  # characters in a line of a name inside a box
 GAP: Final = 2
-BOLD: Final = 1.8  # width of added lines, which keeps them distinct in greyscale
-FLOW: Final = 3.0  # extra line width at maximum throughput
+BOLD_WIDTH: Final = 1.8  # width of added lines, which keeps them distinct in greyscale
+FLOW_WIDTH: Final = 3.0  # extra line width at maximum throughput
 # Node counts above which layout effort is reduced and components are packed.
-LARGE = 300
-MANY = 60
+MAX_THOROUGH_NODES = 300
+MAX_UNPACKED_NODES = 60
 FRAME_LENGTH: Final = 36  # characters in a line of a frame's title
 
 DOT_ROWS: Final = {1: (1,), 2: (2,), 3: (1, 2), 4: (2, 2), 5: (2, 1, 2)}
 _TABLE: Final = '<TABLE BORDER="0" CELLBORDER="0" CELLSPACING="0" CELLPADDING="0">'
 _ARROWS: Final = {ArcKind.INHIBITOR: "odot", ArcKind.FLUSH: "normalnormal"}
-_FRAME_STYLE: Final = {
+FRAME_ROLES: Final = {
     FrameKind.PLATE: ("plate", "paper", "note"),
     FrameKind.COMPONENT: ("component_edge", "component", "note"),
     FrameKind.LINK: ("link", "link_ground", "link"),
@@ -94,7 +94,7 @@ def frame_title(frame: Frame) -> list[str]:
     return [frame.title]
 
 
-def clusters(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
+def list_frames(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
     """Yield the path of every frame in pre-order."""
     depth = len(inside)
     for frames in dict.fromkeys(
@@ -103,14 +103,13 @@ def clusters(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
         if n.frames[:depth] == inside and len(n.frames) > depth
     ):
         yield frames
-        yield from clusters(diagram, frames)
+        yield from list_frames(diagram, frames)
 
 
-def size(lines: Sequence[str], point: float) -> tuple[int, int]:
+def measure_text(lines: Sequence[str], font_size: float) -> tuple[int, int]:
     """Return the width and height of a text block, rounded to points."""
-    return round(max((width(line, point) for line in lines), default=0) + 1.5), round(
-        len(lines) * point * LINE + 0.5
-    )
+    widest = max((text_width(line, font_size) for line in lines), default=0)
+    return round(widest + 1.5), round(len(lines) * font_size * LINE_HEIGHT + 0.5)
 
 
 def place_fill(node: Node) -> str:
@@ -121,8 +120,8 @@ def place_fill(node: Node) -> str:
 def flow_width(line: Line) -> float:
     """Return an arc's line width, which reflects its throughput if results are shown."""
     if line.flow is not None:
-        return 0.5 + FLOW * line.flow
-    return BOLD if line.is_added else 1.0
+        return 0.5 + FLOW_WIDTH * line.flow
+    return BOLD_WIDTH if line.is_added else 1.0
 
 
 def choose_ink(item: Node | Line) -> str:
@@ -132,16 +131,16 @@ def choose_ink(item: Node | Line) -> str:
 
 def measure_shape(node: Node, *, is_arranged: bool = False) -> tuple[float, float]:
     """Return the width and height of a node. In an overview, a box contains its name."""
-    high = SMALL if is_arranged else HEIGHT
+    height = OVERVIEW_HEIGHT if is_arranged else HEIGHT
     if node.look is Look.PLACE:
-        return high, high
+        return height, height
     if node.look is Look.IMMEDIATE:
-        return (BAR + 2 if is_arranged else BAR), high
+        return (BAR_WIDTH + 2 if is_arranged else BAR_WIDTH), height
     if not is_arranged:
-        return (2 * BOX if node.is_closed else BOX), high
-    name = size(wrap_text(node.label, BOX_LENGTH), NAME)
-    caption = size(node.caption, NOTE)
-    return max(name[0], caption[0]) + 8, max(high, name[1] + caption[1]) + 6
+        return (2 * BOX_WIDTH if node.is_closed else BOX_WIDTH), height
+    name = measure_text(wrap_text(node.label, BOX_LENGTH), NAME_SIZE)
+    caption = measure_text(node.caption, NOTE_SIZE)
+    return max(name[0], caption[0]) + 8, max(height, name[1] + caption[1]) + 6
 
 
 class _GraphBuilder:
@@ -149,8 +148,8 @@ class _GraphBuilder:
         self.diagram = diagram
         self.theme = theme
         self.blank = blank
-        self.column = columns(diagram)
-        self.number = {frames: n for n, frames in enumerate(clusters(diagram))}
+        self.column = assign_columns(diagram)
+        self.number = {frames: n for n, frames in enumerate(list_frames(diagram))}
 
     def build(self) -> graphviz.Digraph:
         graph = themed_graph(self.diagram.title, self.theme)
@@ -158,12 +157,12 @@ class _GraphBuilder:
         graph.graph_attr.update(outputorder="edgesfirst", forcelabels="true")
         graph.node_attr["fontsize"] = "10"
         graph.edge_attr["fontsize"] = "9"
-        if self.blank and len(self.diagram.nodes) > LARGE:
+        if self.blank and len(self.diagram.nodes) > MAX_THOROUGH_NODES:
             # Fewer rounds of crossing minimisation halve the layout time.
             graph.graph_attr.update(mclimit="0.2", nslimit="1", nslimit1="1", searchsize="10")
         # Packing moves connected components but leaves their arc labels behind.
         has_labels = any(line.label for line in self.diagram.lines)
-        if self.blank and len(self.diagram.nodes) > MANY and not has_labels:
+        if self.blank and len(self.diagram.nodes) > MAX_UNPACKED_NODES and not has_labels:
             graph.graph_attr.update(pack="20", packmode="array")
         if self.diagram.footnotes and not self.blank:
             texts = [graphviz.escape(footnote.text) for footnote in self.diagram.footnotes]
@@ -195,7 +194,7 @@ class _GraphBuilder:
         return f"n{n}" if self.blank else str(graphviz.escape(f"{node.kind} {name}"))
 
     def _frame(self, frame: Frame) -> dict[str, str]:
-        edge, background, text = (self.theme.colour(role) for role in _FRAME_STYLE[frame.kind])
+        edge, background, text = (self.theme.colour(role) for role in FRAME_ROLES[frame.kind])
         return {
             "style": "rounded,filled",
             "color": edge,
@@ -204,17 +203,17 @@ class _GraphBuilder:
             "fontsize": "8",
             "margin": "8",
             "labeljust": "l",
-            "label": f"<{_rows(self._label(frame_title(frame), NOTE, text, background))}>",
+            "label": f"<{_rows(self._label(frame_title(frame), NOTE_SIZE, text, background))}>",
         }
 
     def _label(
-        self, lines: Sequence[str], point: float, color: str, background: str | None = None
+        self, lines: Sequence[str], font_size: float, color: str, background: str | None = None
     ) -> str:
         """Return a table cell of centred text, or a spacer of the same size."""
         if self.blank:
-            return _spacer(*size(lines, point))
+            return _spacer(*measure_text(lines, font_size))
         text = "".join(
-            f'<TR><TD><FONT POINT-SIZE="{point:g}" COLOR="{color}">{_escape(line)}</FONT></TD></TR>'
+            f'<TR><TD><FONT POINT-SIZE="{font_size:g}" COLOR="{color}">{_escape(line)}</FONT></TD></TR>'
             for line in lines
         )
         return (
@@ -226,13 +225,13 @@ class _GraphBuilder:
         ink = self.theme.colour(choose_ink(node))
         note = self.theme.colour("note")
         veil = self.theme.colour("paper") + "a0"
-        above = self._label([node.label], NAME, ink, veil)
+        above = self._label([node.label], NAME_SIZE, ink, veil)
         below = (
-            self._label(node.notes, NOTE, note, veil)
+            self._label(node.notes, NOTE_SIZE, note, veil)
             if node.notes
-            else _spacer(1, size([""], NAME)[1])
+            else _spacer(1, measure_text([""], NAME_SIZE)[1])
         )
-        marks = _spacer(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node, ink)
+        marks = _spacer(2 * RADIUS, 2 * RADIUS) if self.blank else _format_tokens(node, ink)
         attributes = {"shape": "circle", "fixedsize": "shape", "width": f"{2 * RADIUS / 72:g}"}
         if not self.blank:
             attributes.update(
@@ -248,12 +247,12 @@ class _GraphBuilder:
         shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{measure_shape(node)[0]}" HEIGHT="{HEIGHT}"'
         cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}"></TD>'
         rows = [
-            self._label([node.label], NAME, ink, paper),
+            self._label([node.label], NAME_SIZE, ink, paper),
             _spacer(1, GAP),
             f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>",
         ]
         if node.notes:
-            rows += [_spacer(1, GAP), self._label(node.notes, NOTE, note, paper)]
+            rows += [_spacer(1, GAP), self._label(node.notes, NOTE_SIZE, note, paper)]
         return {"shape": "plain", "label": f"<{_rows(*rows)}>"}
 
     def _add_arc(self, graph: graphviz.Digraph, line: Line, n: int) -> None:
@@ -264,11 +263,11 @@ class _GraphBuilder:
         )
         arrow = "none" if self.blank else _ARROWS.get(line.kind)
         attributes = {"arrowhead": arrow}
-        if backwards(line, self.column):
+        if points_left(line, self.column):
             tail, head = head, tail
             attributes = {"dir": "back", "arrowtail": arrow}
         if self.blank:
-            label = f"<{_rows(_spacer(*size(line.label.splitlines(), ARC)))}>"
+            label = f"<{_rows(_spacer(*measure_text(line.label.splitlines(), ARC_SIZE)))}>"
             attributes["id"] = str(n)
         else:
             label = graphviz.nohtml(graphviz.escape(line.label).replace("\n", r"\n"))
@@ -280,7 +279,7 @@ class _GraphBuilder:
         graph.edge(tail, head, label if line.label else None, **attributes)
 
 
-def backwards(line: Line, column: Mapping[int, int]) -> bool:
+def points_left(line: Line, column: Mapping[int, int]) -> bool:
     """Check whether an arc points left and must be reversed for layout."""
     return (column[line.place] < column[line.transition]) == (line.kind is ArcKind.OUTPUT)
 
@@ -289,18 +288,18 @@ def _rows(*cells: str) -> str:
     return _TABLE + "".join(f"<TR>{cell}</TR>" for cell in cells) + "</TABLE>"
 
 
-def _spacer(wide: int, high: int) -> str:
-    return f'<TD FIXEDSIZE="TRUE" WIDTH="{wide}" HEIGHT="{high}"></TD>'
+def _spacer(width: int, height: int) -> str:
+    return f'<TD FIXEDSIZE="TRUE" WIDTH="{width}" HEIGHT="{height}"></TD>'
 
 
 def _escape(text: str) -> str:
     return escape(text, quote=True) or " "
 
 
-def _marks(node: Node, ink: str) -> str:
+def _format_tokens(node: Node, ink: str) -> str:
     inside = str(node.tokens) if node.tokens > MAX_DOTS else _dots(node.tokens, ink)
     if node.marking:
-        inside = f'<FONT POINT-SIZE="{NOTE - 1:g}">{escape(node.marking)}</FONT>'
+        inside = f'<FONT POINT-SIZE="{NOTE_SIZE - 1:g}">{escape(node.marking)}</FONT>'
     return f'<TD FIXEDSIZE="TRUE" WIDTH="36" HEIGHT="36">{inside}</TD>'
 
 
@@ -309,7 +308,7 @@ def _dots(tokens: int, ink: str) -> str:
     if not tokens:
         return ""
     return _rows(
-        *_spread(
+        *_centre_cells(
             [f"<TD>{_dot_row(n, ink)}</TD>" for n in DOT_ROWS[tokens]], lambda h: _spacer(36, h)
         )
     )
@@ -320,10 +319,10 @@ def _dot_row(n: int, ink: str) -> str:
         f'<TD FIXEDSIZE="TRUE" WIDTH="8" HEIGHT="8" BORDER="4" STYLE="ROUNDED" COLOR="{ink}" '
         f'BGCOLOR="{ink}"></TD>'
     )
-    return f"{_TABLE}<TR>{''.join(_spread([dot] * n, lambda w: _spacer(w, 8)))}</TR></TABLE>"
+    return f"{_TABLE}<TR>{''.join(_centre_cells([dot] * n, lambda w: _spacer(w, 8)))}</TR></TABLE>"
 
 
-def _spread(dots: Sequence[str], blank: Callable[[int], str]) -> list[str]:
+def _centre_cells(dots: Sequence[str], blank: Callable[[int], str]) -> list[str]:
     """Centre one to three 8-point cells within 36 points."""
     gap = {1: 0, 2: 6, 3: 2}[len(dots)]
     margin = (36 - 8 * len(dots) - gap * (len(dots) - 1)) // 2

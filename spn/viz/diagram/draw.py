@@ -19,7 +19,7 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.lang.source.outline import Outline
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
-from spn.viz.diagram.model import Diagram, diagram, drop_arrangement
+from spn.viz.diagram.model import Diagram, describe_net, drop_arrangement
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.written import describe_overview
 from spn.viz.theme import theme_named
@@ -117,12 +117,12 @@ class Drawing:
         Groups of class ``place`` and ``transition`` carry ``data-name``; those of class ``arc``
         carry ``data-place`` and ``data-transition`` and run in the direction of token flow. Arrays
         and boxes list all names in ``data-members``. IDs come from
-        :func:`spn.viz.diagram.scene.identity`.
+        :func:`spn.viz.diagram.scene.format_id`.
         """
         from spn.viz.diagram.svg import to_svg
 
         return to_svg(
-            self.scene, theme_named(self.theme), follow=self.theme == "auto", prefix=prefix
+            self.scene, theme_named(self.theme), follows_viewer=self.theme == "auto", prefix=prefix
         )
 
     def render(self, form: Format = "svg") -> bytes:
@@ -144,7 +144,7 @@ class Drawing:
 
     def save(self, path: str | os.PathLike[str], form: str | None = None) -> None:
         """Write a file, by default in the format that its suffix names."""
-        write(self.render(chosen_format(path, form)), path)
+        write(self.render(choose_format(path, form)), path)
 
     def __repr__(self) -> str:
         return f"Drawing({self.diagram.title})"
@@ -157,14 +157,14 @@ def _lay_out(diagram: Diagram) -> Scene:
     from spn.viz.diagram.grid import arrange
     from spn.viz.diagram.layout import compute_layout
     from spn.viz.diagram.pinned import PAGE_WIDTH, count_contacts, pin_layout
-    from spn.viz.diagram.placement import clashes, place_labels
-    from spn.viz.diagram.scene import scene
+    from spn.viz.diagram.placement import find_overlaps, place_labels
+    from spn.viz.diagram.scene import build_scene
 
     if not diagram.cycle:
-        return place_labels(scene(diagram, compute_layout(diagram)))
+        return place_labels(build_scene(diagram, compute_layout(diagram)))
     if diagram.is_flat:  # Layers show its symmetries better, if they fit a page.
         layered = _lay_out(drop_arrangement(diagram))
-        if max(layered.width, layered.height) <= MAX_LAYERED and not clashes(layered):
+        if max(layered.width, layered.height) <= MAX_LAYERED and not find_overlaps(layered):
             return layered
     best: tuple[float, Scene] | None = None
     for grid in sorted((arrange(diagram, seed) for seed in range(SEARCHES)), key=lambda g: g.cost):
@@ -172,8 +172,8 @@ def _lay_out(diagram: Diagram) -> Scene:
             if best and best[0] <= grid.cost:
                 break
             layout = pin_layout(diagram, grid, stretch)
-            attempt = place_labels(scene(diagram, layout))
-            overlaps = len(clashes(attempt)) + count_contacts(layout)
+            attempt = place_labels(build_scene(diagram, layout))
+            overlaps = len(find_overlaps(attempt)) + count_contacts(layout)
             overhang = max(0, attempt.width - PAGE_WIDTH)
             cost = grid.cost + OVERLAP * overlaps + OVERHANG * overhang**2
             if best is None or cost < best[0]:
@@ -298,7 +298,9 @@ def _describe_model(
     net = model.net
     if unfold or model.instantiate is None or model.has_edited_net:
         _reject("when every node is drawn", open=set(opened) - {"all"})
-        content = diagram(net, UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc)
+        content = describe_net(
+            net, UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc
+        )
     else:
         if not results and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
             net = net.folded or (net if values else Net())
@@ -324,7 +326,7 @@ def _describe_states(subject: object) -> StateGraph:
     return state_graph(subject)
 
 
-def chosen_format(
+def choose_format(
     path: str | os.PathLike[str], form: str | None = None, formats: tuple[str, ...] = FORMATS
 ) -> Format:
     """Validate and return ``form``, or the format implied by the file suffix."""
@@ -333,16 +335,10 @@ def chosen_format(
     requested = _ALIASES.get(requested, requested)
     if requested in formats:
         return cast(Format, requested)
-    suggestion = closest_match(requested, formats)
-    what = (
-        f"cannot write pictures as {requested!r}"
-        if requested
-        else f"the name {os.fspath(path)!r} has no suffix that identifies the format"
-    )
-    raise make_error(
-        ModelError,
-        "E0913",
-        what,
-        help=(f"did you mean {suggestion}? " if suggestion else "")
-        + f"formats: {', '.join(formats)}",
-    )
+    message = f"cannot write pictures as {requested!r}"
+    if not requested:
+        message = f"the name {os.fspath(path)!r} has no suffix that identifies the format"
+    help = f"formats: {', '.join(formats)}"
+    if suggestion := closest_match(requested, formats):
+        help = f"did you mean {suggestion}? {help}"
+    raise make_error(ModelError, "E0913", message, help=help)

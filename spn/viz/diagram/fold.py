@@ -17,7 +17,7 @@ MAX_WIDTH: Final = 4  # aspect ratio above which another fold is added
 MAX_ROWS: Final = 1.5
 
 
-def columns(diagram: Diagram) -> dict[int, int]:
+def assign_columns(diagram: Diagram) -> dict[int, int]:
     """Map each node index to its column."""
     successors = _successors(diagram)
     rank = _ranks(
@@ -26,7 +26,7 @@ def columns(diagram: Diagram) -> dict[int, int]:
         [n for n, node in enumerate(diagram.nodes) if node.kind == "transition"],
     )
     last = max(rank.values(), default=0)
-    width = diagram.turn or _width(last, len(rank))
+    width = diagram.turn or _choose_turn(last, len(rank))
     return {node: _fold_rank(r, width) for node, r in rank.items()}
 
 
@@ -97,7 +97,7 @@ def _ranks(
     return rank
 
 
-def _width(last: int, nodes: int) -> int:
+def _choose_turn(last: int, nodes: int) -> int:
     """Choose the turning column: halfway, or earlier for long, thin nets."""
     rows = nodes / (last + 1)
     turns = 2

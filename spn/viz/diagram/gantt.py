@@ -8,9 +8,9 @@ from dataclasses import replace
 from itertools import cycle
 from typing import Final
 
-from spn.viz.diagram.dot import NOTE
+from spn.viz.diagram.dot import NOTE_SIZE
 from spn.viz.diagram.layout import MARGIN
-from spn.viz.diagram.metrics import width
+from spn.viz.diagram.metrics import text_width
 from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Text
 from spn.viz.diagram.schedule import Bar, Schedule
 
@@ -46,20 +46,20 @@ def append_gantt(above: Scene, schedule: Schedule) -> Scene:
     palettes = {kind: cycle(fills) for kind, fills in _FILLS.items()}
     fills = {name: next(palettes[kind]) for name, kind in schedule.operations.items()}
     total = max(WIDTH, above.width)
-    left = max(NAMES, *(width(lane, NOTE) + 2 * MARGIN for lane in lanes))
+    left = max(NAMES, *(text_width(lane, NOTE_SIZE) + 2 * MARGIN for lane in lanes))
     scale = (total - left - 2 * MARGIN) / schedule.horizon
     top = above.height + MARGIN
     items: list[Shape] = []
     for lane in lanes:
         rows = _pack([bar for bar in bars if bar.lane == lane], schedule.operations)
-        high = ROW * min(1.0, MAX_ROWS / len(rows))
+        height = ROW * min(1.0, MAX_ROWS / len(rows))
         items.append(_write(MARGIN, top, lane, "ink"))
         for row in rows:
             for bar in row:
                 length = scale * (min(bar.end, schedule.horizon) - bar.start)
-                box = Rectangle(left + scale * bar.start, top, length, high)
+                box = Rectangle(left + scale * bar.start, top, length, height)
                 items += _draw_bar(bar, box, fills[bar.operation])
-            top += high
+            top += height
         top += 4
     items += _draw_axis(schedule, left, top, scale)
     top += 1.5 * ROW
@@ -68,7 +68,7 @@ def append_gantt(above: Scene, schedule: Schedule) -> Scene:
         samples.append(Bar("", "cancelled", "", 0, 0, is_cancelled=True))
     x = left
     for bar in samples:
-        length = width(bar.operation, NOTE) + 2 * ROW
+        length = text_width(bar.operation, NOTE_SIZE) + 2 * ROW
         if x + length > total:
             x = left
             top += ROW
@@ -105,21 +105,22 @@ def _add_to_row(rows: list[list[Bar]], bars: list[Bar]) -> None:
 
 
 def _write(x: float, top: float, text: str, colour: str = "note") -> Text:
-    return Text(x, top + ROW / 2 + ASCENT * NOTE, text, NOTE, start=True, fill=colour)
+    return Text(x, top + ROW / 2 + ASCENT * NOTE_SIZE, text, NOTE_SIZE, start=True, fill=colour)
 
 
 def _draw_bar(bar: Bar, box: Rectangle, fill: str) -> Iterator[Shape]:
     if bar.is_cancelled:
         fill = "paper"
     yield replace(box, stroke="ink", fill=fill, line=0.4, dashed=bar.is_cancelled)
-    size = min(NOTE, box.height, box.width / width(bar.label or " ", 1))
+    size = min(NOTE_SIZE, box.height, box.width / text_width(bar.label or " ", 1))
     if bar.label and size >= SMALLEST:
         y = box.y + box.height / 2 + ASCENT * size
         yield Text(box.x + box.width / 2, y, bar.label, size, fill="ink")
 
 
 def _draw_axis(schedule: Schedule, left: float, top: float, scale: float) -> Iterator[Shape]:
-    unit, seconds = "", 1.0
+    unit = ""
+    seconds = 1.0
     if not schedule.unitless:
         fitting = (pair for pair in _UNITS if schedule.horizon >= 2 * pair[1])
         unit, seconds = next(fitting, _UNITS[-1])
@@ -130,4 +131,4 @@ def _draw_axis(schedule: Schedule, left: float, top: float, scale: float) -> Ite
     for tick in range(int(length / step) + 1):
         x = left + scale * seconds * tick * step
         yield Rectangle(x - 0.25, top, 0.5, 3, fill="note")
-        yield Text(x, top + ROW - 1, f"{tick * step:g} {unit}".strip(), NOTE, fill="note")
+        yield Text(x, top + ROW - 1, f"{tick * step:g} {unit}".strip(), NOTE_SIZE, fill="note")

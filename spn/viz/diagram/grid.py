@@ -224,7 +224,8 @@ def choose_port(corners: Sequence[Cell]) -> int:
 @cache
 def _list_routes(start: Cell, end: Cell, *looks: Look) -> list[Route]:
     """Return the straight, L-shaped and U-shaped routes, the cheapest first."""
-    (x0, y0), (x1, y1) = start, end
+    (x0, y0) = start
+    (x1, y1) = end
     bends: list[tuple[Cell, ...]] = [()]
     if x0 != x1 and y0 != y1:
         bends += [((x0, y1),), ((x1, y0),)]
@@ -290,7 +291,8 @@ def _rasterize(start: Pixel, end: Pixel) -> tuple[int, int]:
 
 def _walk_pixels(start: Pixel, end: Pixel) -> Iterator[Pixel]:
     """Step either across or down, so that two segments that cross always share a pixel."""
-    (x0, y0), (x1, y1) = start, end
+    (x0, y0) = start
+    (x1, y1) = end
     steps = abs(x1 - x0) + abs(y1 - y0)
     direction = 1 if y1 > y0 else -1
     for step in range(steps + 1):

@@ -76,8 +76,8 @@ def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tu
     """Describe the delay of a timed transition, and then its other timing attributes."""
     transfer = () if t.transfer is None else _transfer_lines(t.transfer, units, framed or {})
     return (
-        _work(t, units, framed is not None),
-        *_speed_lines(t, units),
+        _describe_delay(t, units, framed is not None),
+        *_speed_lines(t),
         *transfer,
         *_servers(t),
         *_memory(t),
@@ -97,7 +97,7 @@ def _common_lines(t: Transition) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def _work(t: Timed, units: Units, framed: bool) -> str:
+def _describe_delay(t: Timed, units: Units, framed: bool) -> str:
     if t.transfer is not None:
         over = "" if framed else f" over {', '.join(t.transfer.links)}"
         return size_text(t.distribution, units) + _scale_suffix(t) + over
@@ -130,7 +130,7 @@ def _scale_suffix(t: Timed) -> str:
     return f" × {text}" if isinstance(t.scale, Number) else f" × ({text})"
 
 
-def _speed_lines(t: Timed, units: Units) -> tuple[str, ...]:
+def _speed_lines(t: Timed) -> tuple[str, ...]:
     return () if t.speed == ONE or _is_rate(t) else (f"speed {_expression_text(t.speed)}",)
 
 

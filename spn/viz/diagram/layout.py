@@ -21,16 +21,16 @@ from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
     GAP,
     HEIGHT,
-    NAME,
-    NOTE,
+    NAME_SIZE,
+    NOTE_SIZE,
     Frames,
-    backwards,
-    clusters,
+    list_frames,
     measure_shape,
-    size,
+    measure_text,
+    points_left,
     to_dot,
 )
-from spn.viz.diagram.fold import columns
+from spn.viz.diagram.fold import assign_columns
 from spn.viz.diagram.graphviz import render
 from spn.viz.diagram.model import Diagram, Line, Look, Node
 
@@ -113,7 +113,7 @@ class Layout:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class Positions:
     """Graphviz output in drawing coordinates, with arcs indexed by their numeric ids."""
 
     bounds: Box
@@ -154,12 +154,12 @@ class Plan:
         return float(x) - self.bounds.left + MARGIN, self.bounds.bottom - float(y) + MARGIN
 
 
-def read(dot: str, engine: str = "dot") -> Plan:
+def run_graphviz(dot: str, engine: str = "dot") -> Positions:
     """Lay out DOT source. Raises AnalysisError if Graphviz is unavailable."""
     data = json.loads(render(dot, "json", engine))
     left, low, right, high = (float(x) for x in data.get("bb", "0,0,0,0").split(","))
     objects = {o["name"]: o for o in data.get("objects", ())}
-    return Plan(
+    return Positions(
         Box(left, low, right, high), objects, {int(e["id"]): e for e in data.get("edges", ())}
     )
 
@@ -212,7 +212,7 @@ def _attach_label(at: Point, curve: Sequence[Point]) -> Point:
     weights = np.hstack([(1 - t) ** 3, 3 * t * (1 - t) ** 2, 3 * t**2 * (1 - t), t**3])
     points = np.vstack([weights @ curve[k : k + 4] for k in range(0, len(curve) - 1, 3)])
     x, y = min(points.tolist(), key=lambda point: math.dist(point, at))
-    return at if math.dist((x, y), at) < HEIGHT / 2 else (x, y - NAME)
+    return at if math.dist((x, y), at) < HEIGHT / 2 else (x, y - NAME_SIZE)
 
 
 def _lay_out(diagram: Diagram) -> Layout | None:
@@ -227,21 +227,21 @@ def _lay_out(diagram: Diagram) -> Layout | None:
             help="draw it for smaller parameter values, without --unfold, or write DOT for "
             "other programs: `spn draw MODEL -o net.dot`",
         )
-    plan = read(to_dot(diagram, blank=True))
-    if any("pos" not in edge for edge in plan.edges.values()):
+    positions = run_graphviz(to_dot(diagram, blank=True))
+    if any("pos" not in edge for edge in positions.edges.values()):
         return None
-    column = columns(diagram)
-    frames = list(clusters(diagram))
-    centres = tuple(_centre(node, plan.at(f"n{n}")) for n, node in enumerate(diagram.nodes))
-    curves = [_curve(line, plan.curve(n), column) for n, line in enumerate(diagram.lines)]
+    column = assign_columns(diagram)
+    frames = list(list_frames(diagram))
+    centres = tuple(_centre(node, positions.at(f"n{n}")) for n, node in enumerate(diagram.nodes))
+    curves = [_curve(line, positions.curve(n), column) for n, line in enumerate(diagram.lines)]
     return Layout(
-        plan.width,
-        plan.height,
+        positions.width,
+        positions.height,
         centres,
         _spread_arc_ends(diagram, curves, centres),
-        {n: _attach_label(at, c) for n, c in enumerate(curves) if (at := plan.label(n))},
-        {key: plan.box(f"cluster_{n}") for n, key in enumerate(frames)},
-        {key: plan.at(f"cluster_{n}", "lp") for n, key in enumerate(frames)},
+        {n: _attach_label(at, c) for n, c in enumerate(curves) if (at := positions.label(n))},
+        {key: positions.box(f"cluster_{n}") for n, key in enumerate(frames)},
+        {key: positions.at(f"cluster_{n}", "lp") for n, key in enumerate(frames)},
     )
 
 
@@ -272,8 +272,8 @@ def _spread_arc_ends(
 
 def _direction(points: Sequence[Point]) -> float:
     """Return the angle below the horizontal at which the first segment of a spline leaves."""
-    (x, y) = points[0]
-    (next_x, next_y) = np.average(points[:4], axis=0, weights=(1, 3, 3, 1))
+    x, y = points[0]
+    next_x, next_y = np.average(points[:4], axis=0, weights=(1, 3, 3, 1))
     return math.atan2(next_y - y, abs(next_x - x))
 
 
@@ -281,10 +281,10 @@ def _centre(node: Node, at: Point) -> Point:
     """Return the centre of a node's shape, given that of the shape with its labels."""
     if node.look is Look.PLACE:
         return at
-    above = size([node.label], NAME)[1]
-    below = GAP + size(node.notes, NOTE)[1] if node.notes else 0
+    above = measure_text([node.label], NAME_SIZE)[1]
+    below = GAP + measure_text(node.notes, NOTE_SIZE)[1] if node.notes else 0
     return at[0], at[1] + (above + GAP - below) / 2
 
 
 def _curve(line: Line, points: Sequence[Point], column: Mapping[int, int]) -> tuple[Point, ...]:
-    return tuple(reversed(points)) if backwards(line, column) else tuple(points)
+    return tuple(reversed(points)) if points_left(line, column) else tuple(points)

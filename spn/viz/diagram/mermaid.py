@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from spn.core.net.model import ArcKind
-from spn.viz.diagram.dot import MAX_DOTS, Frames, clusters, frame_title
+from spn.viz.diagram.dot import MAX_DOTS, Frames, frame_title, list_frames
 from spn.viz.diagram.model import Diagram, Line, Look, Node, drop_arrangement
 from spn.viz.theme import LIGHT, Theme
 
@@ -31,7 +31,7 @@ def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
     diagram = drop_arrangement(diagram)
     lines = [
         "flowchart LR",
-        *_inside(diagram, (), {frames: n for n, frames in enumerate(clusters(diagram))}, "  "),
+        *_inside(diagram, (), {frames: n for n, frames in enumerate(list_frames(diagram))}, "  "),
     ]
     lines += [f"  {_arc(line)}" for line in diagram.lines]
     for look in Look:

@@ -227,7 +227,7 @@ def choose_look(t: Transition) -> Look:
     return LOOKS.get(unwrap_scaled(t.distribution)[0].family, Look.GENERAL)
 
 
-def diagram(net: Net, units: Units = WITH_UNITS, title: str = "", doc: str = "") -> Diagram:
+def describe_net(net: Net, units: Units = WITH_UNITS, title: str = "", doc: str = "") -> Diagram:
     """Build the diagram that has every node of a net, labelled with values."""
     links = {link.name: link for link in net.links}
     instances = {i.name: Frame(FrameKind.COMPONENT, i.name, i.component) for i in net.instances}

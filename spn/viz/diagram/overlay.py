@@ -7,7 +7,7 @@ replicas show their average, which keeps the measures symmetric for the solver.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -40,10 +40,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
     }
     rate = "" if model.unitless else "/s"
 
-    def at(what: str, of: str) -> float | None:
-        return values.get((what, of))
-
-    def text(what: str, of: str, factor: float = 1.0) -> str:
+    def format_value(what: str, of: str, factor: float = 1.0) -> str:
         """Format a value with no more digits than its confidence interval supports."""
         v = estimates[what, of]
         rounded = number(factor * v.value, DIGITS)
@@ -51,20 +48,18 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
             return rounded
         return min(rounded, estimate(factor * v.value, factor * v.half_width, DIGITS)[0], key=len)
 
-    def node(n: Node) -> Node:
+    def annotate_node(n: Node) -> Node:
         if n.kind == "place":
-            mean = at("tokens", n.name)
-            note = () if mean is None else (f"mean {text('tokens', n.name)}",)
-            return replace(
-                n,
-                notes=(*n.notes, *note),
-                heat=None if mean is None else mean / (maxima["tokens"] or 1.0),
-            )
-        flow = at("throughput", n.name)
-        use = at("use", n.name)
-        parts = [] if flow is None else [text("throughput", n.name) + rate]
-        parts += [] if use is None else [f"{text('use', n.name, 100)} % busy"]
-        frames = tuple(_frame(f, at) for f in n.frames)
+            if (mean := values.get(("tokens", n.name))) is None:
+                return n
+            notes = (*n.notes, f"mean {format_value('tokens', n.name)}")
+            return replace(n, notes=notes, heat=mean / (maxima["tokens"] or 1.0))
+        parts = []
+        if ("throughput", n.name) in values:
+            parts.append(format_value("throughput", n.name) + rate)
+        if (use := values.get(("use", n.name))) is not None:
+            parts.append(f"{format_value('use', n.name, 100)} % busy")
+        frames = tuple(_annotate_frame(f, values) for f in n.frames)
         if diagram.cycle:  # An overview has no frames around its transfers.
             parts += [f"link {percent(f.heat, DIGITS)} used" for f in frames if f.heat is not None]
             use = next((f.heat for f in frames if f.heat is not None), use)
@@ -72,14 +67,11 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
             parts = [", ".join(parts)]
         return replace(n, notes=(*n.notes, *parts), heat=use, frames=frames)
 
-    def line(x: Line) -> Line:
-        flow = at("throughput", diagram.nodes[x.transition].name)
-        moves = x.kind not in (ArcKind.TEST, ArcKind.INHIBITOR) and flow is not None
-        return (
-            replace(x, flow=flow / (maxima["throughput"] or 1.0))
-            if moves and flow is not None
-            else x
-        )
+    def annotate_arc(x: Line) -> Line:
+        flow = values.get(("throughput", diagram.nodes[x.transition].name))
+        if flow is None or x.kind in (ArcKind.TEST, ArcKind.INHIBITOR):
+            return x
+        return replace(x, flow=flow / (maxima["throughput"] or 1.0))
 
     method = f"method {result.method}{'' if result.converged else ', not converged'}"
     for p in model.parameters:
@@ -91,24 +83,21 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
     return replace(
         diagram,
         # The results take over the colours and the widths of the lines.
-        nodes=tuple(replace(node(n), is_added=False, added_notes=()) for n in diagram.nodes),
-        lines=tuple(replace(line(x), is_added=False) for x in diagram.lines),
+        nodes=tuple(
+            replace(annotate_node(n), is_added=False, added_notes=()) for n in diagram.nodes
+        ),
+        lines=tuple(replace(annotate_arc(x), is_added=False) for x in diagram.lines),
         legend=legend,
     )
 
 
-def _frame(frame: Frame, at: Callable[[str, str], float | None]) -> Frame:
-    """Annotate a link frame with the highest utilisation among its links."""
-    uses = [
-        use
-        for link in frame.members
-        if frame.kind is FrameKind.LINK and (use := at("link", link[0])) is not None
-    ]
-    return (
-        replace(frame, note=f"{frame.note}, {percent(max(uses), DIGITS)} used", heat=max(uses))
-        if uses
-        else frame
-    )
+def _annotate_frame(frame: Frame, values: Mapping[tuple[str, str], float]) -> Frame:
+    """Add the highest utilisation among the links of a frame, if it has any."""
+    keys = (("link", copies[0]) for copies in frame.members)
+    uses = [values[key] for key in keys if key in values]
+    if not uses:
+        return frame
+    return replace(frame, note=f"{frame.note}, {percent(max(uses), DIGITS)} used", heat=max(uses))
 
 
 def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], Measure]:

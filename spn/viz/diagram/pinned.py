@@ -15,9 +15,9 @@ from typing import Final
 
 import graphviz
 
-from spn.viz.diagram.dot import NAME, NOTE, frame_title, measure_shape, size
+from spn.viz.diagram.dot import NAME_SIZE, NOTE_SIZE, frame_title, measure_shape, measure_text
 from spn.viz.diagram.grid import Grid, Pair, choose_port, get_pair
-from spn.viz.diagram.layout import MARGIN, Box, Layout, Point, enclose, read
+from spn.viz.diagram.layout import MARGIN, Box, Layout, Point, enclose, run_graphviz
 from spn.viz.diagram.model import Diagram, FrameKind, Line, Look, Node
 
 # Distances in points.
@@ -99,11 +99,11 @@ class _Pinning:
         frames = {}
         titles = {}
         for key in set(self.plate.values()):
-            wide, high = size(frame_title(key[0]), NOTE)
+            width, height = measure_text(frame_title(key[0]), NOTE_SIZE)
             inner = enclose(own).grow(PADDING)
-            right = max(inner.right, inner.left + wide + 2 * PADDING)
-            frames[key] = Box(inner.left, inner.top - high, right, inner.bottom)
-            titles[key] = (inner.left + PADDING + wide / 2, inner.top - high / 2 + CLEARANCE)
+            right = max(inner.right, inner.left + width + 2 * PADDING)
+            frames[key] = Box(inner.left, inner.top - height, right, inner.bottom)
+            titles[key] = (inner.left + PADDING + width / 2, inner.top - height / 2 + CLEARANCE)
         bounds = enclose([*boxes, *frames.values()]).grow(MARGIN)
 
         def shift(point: Point) -> Point:
@@ -142,9 +142,9 @@ class _Pinning:
             total = 0.0
             gap = PARALLEL / 4 if self.diagram.nodes[n].is_box else 0.0
             for _, pair in sorted(routes):
-                wide = PARALLEL * len(self.bundles[pair]) + gap
-                offsets[pair] = total + wide / 2
-                total += wide
+                width = PARALLEL * len(self.bundles[pair]) + gap
+                offsets[pair] = total + width / 2
+                total += width
             middle = next((offsets[pair] for port, pair in routes if not port), total / 2)
             for port, pair in routes:
                 ports[pair, n] = offsets[pair] - middle if port else 0.0
@@ -158,14 +158,14 @@ class _Pinning:
     def _choose_side(self, n: int) -> Box:
         """Put the text beside a node where the fewest arcs leave it, preferably below."""
         node = self.diagram.nodes[n]
-        wide, high = _measure_text(node)
-        if not high:
+        width, height = _measure_label(node)
+        if not height:
             return Box(0, 0, 0, 0)
         shape = self.shapes[n]
-        vertical = shape.bottom + 2 + high / 2
-        beside = shape.right + CLEARANCE + wide / 2
+        vertical = shape.bottom + 2 + height / 2
+        beside = shape.right + CLEARANCE + width / 2
         ports = (abs(port) for (_, owner), port in self.ports.items() if owner == n)
-        corner = max(ports, default=0) + 2 * CLEARANCE + wide / 2
+        corner = max(ports, default=0) + 2 * CLEARANCE + width / 2
         offsets = [(0, vertical), (0, -vertical), (beside, 0), (-beside, 0)]
         offsets += [(x, y) for x in (corner, -corner) for y in (vertical, -vertical)]
         rays = []
@@ -175,7 +175,7 @@ class _Pinning:
                 port = self.ports[pair, n]
                 end = (port + (x1 - x0) * TYPICAL_CELL[0], (y1 - y0) * TYPICAL_CELL[1])
                 rays.append(((port, 0.0), end))
-        sides = [_centre_box(wide, high).move(x, y) for x, y in offsets]
+        sides = [_centre_box(width, height).move(x, y) for x, y in offsets]
         return min(sides, key=lambda box: sum(_crosses(*ray, box.grow(2)) for ray in rays))
 
     def _place_rows(self) -> dict[float, float]:
@@ -193,8 +193,8 @@ class _Pinning:
             upper_end, lower_end = sorted(line.ends, key=self.grid.cells.__getitem__)
             column, row = self.grid.cells[lower_end]
             if line.label and column == self.grid.cells[upper_end][0]:
-                high = size(line.label.splitlines(), NOTE)[1]
-                contents[row].append(self.shapes[lower_end].grow(high - CLEARANCE))
+                height = measure_text(line.label.splitlines(), NOTE_SIZE)[1]
+                contents[row].append(self.shapes[lower_end].grow(height - CLEARANCE))
         rows = sorted(contents)
         y = {rows[0]: 0.0}
         for upper, lower in pairwise(rows):
@@ -270,7 +270,7 @@ class _Pinning:
             length = self.stretch * ARC_LENGTH
             length += sum(abs(self.ports[get_pair(line), n]) for n in line.ends)
             if line.label:
-                length += size(line.label.splitlines(), NOTE)[0]
+                length += measure_text(line.label.splitlines(), NOTE_SIZE)[0]
             corners = self.grid.routes[get_pair(line)]
             for n, (start, end) in zip(sorted(line.ends), (corners[:2], corners[-2:]), strict=True):
                 if start[0] != end[0]:  # The arc leaves through the side of this node.
@@ -325,7 +325,7 @@ class _Pinning:
             normal *= math.copysign(1, offset)
         elif (normal.imag, -normal.real) > (0, 0):
             normal = -normal
-        label = _centre_box(*size(self.diagram.lines[n].label.splitlines(), NOTE))
+        label = _centre_box(*measure_text(self.diagram.lines[n].label.splitlines(), NOTE_SIZE))
         distance = abs(normal.real) * (label.right + CLEARANCE) + abs(normal.imag) * (
             label.bottom + 2
         )
@@ -354,26 +354,29 @@ class _Pinning:
             guide = _format_points(_to_spline(path if tail < head else path[::-1]))
             is_free = line.region or not _is_obstructed(line, path, shapes)
             graph.edge(str(tail), str(head), id=str(n), pos=guide if is_free else None)
-        plan = read(graph.source, engine="nop2")
-        shift = complex(*shapes[0].centre) - complex(*plan.at("0"))
+        positions = run_graphviz(graph.source, engine="nop2")
+        shift = complex(*shapes[0].centre) - complex(*positions.at("0"))
         for n in range(len(paths)):
-            yield [(x + shift.real, y + shift.imag) for x, y in plan.curve(n)]
+            yield [(x + shift.real, y + shift.imag) for x, y in positions.curve(n)]
 
 
-def _measure_text(node: Node) -> tuple[float, float]:
+def _measure_label(node: Node) -> tuple[float, float]:
     """Return the size of the text beside a node. A box has its name inside."""
     names = [] if node.is_box else [node.label]
-    widths, heights = zip(size(names, NAME), size(node.notes, NOTE), strict=True)
+    widths, heights = zip(
+        measure_text(names, NAME_SIZE), measure_text(node.notes, NOTE_SIZE), strict=True
+    )
     return max(widths), sum(heights)
 
 
-def _centre_box(wide: float, high: float) -> Box:
-    return Box(-wide / 2, -high / 2, wide / 2, high / 2)
+def _centre_box(width: float, height: float) -> Box:
+    return Box(-width / 2, -height / 2, width / 2, height / 2)
 
 
 def _crosses(start: Point, end: Point, box: Box) -> bool:
     """Check whether a segment has a point within a box."""
-    (x0, y0), (x1, y1) = start, end
+    (x0, y0) = start
+    (x1, y1) = end
     if max(x0, x1) < box.left or min(x0, x1) > box.right:
         return False
     if max(y0, y1) < box.top or min(y0, y1) > box.bottom:

@@ -16,14 +16,14 @@ import numpy as np
 
 from spn.statespace.space import Bools, Floats, Ints
 from spn.viz.diagram.layout import Box, Point, enclose
-from spn.viz.diagram.metrics import WIDTH_MARGIN, width
+from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
 from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
 
 ASCENDER: Final = 0.72  # relative to the font size
 DESCENDER: Final = 0.16
-CHORD: Final = 48.0  # maximum length of a segment that approximates a curve
-FLAT: Final = 0.4  # maximum deviation of a segment from its curve
-LINE: Final = 0.25  # padding that gives line segments a non-zero area
+MAX_CHORD: Final = 48.0  # maximum length of a segment that approximates a curve
+MAX_DEVIATION: Final = 0.4  # maximum deviation of a segment from its curve
+LINE_PADDING: Final = 0.25  # padding that gives line segments a non-zero area
 PADDING: Final = 1.6  # that a label should keep free
 
 Kind = Literal["text", "node", "edge", "arc"]
@@ -32,7 +32,7 @@ _DISTANCE: Final = 0.02  # cost per point of displacement
 
 
 @dataclass(frozen=True, slots=True)
-class Clash:
+class Overlap:
     """An overlap between the label ``text`` and an obstacle named ``other``."""
 
     text: str
@@ -73,7 +73,7 @@ class _Pieces:
 
 
 @dataclass(frozen=True, slots=True)
-class _Space:
+class _SpatialIndex:
     """Spatial index of obstacles and labels.
 
     ``pieces`` are sorted along the drawing's longer ``axis`` and extend at most ``longest`` along
@@ -131,30 +131,28 @@ def place_labels(scene: Scene) -> Scene:
         for text in block.texts
         if block.moved != (0.0, 0.0)
     }
-    return (
-        replace(scene, layers=tuple(_apply_offsets(layer, moved) for layer in scene.layers))
-        if moved
-        else scene
-    )
+    if not moved:
+        return scene
+    return replace(scene, layers=tuple(_apply_offsets(layer, moved) for layer in scene.layers))
 
 
-def clashes(scene: Scene) -> list[Clash]:
+def find_overlaps(scene: Scene) -> list[Overlap]:
     """List all overlaps that involve a label."""
     space = _index_scene(scene)
-    overlaps: dict[Clash, None] = {}
+    overlaps: dict[Overlap, None] = {}
     for n, block in enumerate(space.blocks):
         lines, obstacles = space.collisions(
             n, np.array([_edges(text_box(t)) for t in block.texts]).T
         )
         for line, obstacle in zip(lines.tolist(), obstacles.tolist(), strict=True):
-            overlaps[Clash(block.texts[line].text, *space.name(obstacle))] = None
+            overlaps[Overlap(block.texts[line].text, *space.name(obstacle))] = None
     return list(overlaps)
 
 
-# --- finding places -------------------------------------------------------------------------------
+# --- moving labels --------------------------------------------------------------------------------
 
 
-def _place_block(space: _Space, n: int, costs: Floats, scene: Scene) -> bool:
+def _place_block(space: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> bool:
     """Move a block to its best position if it is obstructed, and return whether it was."""
     block = space.blocks[n]
     if not len(space.collisions(n, space.texts[:, n : n + 1])[0]):
@@ -211,26 +209,23 @@ def _list_beside_curve(curve: Spline, label: Box) -> Iterator[Point]:
 
 
 def _apply_offsets(group: Group, moved: dict[int, Point]) -> Group:
-    def item(shape: Shape | Group) -> Shape | Group:
-        if isinstance(shape, Group):
-            return _apply_offsets(shape, moved)
-        dx, dy = moved.get(id(shape), (0.0, 0.0))
-        return (
-            replace(shape, x=shape.x + dx, y=shape.y + dy)
-            if isinstance(shape, Text) and (dx or dy)
-            else shape
-        )
-
-    return replace(group, items=tuple(item(s) for s in group.items))
+    items = list(group.items)
+    for k, item in enumerate(items):
+        if isinstance(item, Group):
+            items[k] = _apply_offsets(item, moved)
+        elif isinstance(item, Text) and id(item) in moved:
+            dx, dy = moved[id(item)]
+            items[k] = replace(item, x=item.x + dx, y=item.y + dy)
+    return replace(group, items=tuple(items))
 
 
-# --- what there is --------------------------------------------------------------------------------
+# --- obstacles ------------------------------------------------------------------------------------
 
 
-def _index_scene(scene: Scene) -> _Space:
+def _index_scene(scene: Scene) -> _SpatialIndex:
     obstacles: list[tuple[Kind, str]] = []
     blocks: list[_Block] = []
-    solids: list[tuple[float, ...]] = []  # left, top, right, bottom, radius, thing
+    solids: list[tuple[float, ...]] = []  # left, top, right, bottom, radius, obstacle
     lines: list[tuple[int, Sequence[Point]]] = []
     for group in _groups(scene.layers):
         shapes = [s for s in group.items if not isinstance(s, Group | Text)]
@@ -256,7 +251,7 @@ def _index_scene(scene: Scene) -> _Space:
     pieces = pieces.select(np.argsort(pieces.boxes[axis], kind="stable"))
     longest = float((pieces.boxes[axis + 2] - pieces.boxes[axis]).max(initial=0.0))
     boxes = np.array([b.box for b in blocks]).reshape(-1, 4).T.copy()
-    return _Space(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes)
+    return _SpatialIndex(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes)
 
 
 def _groups(items: Iterable[Shape | Group]) -> Iterator[Group]:
@@ -279,8 +274,10 @@ def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
     match shape:
         case Spline(points=points):
             yield points
-        case Rectangle(css="shape" | "shadow", x=x, y=y, width=wide, height=high) if kind == "edge":
-            corners = ((x, y), (x + wide, y), (x + wide, y + high), (x, y + high), (x, y))
+        case Rectangle(css="shape" | "shadow", x=x, y=y, width=width, height=height) if (
+            kind == "edge"
+        ):
+            corners = ((x, y), (x + width, y), (x + width, y + height), (x, y + height), (x, y))
             yield from ((a, a, b, b) for a, b in itertools.pairwise(corners))
 
 
@@ -290,11 +287,19 @@ def _solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
         case Polygon(points=points):
             xs = [x for x, _ in points]
             ys = [y for _, y in points]
-            yield Box(min(xs) - LINE, min(ys) - LINE, max(xs) + LINE, max(ys) + LINE), math.inf
+            yield (
+                Box(
+                    min(xs) - LINE_PADDING,
+                    min(ys) - LINE_PADDING,
+                    max(xs) + LINE_PADDING,
+                    max(ys) + LINE_PADDING,
+                ),
+                math.inf,
+            )
         case Circle(x=x, y=y, r=r, css="shape"):
             yield Box(x - r, y - r, x + r, y + r), r
-        case Rectangle(css="shape", x=x, y=y, width=wide, height=high) if kind != "edge":
-            yield Box(x, y, x + wide, y + high), math.inf
+        case Rectangle(css="shape", x=x, y=y, width=width, height=height) if kind != "edge":
+            yield Box(x, y, x + width, y + height), math.inf
 
 
 def _pieces(
@@ -302,17 +307,10 @@ def _pieces(
 ) -> _Pieces:
     solid = np.array(solids, dtype=float).reshape(-1, 6).T
     chords, owners = _chords(lines)
+    upper_left = np.minimum(chords[:2], chords[2:]) - LINE_PADDING
+    lower_right = np.maximum(chords[:2], chords[2:]) + LINE_PADDING
     return _Pieces(
-        np.concatenate(
-            [
-                solid[:4],
-                [
-                    *(np.minimum(chords[:2], chords[2:]) - LINE),
-                    *(np.maximum(chords[:2], chords[2:]) + LINE),
-                ],
-            ],
-            axis=1,
-        ),
+        np.concatenate([solid[:4], np.vstack([upper_left, lower_right])], axis=1),
         np.concatenate([np.zeros((4, solid.shape[1])), chords], axis=1),
         np.concatenate([solid[4], np.full(len(owners), np.inf)]),
         np.concatenate([solid[5].astype(np.int64), owners]),
@@ -332,17 +330,16 @@ def _chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Floats, Ints]
     # The chord error of a cubic is at most 0.75 * bend / steps^2.
     bend = np.hypot(*np.diff(points, n=2, axis=1)).max(axis=0)
     length = np.hypot(*np.diff(points, axis=1)).sum(axis=0)
-    steps = np.maximum(1, np.ceil(np.maximum(length / CHORD, np.sqrt(0.75 * bend / FLAT)))).astype(
-        np.int64
-    )
+    steps = np.maximum(
+        1, np.ceil(np.maximum(length / MAX_CHORD, np.sqrt(0.75 * bend / MAX_DEVIATION)))
+    ).astype(np.int64)
     piece = np.repeat(np.arange(len(owner)), steps)
     step = np.arange(len(piece)) - np.repeat(np.cumsum(steps) - steps, steps)
-    return np.concatenate(
-        [_at(points[:, :, piece], (step + k) / steps[piece]) for k in (0, 1)]
-    ), owner[piece]
+    ends = [_evaluate_curves(points[:, :, piece], (step + k) / steps[piece]) for k in (0, 1)]
+    return np.concatenate(ends), owner[piece]
 
 
-def _at(points: Floats, t: Floats) -> Floats:
+def _evaluate_curves(points: Floats, t: Floats) -> Floats:
     """Evaluate each cubic Bézier curve at its parameter ``t``."""
     a, b, c, d = points.swapaxes(0, 1)
     return np.asarray(
@@ -355,9 +352,9 @@ def _at(points: Floats, t: Floats) -> Floats:
 
 def text_box(text: Text) -> Box:
     """Return the bounding box of a text."""
-    wide = width(text.text, text.size) / WIDTH_MARGIN
-    left = text.x if text.start else text.x - wide / 2
-    return Box(left, text.y - ASCENDER * text.size, left + wide, text.y + DESCENDER * text.size)
+    width = text_width(text.text, text.size) / WIDTH_MARGIN
+    left = text.x if text.start else text.x - width / 2
+    return Box(left, text.y - ASCENDER * text.size, left + width, text.y + DESCENDER * text.size)
 
 
 def _edges(box: Box) -> tuple[float, float, float, float]:

@@ -5,11 +5,20 @@ from __future__ import annotations
 import io
 import math
 import warnings
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal
 
-from spn.viz.diagram.metrics import width
-from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
+from spn.viz.diagram.metrics import text_width
+from spn.viz.diagram.scene import (
+    Circle,
+    Polygon,
+    Rectangle,
+    Scene,
+    Shape,
+    Spline,
+    Text,
+    list_shapes,
+)
 from spn.viz.fonts import families, missing_glyphs
 from spn.viz.theme import LIGHT, Theme
 
@@ -36,7 +45,7 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
     axes.set_xlim(0, scene.width)
     axes.set_ylim(scene.height, 0)
     fonts = families(_texts(scene))
-    for order, shape in enumerate(_shapes(scene.layers)):
+    for order, shape in enumerate(list_shapes(scene.layers)):
         _draw(axes, shape, theme, order, fonts)
     buffer = io.BytesIO()
     metadata = (
@@ -64,26 +73,18 @@ def missing_characters(scene: Scene) -> str:
 
 
 def _texts(scene: Scene) -> list[str]:
-    return [s.text for s in _shapes(scene.layers) if isinstance(s, Text)]
+    return [s.text for s in list_shapes(scene.layers) if isinstance(s, Text)]
 
 
 def _resolution(scene: Scene) -> float:
     """Choose the resolution, reducing it for large drawings."""
-    wide = scene.width / 72
-    high = scene.height / 72
+    width = scene.width / 72
+    height = scene.height / 72
     return min(
         RESOLUTION,
-        max(MIN_RESOLUTION, MAX_SIDE / max(wide, high)),
-        math.sqrt(MAX_PIXELS / (wide * high)),
+        max(MIN_RESOLUTION, MAX_SIDE / max(width, height)),
+        math.sqrt(MAX_PIXELS / (width * height)),
     )
-
-
-def _shapes(groups: Iterable[Shape | Group]) -> Iterator[Shape]:
-    for item in groups:
-        if isinstance(item, Group):
-            yield from _shapes(item.items)
-        else:
-            yield item
 
 
 def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) -> None:
@@ -103,14 +104,14 @@ def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) 
     match s:
         case Circle(x=x, y=y, r=r):
             axes.add_artist(patches.Circle((x, y), r, **style))
-        case Rectangle(x=x, y=y, width=wide, height=high, r=r) if r:
+        case Rectangle(x=x, y=y, width=width, height=height, r=r) if r:
             axes.add_artist(
                 patches.FancyBboxPatch(
-                    (x, y), wide, high, boxstyle=f"round,pad=0,rounding_size={r}", **style
+                    (x, y), width, height, boxstyle=f"round,pad=0,rounding_size={r}", **style
                 )
             )
-        case Rectangle(x=x, y=y, width=wide, height=high):
-            axes.add_artist(patches.Rectangle((x, y), wide, high, **style))
+        case Rectangle(x=x, y=y, width=width, height=height):
+            axes.add_artist(patches.Rectangle((x, y), width, height, **style))
         case Spline(points=points):
             codes: Sequence[Any] = [Path.MOVETO, *[Path.CURVE4] * (len(points) - 1)]
             axes.add_artist(patches.PathPatch(Path(points, codes), capstyle="butt", **style))
@@ -128,7 +129,7 @@ def _write(axes: Axes, s: Text, theme: Theme, order: int, fonts: Sequence[str]) 
     natural = text_to_path.get_text_width_height_descent(
         s.text, FontProperties(family=fonts, size=size), ismath=False
     )[0]
-    squeeze = min(1.0, width(s.text, s.size) / natural) if natural else 1.0
+    squeeze = min(1.0, text_width(s.text, s.size) / natural) if natural else 1.0
     alignment: Literal["left", "center"] = "left" if s.start else "center"
     colour = theme.colour(s.fill)
     axes.text(

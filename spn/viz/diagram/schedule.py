@@ -55,8 +55,8 @@ class Bar:
 class Schedule:
     """The content of a Gantt chart, which shows the time up to ``horizon``.
 
-    ``operations`` gives the kind of each: "compute", "transfer", "update", "shared" or "other". The slowest
-    worker takes ``steps`` steps.
+    ``operations`` gives the kind of each: "compute", "transfer", "update", "shared" or "other".
+    The slowest worker takes ``steps`` steps.
     """
 
     caption: str

@@ -20,11 +20,11 @@ from spn.core.formatting import count, marking_text
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Ints
 from spn.statespace.states import States
-from spn.viz.diagram.dot import NOTE, size, themed_graph
-from spn.viz.diagram.layout import Plan, read
+from spn.viz.diagram.dot import NOTE_SIZE, measure_text, themed_graph
+from spn.viz.diagram.layout import Positions, run_graphviz
 from spn.viz.diagram.mermaid import escape_mermaid
-from spn.viz.diagram.metrics import LINE
-from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Spline, Text, arrow
+from spn.viz.diagram.metrics import LINE_HEIGHT
+from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Spline, Text, draw_arrow
 from spn.viz.theme import LIGHT, Theme
 
 MAX_NODES: Final = 100
@@ -183,7 +183,7 @@ def states_graphviz(
         tail = f"n{arc.source}"
         head = f"n{arc.target}"
         if blank:
-            width, height = size([arc.label], NOTE)
+            width, height = measure_text([arc.label], NOTE_SIZE)
             spacer = (
                 '<<TABLE BORDER="0" CELLSPACING="0"><TR><TD FIXEDSIZE="TRUE" '
                 f'WIDTH="{width + LABEL_MARGIN}" HEIGHT="{height}"></TD></TR></TABLE>>'
@@ -208,13 +208,13 @@ def states_mermaid(graph: StateGraph) -> str:
 
 def states_scene(graph: StateGraph) -> Scene:
     """Lay out a reachability graph and convert it to shapes."""
-    plan = _plan(graph)
-    nodes = tuple(_box(node, n, *plan.at(f"n{n}")) for n, node in enumerate(graph.nodes))
+    positions = _lay_out(graph)
+    nodes = tuple(_box(node, n, *positions.at(f"n{n}")) for n, node in enumerate(graph.nodes))
     arcs = []
     for n, arc in enumerate(graph.arcs):
-        rest, heads = arrow(plan.curve(n))
-        x, y = plan.label(n) or (0.0, 0.0)
-        label = Text(x, y + ASCENT * NOTE, arc.label, NOTE, fill="note", css="label")
+        rest, heads = draw_arrow(positions.curve(n))
+        x, y = positions.label(n) or (0.0, 0.0)
+        label = Text(x, y + ASCENT * NOTE_SIZE, arc.label, NOTE_SIZE, fill="note", css="label")
         title = ", ".join(arc.transitions)
         arcs.append(
             Group(
@@ -225,26 +225,26 @@ def states_scene(graph: StateGraph) -> Scene:
             )
         )
     return Scene(
-        plan.width,
-        plan.height,
+        positions.width,
+        positions.height,
         graph.title,
         graph.description,
         (Group("arcs", tuple(arcs)), Group("nodes", nodes)),
     )
 
 
-def _plan(graph: StateGraph) -> Plan:
+def _lay_out(graph: StateGraph) -> Positions:
     """Lay out horizontally, or vertically if that fits a page better."""
-    across = read(states_graphviz(graph, blank=True).source)
+    across = run_graphviz(states_graphviz(graph, blank=True).source)
     if across.width <= max(PAGE, MAX_ASPECT_RATIO * across.height):
         return across
-    down = read(states_graphviz(graph, blank=True, direction="TB").source)
-    return min(across, down, key=lambda plan: max(plan.width, plan.height))
+    down = run_graphviz(states_graphviz(graph, blank=True, direction="TB").source)
+    return min(across, down, key=lambda positions: max(positions.width, positions.height))
 
 
 def _size(node: StateNode) -> tuple[int, int]:
-    wide, high = size((*node.notes, *node.lines), NOTE)
-    return max(wide, 24) + 2 * PAD, high + 2 * PAD
+    width, height = measure_text((*node.notes, *node.lines), NOTE_SIZE)
+    return max(width, 24) + 2 * PAD, height + 2 * PAD
 
 
 def _fill(node: StateNode) -> str:
@@ -254,14 +254,14 @@ def _fill(node: StateNode) -> str:
 
 
 def _box(node: StateNode, n: int, x: float, y: float) -> Group:
-    wide, high = _size(node)
+    width, height = _size(node)
     style = {"stroke": "ink", "fill": _fill(node), "css": "shape"}
     items: list[Shape] = [
         Rectangle(
-            x - wide / 2,
-            y - high / 2,
-            wide,
-            high,
+            x - width / 2,
+            y - height / 2,
+            width,
+            height,
             5,
             line=2.0 if node.initial else 1.0,
             dashed=node.kind == "vanishing",
@@ -281,5 +281,9 @@ def _box(node: StateNode, n: int, x: float, y: float) -> Group:
 def _lines(texts: Sequence[tuple[str, str]], x: float, y: float) -> Iterator[Text]:
     for k, (text, role) in enumerate(texts):
         yield Text(
-            x, y + (k - (len(texts) - 1) / 2) * LINE * NOTE + ASCENT * NOTE, text, NOTE, fill=role
+            x,
+            y + (k - (len(texts) - 1) / 2) * LINE_HEIGHT * NOTE_SIZE + ASCENT * NOTE_SIZE,
+            text,
+            NOTE_SIZE,
+            fill=role,
         )

@@ -12,21 +12,33 @@ from typing import Final
 from spn.viz.diagram.layout import Point
 from spn.viz.diagram.metrics import FAMILY
 from spn.viz.diagram.placement import text_box
-from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
+from spn.viz.diagram.scene import (
+    Circle,
+    Group,
+    Polygon,
+    Rectangle,
+    Scene,
+    Shape,
+    Spline,
+    Text,
+    format_length,
+)
 from spn.viz.theme import DARK, LIGHT, Theme
 
 DASHES: Final = "4 3"
 
 
-def to_svg(scene: Scene, theme: Theme = LIGHT, *, follow: bool = False, prefix: str = "") -> str:
-    """Render a scene. ``follow`` enables dark mode, and ``prefix`` is prepended to IDs."""
-    return "\n".join(_Writer(theme, follow, prefix).lines(scene)) + "\n"
+def to_svg(
+    scene: Scene, theme: Theme = LIGHT, *, follows_viewer: bool = False, prefix: str = ""
+) -> str:
+    """Render a scene. ``follows_viewer`` enables dark mode, and ``prefix`` is prepended to IDs."""
+    return "\n".join(_Writer(theme, follows_viewer, prefix).lines(scene)) + "\n"
 
 
 class _Writer:
-    def __init__(self, theme: Theme, follow: bool, prefix: str) -> None:
+    def __init__(self, theme: Theme, follows_viewer: bool, prefix: str) -> None:
         self.theme = theme
-        self.follow = follow
+        self.follows_viewer = follows_viewer
         self.prefix = prefix
         self.roles: dict[str, None] = {}
 
@@ -35,22 +47,22 @@ class _Writer:
         paper = self._shape(Rectangle(0, 0, scene.width, scene.height, fill="paper", css="paper"))
         size = (
             f'width="{scene.width:.0f}pt" height="{scene.height:.0f}pt" viewBox="0 0 '
-            f'{_n(scene.width)} {_n(scene.height)}"'
+            f'{format_length(scene.width)} {format_length(scene.height)}"'
         )
         names = f'aria-labelledby="{self.prefix}title {self.prefix}description"'
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" {size} class="spn-net" role="img" {names} '
             f'font-family="{escape(FAMILY)}">'
         )
-        yield f'<title id="{self.prefix}title">{_text(scene.title)}</title>'
-        yield f'<desc id="{self.prefix}description">{_text(scene.description)}</desc>'
-        if self.follow:
-            yield from self._sheet()
+        yield f'<title id="{self.prefix}title">{_escape(scene.title)}</title>'
+        yield f'<desc id="{self.prefix}description">{_escape(scene.description)}</desc>'
+        if self.follows_viewer:
+            yield from self._list_dark_styles()
         yield paper
         yield from body
         yield "</svg>"
 
-    def _sheet(self) -> Iterator[str]:
+    def _list_dark_styles(self) -> Iterator[str]:
         yield "<style>@media (prefers-color-scheme: dark) {"
         for role in self.roles:
             name = _class(role)
@@ -61,12 +73,12 @@ class _Writer:
         yield "}</style>"
 
     def _group(self, group: Group, depth: int) -> Iterator[str]:
-        identity = f' id="{_text(self.prefix + group.id)}"' if group.id else ""
-        data = "".join(f' data-{name}="{_text(value)}"' for name, value in group.data.items())
+        identity = f' id="{_escape(self.prefix + group.id)}"' if group.id else ""
+        data = "".join(f' data-{name}="{_escape(value)}"' for name, value in group.data.items())
         indent = " " * depth
         yield f'{indent}<g{identity} class="{group.css}"{data}>'
         if group.title:
-            yield f"{indent} <title>{_text(group.title)}</title>"
+            yield f"{indent} <title>{_escape(group.title)}</title>"
         for item in group.items:
             if isinstance(item, Group):
                 yield from self._group(item, depth + 1)
@@ -75,15 +87,18 @@ class _Writer:
         yield f"{indent}</g>"
 
     def _shape(self, s: Shape) -> str:
-        style = self._look(s)
+        style = self._format_style(s)
         match s:
             case Circle(x=x, y=y, r=r):
-                return f'<circle{style} cx="{_n(x)}" cy="{_n(y)}" r="{_n(r)}"/>'
-            case Rectangle(x=x, y=y, width=width, height=height, r=r):
-                corner = f' rx="{_n(r)}"' if r else ""
                 return (
-                    f'<rect{style} x="{_n(x)}" y="{_n(y)}" width="{_n(width)}" '
-                    f'height="{_n(height)}"{corner}/>'
+                    f'<circle{style} cx="{format_length(x)}" cy="{format_length(y)}" '
+                    f'r="{format_length(r)}"/>'
+                )
+            case Rectangle(x=x, y=y, width=width, height=height, r=r):
+                corner = f' rx="{format_length(r)}"' if r else ""
+                return (
+                    f'<rect{style} x="{format_length(x)}" y="{format_length(y)}" '
+                    f'width="{format_length(width)}" height="{format_length(height)}"{corner}/>'
                 )
             case Spline(points=points):
                 return f'<path{style} d="M{_points(points[:1])}C{_points(points[1:])}"/>'
@@ -92,19 +107,19 @@ class _Writer:
             case Text(x=x, y=y, text=text, size=size, start=start):
                 anchor = "" if start else ' text-anchor="middle"'
                 if len(text) > 3:  # A viewer without these fonts would substitute a wider one.
-                    length = _n(text_box(s).width)
+                    length = format_length(text_box(s).width)
                     style += f' textLength="{length}" lengthAdjust="spacingAndGlyphs"'
                 if s.italic:
                     style += ' font-style="italic"'
                 return (
-                    f'<text{style} x="{_n(x)}" y="{_n(y)}" '
-                    f'font-size="{_n(size)}"{anchor}>{_text(text)}</text>'
+                    f'<text{style} x="{format_length(x)}" y="{format_length(y)}" '
+                    f'font-size="{format_length(size)}"{anchor}>{_escape(text)}</text>'
                 )
         raise TypeError(f"no shape: {s!r}")
 
-    def _look(self, s: Shape) -> str:
+    def _format_style(self, s: Shape) -> str:
         names = [s.css] if s.css else []
-        if self.follow:
+        if self.follows_viewer:
             self.roles.update(dict.fromkeys(role for role in (s.fill, s.stroke) if role))
             names += [
                 f"{kind}-{_class(role)}" for kind, role in (("f", s.fill), ("s", s.stroke)) if role
@@ -113,7 +128,7 @@ class _Writer:
         style += f' fill="{self.theme.colour(s.fill) if s.fill else "none"}"'
         if s.stroke:
             style += f' stroke="{self.theme.colour(s.stroke)}"' + (
-                f' stroke-width="{_n(s.line)}"' if s.line != 1 else ""
+                f' stroke-width="{format_length(s.line)}"' if s.line != 1 else ""
             )
         return style + (f' stroke-dasharray="{DASHES}"' if s.dashed else "")
 
@@ -122,15 +137,10 @@ def _class(role: str) -> str:
     return role.replace("_", "-").replace(":", "-").replace(".", "-")
 
 
-def _text(text: str) -> str:
+def _escape(text: str) -> str:
     """Escape text and replace the control characters that XML forbids."""
     return escape("".join(c if c >= " " or c in "\n\t" else " " for c in text))
 
 
 def _points(points: Sequence[Point]) -> str:
-    return " ".join(f"{_n(x)},{_n(y)}" for x, y in points)
-
-
-def _n(x: float) -> str:
-    """Format with at most two decimals and no trailing zeros."""
-    return f"{x:.2f}".rstrip("0").rstrip(".") if x else "0"
+    return " ".join(f"{format_length(x)},{format_length(y)}" for x, y in points)

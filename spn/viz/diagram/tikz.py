@@ -2,36 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterator
 
+from spn.core.latex import format_text
 from spn.viz.diagram.layout import Point
-from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
+from spn.viz.diagram.scene import (
+    Circle,
+    Group,
+    Polygon,
+    Rectangle,
+    Scene,
+    Shape,
+    Spline,
+    Text,
+    format_length,
+    list_shapes,
+)
 from spn.viz.theme import LIGHT, Theme
-
-_SPECIAL: Final = {c: f"\\{c}" for c in "&%$#_{}"} | {
-    "\\": r"\textbackslash{}",
-    "~": r"\textasciitilde{}",
-    "^": r"\textasciicircum{}",
-    "<": r"\textless{}",
-    ">": r"\textgreater{}",
-    "|": r"\textbar{}",
-    '"': r"\textquotedbl{}",
-    "×": r"$\times$",
-    "−": "$-$",
-    "≠": r"$\neq$",
-    "≤": r"$\leq$",
-    "≥": r"$\geq$",
-    "→": r"$\rightarrow$",
-    "∞": r"$\infty$",
-    "…": r"\dots{}",
-}
 
 
 def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
     """Return a ``tikzpicture``. It requires tikz and a scalable font such as lmodern."""
     roles = dict.fromkeys(
-        role for shape in _shapes(scene.layers) for role in (shape.fill, shape.stroke) if role
+        role for shape in list_shapes(scene.layers) for role in (shape.fill, shape.stroke) if role
     )
     lines = [
         "% \\usepackage[T1]{fontenc}\\usepackage{lmodern,tikz}",
@@ -40,25 +33,19 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
     lines += [
         f"\\definecolor{{{_colour_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}%"
         for role in ["paper", *roles]
-        if role
     ]
     lines.append(
         "\\begin{tikzpicture}[x=1bp, y=-1bp, line width=0.8bp, every node/.style={inner "
         "sep=0pt, font=\\sffamily}]"
     )
     if theme is not LIGHT:
-        lines.append(f"\\fill[spnpaper] (0,0) rectangle ({_n(scene.width)},{_n(scene.height)});")
+        lines.append(
+            "\\fill[spnpaper] (0,0) rectangle "
+            f"({format_length(scene.width)},{format_length(scene.height)});"
+        )
     for layer in scene.layers:
         lines += _group(layer)
     return "\n".join([*lines, "\\end{tikzpicture}%"]) + "\n"
-
-
-def _shapes(items: Sequence[Shape | Group]) -> Iterator[Shape]:
-    for item in items:
-        if isinstance(item, Group):
-            yield from _shapes(item.items)
-        else:
-            yield item
 
 
 def _group(group: Group) -> Iterator[str]:
@@ -74,13 +61,13 @@ def _group(group: Group) -> Iterator[str]:
 def _shape(s: Shape) -> str:
     if isinstance(s, Text):
         anchor = "base west" if s.start else "base"
-        font = f"\\sffamily\\fontsize{{{_n(s.size)}}}{{{_n(1.2 * s.size)}}}\\selectfont"
+        font = f"\\sffamily\\fontsize{{{format_length(s.size)}}}{{{format_length(1.2 * s.size)}}}\\selectfont"
         if s.italic:
             font += "\\slshape"
         return (
             f"\\node[anchor={anchor}, text={_colour_name(s.fill)}, font={font}] at "
             f"{_at((s.x, s.y))} "
-            f"{{{escape_latex(s.text)}}};"
+            f"{{{format_text(s.text)}}};"
         )
     style = []
     if s.stroke:
@@ -88,7 +75,7 @@ def _shape(s: Shape) -> str:
     if s.fill:
         style.append(f"fill={_colour_name(s.fill)}")
     if s.line != 1:
-        style.append(f"line width={_n(0.8 * s.line)}bp")
+        style.append(f"line width={format_length(0.8 * s.line)}bp")
     if s.dashed:
         style.append("dash pattern=on 4bp off 3bp")
     return f"\\path[{', '.join(style)}] {_path(s)};"
@@ -97,9 +84,9 @@ def _shape(s: Shape) -> str:
 def _path(s: Shape) -> str:
     match s:
         case Circle(x=x, y=y, r=r):
-            return f"{_at((x, y))} circle[radius={_n(r)}bp]"
+            return f"{_at((x, y))} circle[radius={format_length(r)}bp]"
         case Rectangle(x=x, y=y, width=width, height=height, r=r):
-            corners = f"[rounded corners={_n(r)}bp] " if r else ""
+            corners = f"[rounded corners={format_length(r)}bp] " if r else ""
             return f"{corners}{_at((x, y))} rectangle {_at((x + width, y + height))}"
         case Spline(points=points):
             pieces = (points[n : n + 3] for n in range(1, len(points), 3))
@@ -111,19 +98,10 @@ def _path(s: Shape) -> str:
     raise TypeError(f"no shape: {s!r}")
 
 
-def escape_latex(text: str) -> str:
-    """Escape LaTeX's special characters."""
-    return "".join(_SPECIAL.get(c, c) for c in text)
-
-
 def _colour_name(role: str) -> str:
     """Convert a colour role to an alphanumeric name."""
     return "spn" + "".join(c for c in role if c.isalnum())
 
 
 def _at(point: Point) -> str:
-    return f"({_n(point[0])},{_n(point[1])})"
-
-
-def _n(x: float) -> str:
-    return f"{x:.2f}".rstrip("0").rstrip(".") if x else "0"
+    return f"({format_length(point[0])},{format_length(point[1])})"

@@ -22,7 +22,7 @@ from spn.viz.diagram import graphviz
 from spn.viz.diagram.dot import to_dot
 from spn.viz.diagram.draw import draw
 from spn.viz.diagram.labels import UNITLESS, transition_lines
-from spn.viz.diagram.model import diagram
+from spn.viz.diagram.model import describe_net
 from spn.viz.diagram.raster import _resolution
 from spn.viz.diagram.scene import Scene
 from spn.viz.fonts import FONT, _character_set, families, missing_glyphs
@@ -62,7 +62,7 @@ def server() -> Net:
 
 
 def _dot(net: Net) -> str:
-    return to_dot(diagram(net)).replace("\t", "")
+    return to_dot(describe_net(net)).replace("\t", "")
 
 
 def _edges(dot: str, place: str, transition: str) -> list[str]:

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Net
 from spn.viz.diagram.dot import to_dot
-from spn.viz.diagram.fold import columns as numbered
-from spn.viz.diagram.model import diagram
+from spn.viz.diagram.fold import assign_columns as numbered
+from spn.viz.diagram.model import describe_net
 
 
 def columns(net: Net) -> dict[tuple[str, str], int]:
     """The columns by kind and name."""
-    displayed = diagram(net)
+    displayed = describe_net(net)
     return {
         (displayed.nodes[n].kind, displayed.nodes[n].name): column
         for n, column in numbered(displayed).items()
@@ -66,7 +66,7 @@ def test_an_open_net_begins_with_its_source() -> None:
 
 
 def test_the_way_back_is_written_from_right_to_left() -> None:
-    lines = [line.strip() for line in to_dot(diagram(ring(2))).splitlines()]
+    lines = [line.strip() for line in to_dot(describe_net(ring(2))).splitlines()]
     assert '"place p0" -> "transition t0":t' in lines
     assert '"transition t1":t -> "place p1" [dir=back]' in lines
     assert '"place p0" -> "transition t1":t [dir=back]' in lines

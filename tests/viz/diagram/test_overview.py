@@ -13,7 +13,7 @@ import spn
 from spn.core.expr.nodes import places_of
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.model import strip_indices
-from spn.viz.diagram.placement import clashes
+from spn.viz.diagram.placement import find_overlaps
 from tests.datasets import DATA
 from tests.models.shipped import COMPLETE
 from tests.viz.cluster import cluster
@@ -130,7 +130,7 @@ def test_the_diagrams_are_legible_on_a_page():
     fits = []
     for path in COMPLETE + USERS:
         scene = spn.draw(path).scene
-        assert clashes(scene) == [], path
+        assert find_overlaps(scene) == [], path
         ends = [arc.items[0].points[-1] for arc in scene.layers[1].items]
         assert all(dist(a, b) > 3 for a, b in combinations(ends, 2)), path
         if path.parent.name != "basics":  # These are too easy.

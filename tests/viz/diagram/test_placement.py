@@ -10,7 +10,7 @@ import pytest
 
 import spn
 from spn.viz.diagram.layout import ARC_SPACING, Box, compute_layout
-from spn.viz.diagram.placement import clashes, place_labels, text_box
+from spn.viz.diagram.placement import find_overlaps, place_labels, text_box
 from spn.viz.diagram.scene import Circle, Group, Rectangle, Scene, Shape, Spline, Text
 from tests.models.shipped import FLAT
 
@@ -19,7 +19,7 @@ FLAT = [p for p in FLAT if p.parent.name == "basics" or p.stem in ("async_ps", "
 
 @pytest.mark.parametrize("path", FLAT, ids=lambda p: f"{p.parent.name}/{p.stem}")
 def test_no_arc_crosses_a_label(path: Path) -> None:
-    assert clashes(spn.draw(spn.load(path)).scene) == []
+    assert find_overlaps(spn.draw(spn.load(path)).scene) == []
 
 
 def test_a_moved_label_stays_inside_the_drawing() -> None:
@@ -56,9 +56,9 @@ def test_overlap_metric_detects_overlaps() -> None:
         "arc": Group("arc input", (Spline(((50, 0), (50, 30), (50, 60), (50, 99))),), title="a"),
     }
     for kind, other in others.items():
-        assert {c.kind for c in clashes(drawing(text, other))} == {kind}
+        assert {c.kind for c in find_overlaps(drawing(text, other))} == {kind}
     far = Group("arc input", (Spline(((5, 60), (30, 60), (120, 99), (150, 99))),), title="a")
-    assert clashes(drawing(text, far)) == []
+    assert find_overlaps(drawing(text, far)) == []
 
 
 def test_crossed_label_moves_minimally() -> None:
@@ -70,7 +70,7 @@ def test_crossed_label_moves_minimally() -> None:
     arc = Group("arc output", (Spline(((100, 0), (100, 10), (100, 30), (100, 42))),), title="arc")
     before = drawing(node, arc)
     after = place_labels(before)
-    assert len(clashes(before)) == 1 and clashes(after) == []
+    assert len(find_overlaps(before)) == 1 and find_overlaps(after) == []
     moved = next(
         s
         for g in after.layers[0].items
