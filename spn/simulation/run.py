@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from os import PathLike
+from typing import Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
@@ -158,76 +159,103 @@ def simulate(  # noqa: PLR0913
     0.5
     """
     model = load_if_path(model)
-    given = {
-        "seed": seed,
-        "precision": precision,
-        "absolute": absolute,
-        "replications": replications,
-        "horizon": horizon,
-        "warmup": warmup,
-    }
-    option_notes = (
-        *shadowing_notes(validate_model(model), given),
-        *_find_window_notes(get_folded(model) or model, horizon),
-    )
-    check_types(
-        whole={"seed": seed, "replications": replications, "n_jobs": n_jobs},
-        real={
-            "precision": precision,
-            "absolute": absolute,
-            "confidence": confidence,
-            "horizon": horizon,
-            "warmup": warmup,
-            "max_seconds": max_seconds,
-            "max_firings": max_firings,
-        },
-    )
-    check_engine(engine)
-    for name, function in {"until": until, "progress": progress}.items():
-        require(function is None or callable(function), name, "a function", function)
-    options = SimulationOptions(
-        seed=resolve_seed(seed, checkpoint),
-        precision=PRECISION if precision is None and absolute is None else precision,
+    options, notes = _read_options(
+        model,
+        precise_for,
+        confidence,
+        checkpoint,
+        seed=seed,
+        precision=precision,
         absolute=absolute,
-        default_tolerance=precision is None and absolute is None,
-        precise_for=_validate_measure_names(model, precise_for),
-        confidence=confidence,
         replications=replications,
         horizon=horizon,
         warmup=warmup,
     )
+    execution = _Execution(max_seconds, max_firings, n_jobs, progress, until, engine)
+    return _run(model, options, execution, executor, checkpoint, notes)
+
+
+@dataclass(frozen=True, slots=True)
+class _Execution:
+    """The options of :func:`simulate` that say how it runs and when it stops."""
+
+    max_seconds: float
+    max_firings: float
+    n_jobs: int | None
+    progress: Callable[[Progress], None] | None
+    until: Callable[[Estimates], bool] | None
+    engine: EngineChoice
+
+    def __post_init__(self) -> None:
+        limits = {"max_seconds": self.max_seconds, "max_firings": self.max_firings}
+        check_types(whole={"n_jobs": self.n_jobs}, real=limits)
+        check_engine(self.engine)
+        for name, function in {"until": self.until, "progress": self.progress}.items():
+            require(function is None or callable(function), name, "a function", function)
+
+
+def _read_options(
+    model: Model,
+    precise_for: Sequence[str] | None,
+    confidence: float,
+    checkpoint: str | PathLike[str] | None,
+    **given: Any,
+) -> tuple[SimulationOptions, list[str]]:
+    """Check the statistical options, and return them with their defaults and any notes."""
+    notes = [
+        *shadowing_notes(validate_model(model), given),
+        *_find_window_notes(get_folded(model) or model, given["horizon"]),
+    ]
+    whole = {name: given[name] for name in ("seed", "replications")}
+    real = {name: value for name, value in given.items() if name not in whole}
+    check_types(whole=whole, real=real | {"confidence": confidence})
+    given["seed"] = resolve_seed(given["seed"], checkpoint)
+    if given["precision"] is None and given["absolute"] is None:
+        given.update(precision=PRECISION, default_tolerance=True)
+    names = _validate_measure_names(model, precise_for)
+    options = SimulationOptions(precise_for=names, confidence=confidence, **given)
     check_options(options)
-    with budget.limit(max_seconds):
+    return options, notes
+
+
+def _run(
+    model: Model,
+    options: SimulationOptions,
+    execution: _Execution,
+    executor: object,
+    checkpoint: str | PathLike[str] | None,
+    notes: list[str],
+) -> Result:
+    """Simulate with valid options, and save the checkpoint however the run ends."""
+    with budget.limit(execution.max_seconds):
         model = lint_built_model(check_overrides(model))
-    store = (
-        None
-        if checkpoint is None
-        else open_checkpoint(checkpoint, _identity(model, options, engine))
-    )
+    store = None
+    if checkpoint is not None:
+        store = open_checkpoint(checkpoint, _identity(model, options, execution.engine))
     backend = None if executor is None else make_backend(executor)
     make_control = partial(
         Control,
-        n_jobs=n_jobs or available_cores(),
-        progress=progress,
+        n_jobs=execution.n_jobs or available_cores(),
+        progress=execution.progress,
         record=None if store is None else store.record,
         backend=backend,
     )
-    estimate = partial(_estimate, options=options, until=until, engine=engine)
-    control = make_control(max_seconds=max_seconds, max_firings=max_firings)
+    estimate = partial(_estimate, options=options, until=execution.until, engine=execution.engine)
+    control = make_control(max_seconds=execution.max_seconds, max_firings=execution.max_firings)
     try:
-        result = _estimate_folded(model, control, options, until, engine) or _estimate_each_kind(
-            _prepare(model, options), estimate, make_control, max_seconds, max_firings
-        )
+        result = _estimate_folded(model, control, options, execution.until, execution.engine)
+        if result is None:
+            limits = execution.max_seconds, execution.max_firings
+            result = _estimate_each_kind(_prepare(model, options), estimate, make_control, *limits)
     finally:
         if store is not None:
             store.record.write()
     if result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
-    notes = (
-        *option_notes,
-        *(backend.notes if backend is not None else ()),
-        *(store.notes(done=result.converged) if store is not None else ()),
-    )
+    if backend is not None:
+        notes += backend.notes
+    if store is not None:
+        notes += store.notes(done=result.converged)
     return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
 
 

@@ -468,32 +468,14 @@ def write_timeline(
         simulator.compiled, generator(seed, 0), tracks, (number[name] for name in steps)
     )
     engine.check = control.check
-    stopped = ""
-    ending = StopReason.FIRINGS
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
     try:
-        out = _File(target, about)
-        try:
-            while ending is StopReason.FIRINGS and engine.firings < max_firings:
-                ending = simulator.run(
-                    engine, int(min(CHECK_INTERVAL, max_firings - engine.firings)), float(horizon)
-                )
-                out.put(engine.pop_events())
-            stopped = control.exhausted() if ending is StopReason.FIRINGS else ""
-        except SimulationStoppedError:
-            stopped = control.exhausted()
-        except KeyboardInterrupt:
-            control.interrupt()
-        finally:
-            out.put(engine.pop_events())
-            out.close()
+        ending, stopped = _write_events(
+            _File(target, about), simulator, engine, horizon, max_firings
+        )
     except OSError as error:
-        raise make_error(
-            DataError,
-            "E0914",
-            f"cannot write {target}: {error.strerror or error}",
-            help="give another path",
-        ) from None
+        message = f"cannot write {target}: {error.strerror or error}"
+        raise make_error(DataError, "E0914", message, help="give another path") from None
     notes = [stopped] if stopped else []
     if not steps:
         notes.append(
@@ -515,3 +497,27 @@ def write_timeline(
         complete=not stopped,
         notes=tuple(notes),
     )
+
+
+def _write_events(
+    out: _File, simulator: Simulator, engine: Recording, horizon: float, max_firings: float
+) -> tuple[StopReason, str]:
+    """Run and close the file. Return why the run ended, and the limit that was reached, if any."""
+    control = simulator.control
+    stopped = ""
+    ending = StopReason.FIRINGS
+    try:
+        while ending is StopReason.FIRINGS and engine.firings < max_firings:
+            firings = int(min(CHECK_INTERVAL, max_firings - engine.firings))
+            ending = simulator.run(engine, firings, float(horizon))
+            out.put(engine.pop_events())
+        if ending is StopReason.FIRINGS:
+            stopped = control.exhausted()
+    except SimulationStoppedError:
+        stopped = control.exhausted()
+    except KeyboardInterrupt:
+        control.interrupt()
+    finally:
+        out.put(engine.pop_events())
+        out.close()
+    return ending, stopped

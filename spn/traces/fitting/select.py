@@ -51,7 +51,7 @@ from spn.traces.fitting.goodness_of_fit import (
     steps_of,
 )
 from spn.traces.fitting.independence import independence
-from spn.traces.fitting.inputs import select_durations
+from spn.traces.fitting.inputs import Selection, select_durations
 from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
 from spn.traces.fitting.result import Alternative, Fit
@@ -214,15 +214,10 @@ def fit(  # noqa: PLR0913
     >>> round(result.distribution.mean(), 3)
     0.3
     """
-    if not isinstance(samples, Integral) or samples < 0:
-        raise make_error(
-            DataError, "E0811", f"samples must be a non-negative integer, got {samples!r}"
-        )
     if censored is not None and isinstance(durations, Trace | str | os.PathLike):
         message = "censored cannot be matched with a trace, whose records are sorted by time"
         raise make_error(DataError, "E0811", message, help="pass an array or a DataFrame")
     selected = select_durations(durations, name)
-    resolution = resolution or selected.resolution
     options = _FitOptions(
         kind=_family(family),
         criterion=_validate_choice("criterion", criterion, CRITERIA),
@@ -230,16 +225,30 @@ def fit(  # noqa: PLR0913
         every=every,
         seed=seed,
         samples=samples,
-        resolution=resolution,
+        resolution=resolution or selected.resolution,
         source=source or selected.source,
     )
-    if criterion != CRITERIA[0] and options.kind not in RANKED_FAMILIES:
+    _check_options(options, family)
+    return _fit_selected(selected, censored, zeros, options)
+
+
+def _check_options(options: _FitOptions, family: str) -> None:
+    if not isinstance(options.samples, Integral) or options.samples < 0:
+        message = f"samples must be a non-negative integer, got {options.samples!r}"
+        raise make_error(DataError, "E0811", message)
+    if options.criterion != CRITERIA[0] and options.kind not in RANKED_FAMILIES:
         message = f"criterion has no effect with the family {family}"
         help = f"it applies to {', '.join(RANKED_FAMILIES)}"
         raise make_error(DataError, "E0811", message, help=help)
-    if method == "moments" and options.kind not in MOMENTS:
+    if options.method == "moments" and options.kind not in MOMENTS:
         message = f"the family {family} cannot be fitted by moments"
         raise make_error(DataError, "E0811", message, help="use one of " + ", ".join(MOMENTS))
+
+
+def _fit_selected(
+    selected: Selection, censored: Sequence[bool] | Flags | None, zeros: str, options: _FitOptions
+) -> Fit:
+    """Fit the positive durations, and add the zeros and the warnings about the sample."""
     sample = clean(selected.durations, censored, zeros)
     dependence_test = independence(
         validate_durations(selected.durations) if sample.keeps_zeros else sample.x
@@ -247,12 +256,11 @@ def fit(  # noqa: PLR0913
     warnings = [
         *selected.warnings,
         *sample.warnings,
-        *sample_warnings(sample.x, sample.numbers, resolution, dependence_test),
+        *sample_warnings(sample.x, sample.numbers, options.resolution, dependence_test),
     ]
-    positive_fit = replace(_fit_positive(sample, options, warnings), independence=dependence_test)
-    result = (
-        _with_zeros(positive_fit, sample) if sample.zeros and sample.keeps_zeros else positive_fit
-    )
+    result = replace(_fit_positive(sample, options, warnings), independence=dependence_test)
+    if sample.zeros and sample.keeps_zeros:
+        result = _with_zeros(result, sample)
     size = result.n - result.censored
     if sample.cut is not None and (share := unobserved_share(sample.x, sample.cut)) * size > 1.5:
         size = round(1 / share)
