@@ -18,7 +18,7 @@ def check_role(role: ast.Role, scope: Scope, report: Report) -> None:
     """Check that a role exists, and that it is given to the right kind of thing."""
     word = role.name.text
     if word not in ROLES:
-        help = suggest(word, ROLES) or f"the roles are {', '.join(ROLES)}"
+        help = suggest(word, ROLES)
         report.error("E0201", f"there is no role {quoted(word)}", role.name.span, help=help)
         return
     if _is_none(role):
@@ -51,7 +51,7 @@ def _check_size(role: ast.Role, scope: Scope, report: Report) -> None:
         help = "name the parameter that counts all workers"
         report.error("E0202", "a model has only one size", role.span, help=help)
     elif name.text not in counts:
-        help = suggest(name.text, counts) or f"declare `param {name.text} : count`"
+        help = suggest(name.text, counts) if counts else f"declare `param {name.text} : count`"
         report.error("E0201", f"there is no count parameter {name.text}", name.span, help=help)
 
 

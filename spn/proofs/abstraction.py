@@ -237,10 +237,10 @@ class Successor(Marking):
         self.has_actor = t.name in self.replicated
 
     def _translate(self, node: Node) -> Term:
-        is_unchanged = not any(isinstance(x, Peer) for x in walk(node)) and find_places(
-            node
-        ).isdisjoint(self.effects)
-        return self.before._look_up(node) if is_unchanged else super()._translate(node)
+        has_peer = any(isinstance(x, Peer) for x in walk(node))
+        if not has_peer and find_places(node).isdisjoint(self.effects):
+            return self.before._look_up(node)
+        return super()._translate(node)
 
     def _create_count(self, name: str) -> Term:
         change = self.before.number(self.effects.get(name, ZERO))

@@ -43,9 +43,9 @@ from spn.core.model import Model, Property
 from spn.core.net.model import INPUT, OUTPUT, ArcKind
 from spn.lang.indexed import OPPOSITE, WRAPS, Copies, IndexedArc, IndexedNet, Reference
 from spn.lang.scope import Kind
+from spn.proofs.prover import MARKED_GRAPH
 from spn.proofs.smt import Solver, Term, Translator, list_preconditions, list_values, read_integer
 
-LIVE = "the net is a marked graph in which every circuit holds a token"
 CONNECTED = "every place lies on a circuit"
 CONSERVED = "the number of tokens on a circuit never changes"
 MAX_EXAMPLES = 12  # for one claim about paths or tokens
@@ -116,19 +116,19 @@ class CircuitProver:
         """Return the facts from which a property follows, or None if no proof is found."""
         match p.claim:
             case "deadlock_free":
-                return [LIVE]
+                return [MARKED_GRAPH]
             case "live" if self._is_fair:
-                return [LIVE]
+                return [MARKED_GRAPH]
             case "progress" if self._has_step() and not self.net.roles["fault"] and self._is_fair:
-                return [LIVE]
+                return [MARKED_GRAPH]
             case "bounded" if self.is_strongly_connected:
-                return [LIVE, CONNECTED]
+                return [MARKED_GRAPH, CONNECTED]
             case "always" | "invariant" if p.span in self.net.properties:
                 s, copies = self.net.properties[p.span]
                 given = self.net.resolve(Kind.TRANSITION, s.given, copies)[0] if s.given else None
                 parts = self.net.split_claim(s.arguments[0], copies)
                 if all(self._prove_claim(*part, given) for part in parts):
-                    return [LIVE, CONSERVED]
+                    return [MARKED_GRAPH, CONSERVED]
         return None
 
     def _is_possible(self, *conditions: Node) -> bool:
@@ -145,12 +145,12 @@ class CircuitProver:
     def _find_ends(self, place: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
         """Return the producers (OUTPUT) or consumers (INPUT) of a place, with their conditions."""
         arcs = (a for a in self.net.arcs if a.kind is kind and a.place.array == place.array)
-        return [x for a in arcs for x in _cross(a.copies, a.place, a.transition, place)]
+        return [x for a in arcs for x in _follow_arcs(a.copies, a.place, a.transition, place)]
 
     def _find_places(self, t: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
         """Return inputs or outputs of a transition; of those of a barrier, only the first."""
         arcs = (a for a in self.net.arcs if a.kind is kind and a.transition.array == t.array)
-        return [x for a in arcs for x in _cross(a.copies, a.transition, a.place, t)]
+        return [x for a in arcs for x in _follow_arcs(a.copies, a.transition, a.place, t)]
 
     def _check_wiring(self) -> None:
         """Check that every place has exactly one producer and one consumer."""
@@ -358,7 +358,9 @@ class CircuitProver:
             if not solver.is_satisfiable():
                 return True
             example = self._read_example(solver, copies)
-            own = [e for p in places for e in self._connect(p) if _holds(e.condition, example)]
+            own = [
+                e for p in places for e in self._list_place_edges(p) if _holds(e.condition, example)
+            ]
             starts = [t for edge in own for t in (edge.producer, edge.consumer)]
             around = (edge for _, edge, _ in self._search(starts, OPPOSITE, example))
             new = (edge for edge in around if edge not in stated)
@@ -371,7 +373,7 @@ class CircuitProver:
                 solver.add(*self._state_long_circuits(places))
         return not solver.is_satisfiable()
 
-    def _connect(self, place: Reference) -> Iterator[Edge]:
+    def _list_place_edges(self, place: Reference) -> Iterator[Edge]:
         for produces, producer in self._list_ends(place, OUTPUT):
             for consumes, consumer in self._list_ends(place, INPUT):
                 yield Edge(produces & consumes, producer, place, consumer)
@@ -389,7 +391,7 @@ class CircuitProver:
         Along a path without initial tokens, no transition fires more often than the one before.
         """
         firings = self._counts.firings
-        edges = [edge for place in places for edge in self._connect(place)]
+        edges = [edge for place in places for edge in self._list_place_edges(place)]
         for source, after, before in self._sources:
             yield self._state_equation(source)
             for edge in edges:
@@ -407,7 +409,7 @@ class CircuitProver:
             for place, copies, initial in declarations:
                 if initial == ZERO or (copies.variables and isinstance(initial, Number)):
                     continue
-                for edge in self._connect(place.at(copies.complete({}))):
+                for edge in self._list_place_edges(place.at(copies.complete({}))):
                     if self._is_possible(edge.condition):
                         after = self._find_connected(edge.consumer, INPUT, is_empty=True)
                         before = self._find_connected(edge.producer, OUTPUT, is_empty=True)
@@ -415,7 +417,7 @@ class CircuitProver:
         return sources
 
 
-def _cross(
+def _follow_arcs(
     copies: Copies, near: Reference, far: Reference, start: Reference
 ) -> Iterator[tuple[Node, Reference]]:
     """Yield the far ends of the arcs whose near end is `start`, each with its condition."""

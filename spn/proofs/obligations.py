@@ -53,9 +53,8 @@ def recheck_invariants(prover: Prover) -> None:
     plain = Marking(Formula(prover.family))
     plain.formula.assume(*map(plain.truth, invariants))
     doubtful = _select_breaking(prover, plain, prover.net.transitions)
-    if may_fail or _select_breaking(
-        prover, prover.create_marking(Formula(prover.family)), doubtful
-    ):
+    summed = prover.create_marking(Formula(prover.family))
+    if may_fail or _select_breaking(prover, summed, doubtful):
         raise UnsupportedError("the invariants could not be proved by induction")
 
 

@@ -269,10 +269,10 @@ class Prover:
     def create_marking(self, formula: Formula) -> Marking:
         """Return an arbitrary marking that satisfies the invariants."""
         marking = Marking(formula)
-        formula.assume(*(self._state(x, marking) for x in self.invariants))
+        formula.assume(*(self._translate_invariant(x, marking) for x in self.invariants))
         return marking
 
-    def _state(self, invariant: Node, marking: Marking) -> Term:
+    def _translate_invariant(self, invariant: Node, marking: Marking) -> Term:
         """Translate an invariant. If it is linear in one replica, add its sum over all."""
         fact = marking.truth(invariant)
         if (
@@ -291,7 +291,9 @@ class Prover:
         formula = Formula(self.family)
         marking = Marking(formula)
         facts = {
-            describe_invariant(x): self._state(x, marking) if with_totals else marking.truth(x)
+            describe_invariant(x): self._translate_invariant(x, marking)
+            if with_totals
+            else marking.truth(x)
             for x in (*self.invariants, *lemmas)
         }
         if with_firings:
@@ -468,7 +470,7 @@ class Prover:
         _remove_violated(initial.formula.create_solver(), claims, switches)
         before = self.create_marking(Formula(self.family))
         before.formula.assume(
-            *(z3.Implies(on, self._state(x, before)) for x, on in switches.items())
+            *(z3.Implies(on, self._translate_invariant(x, before)) for x, on in switches.items())
         )
         steps = []
         for t in self.net.transitions:

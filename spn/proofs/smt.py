@@ -52,6 +52,14 @@ TERM_WORK = 80
 z3.Z3_enable_concurrent_dec_ref(z3.main_ctx().ref())
 
 Term = Any  # an expression of Z3
+
+
+def _floor_divide(a: Term, b: Term) -> Term:
+    if a.is_int() and b.is_int():
+        return z3.If(b > 0, a / b, -a / -b)  # Z3 rounds up if the divisor is negative.
+    return z3.ToInt(a / b)
+
+
 _ARITHMETIC: dict[BinaryOp | Function, Callable[..., Term]] = {
     BinaryOp.ADD: operator.add,
     BinaryOp.SUB: operator.sub,
@@ -63,7 +71,7 @@ _ARITHMETIC: dict[BinaryOp | Function, Callable[..., Term]] = {
     BinaryOp.GT: operator.gt,
     BinaryOp.GE: operator.ge,
     BinaryOp.DIV: lambda a, b: (z3.ToReal(a) if a.is_int() else a) / b,
-    BinaryOp.IDIV: lambda a, b: _floor_divide(a, b),  # noqa: PLW0108
+    BinaryOp.IDIV: _floor_divide,
     BinaryOp.MOD: lambda a, b: a - b * _floor_divide(a, b),
     Function.ABS: z3.Abs,
     Function.FLOOR: lambda a: a if a.is_int() else z3.ToInt(a),
@@ -71,12 +79,6 @@ _ARITHMETIC: dict[BinaryOp | Function, Callable[..., Term]] = {
     Function.MIN: lambda *terms: reduce(lambda a, b: z3.If(a < b, a, b), terms),
     Function.MAX: lambda *terms: reduce(lambda a, b: z3.If(a > b, a, b), terms),
 }
-
-
-def _floor_divide(a: Term, b: Term) -> Term:
-    if a.is_int() and b.is_int():
-        return z3.If(b > 0, a / b, -a / -b)  # Z3 rounds up if the divisor is negative.
-    return z3.ToInt(a / b)
 
 
 def list_preconditions(node: Node) -> Iterator[Node]:
@@ -263,7 +265,7 @@ def read_integer(solver: Solver, term: Term) -> int:
 
 
 def minimize(solver: Solver, term: Term, least: int, *assumptions: Term) -> int | None:
-    """Return the minimum of an integer term, or at most `least` if that is reached; None if infeasible."""
+    """Minimise an integer term, stopping at `least`. Return None if there is no solution."""
     if not solver.is_satisfiable(*assumptions):
         return None
     best = read_integer(solver, term)

@@ -33,6 +33,7 @@ _SYNONYMS = {
     "zero-3": "fsdp",
     "zero3": "fsdp",
 }
+ZERO_STAGES = {1: "zero1", 2: "zero2", 3: "fsdp"}
 _STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep, ast.Role)
 _serial_numbers = count()
 
@@ -104,7 +105,7 @@ class Mechanism:
         """What the model and its imports declare."""
         words = ast.list_traits(self.syntax)
         for word in sorted(words - set(Trait)):
-            help = suggest(word, list(Trait)) or f"the traits are {', '.join(Trait)}"
+            help = suggest(word, list(Trait))
             raise make_error(ModelError, "E0201", f"{self} has the unknown trait {word}", help=help)
         return frozenset(map(Trait, words))
 

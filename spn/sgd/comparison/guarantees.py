@@ -143,10 +143,8 @@ class _Scope:
         cases = [Gradients(net) for net in nets]
         guess: Node | None = ZERO
         if not all(gradients.is_fresh for gradients in cases):
-            if all(x.ages_stopped_workers() for x in cases) and self._survival[0] not in (
-                None,
-                ZERO,
-            ):
+            ages_stopped = all(x.ages_stopped_workers() for x in cases)
+            if ages_stopped and self._survival[0] not in (None, ZERO):
                 return self._describe_unbounded()
             guess = guess_staleness(self.search.provers, self.names)
         for limit in (ZERO,) if guess is None else (guess, ZERO):
@@ -322,9 +320,8 @@ class _Row:
         """The size, and the first of the mechanism's own parameters that count tokens."""
         counts = (p for p in self.model.parameters if p.kind == "count" and p.name != self.size)
         own = (p.name for p in counts if p.span and not is_from_library(p.span))
-        return (self.size, *(name for name in own if _counts_tokens(self.model, name)))[
-            :MAX_SYMBOLS
-        ]
+        counting = [name for name in own if _counts_tokens(self.model, name)]
+        return (self.size, *counting)[:MAX_SYMBOLS]
 
 
 def _add_scope(finding: Finding, *scope: str | Node) -> Finding:

@@ -1,4 +1,4 @@
-"""Which of two mechanisms is faster: by a theorem if there is one, and otherwise by their difference."""
+"""Which of two mechanisms is faster: by a theorem, or else by their difference."""
 
 from __future__ import annotations
 

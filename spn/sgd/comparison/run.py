@@ -60,9 +60,8 @@ def compare(
         leads by this much, in base units. Requires ``horizon``.
     guarantees : bool or None
         Add what is proved about each training mechanism, a bound on its throughput, and theorems on
-        which is faster.
-        The default, None, does so for models with the role ``step``, or with the measures
-        ``steps`` and ``step_time``.
+        which is faster. The default, None, does so for models with the role ``step``, or with the
+        measures ``steps`` and ``step_time``.
     properties : bool
         Also check the declared properties at each point.
     x : str
@@ -169,16 +168,12 @@ def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> 
 
 
 def _add_bounds(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
-    rows = [
-        {MODEL: table.label(x.coordinates), **cells}
-        for x in alternatives
-        if "steps" in x.result.measures
-        and (
-            cells := describe_bound(
-                x.model, x.result.measures["steps"].in_unit_of(table.measures["steps"])
-            )
-        )
-    ]
+    rows = []
+    for x in alternatives:
+        if "steps" in x.result.measures:
+            solved = x.result.measures["steps"].in_unit_of(table.measures["steps"])
+            if cells := describe_bound(x.model, solved):
+                rows.append({MODEL: table.label(x.coordinates), **cells})
     if rows:
         title = f"upper bounds on {label_with_unit('steps', table.measures['steps'].unit)}"
         table = replace(table, appendix=(*table.appendix, _tabulate(rows, title)))

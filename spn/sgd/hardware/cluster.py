@@ -129,10 +129,8 @@ def assemble_cluster(
     if traced and 1 < traced.size <= per_node:
         node = node or traced
         traced = None
-    if cluster.network is None and per_node == 1:
-        remote = remote or local
-    if cluster.network is None:
-        remote = remote or traced
+    if cluster.network is None and remote is None:
+        remote = local if local and per_node == 1 else traced
     if per_node > 1 and node is None and remote and remote.bandwidth > DEFAULT_LOCAL_BANDWIDTH:
         node = Level(bandwidth=remote.bandwidth, origin="assumed", source="as between nodes")
     network = _convert_to_nodes(remote, per_node) if remote else cluster.network
@@ -265,8 +263,7 @@ def _check_names(fields: object, known: Sequence[str], where: str) -> None:
     if not isinstance(fields, dict):
         raise ValueError(f"{where} must be a table")
     for name in sorted(fields.keys() - set(known)):
-        advice = suggest(name, known) or f"the fields are {', '.join(known)}"
-        raise ValueError(f"{where} has no field {name}; {advice}")
+        raise ValueError(f"{where} has no field {name}; {suggest(name, known)}")
 
 
 def _read_field(fields: Mapping[str, Any], name: str, kind: str) -> float | None:

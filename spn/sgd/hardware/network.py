@@ -17,7 +17,7 @@ from spn.core.errors import DataError, SpnError, make_error
 
 MAX_REPORT_BYTES = 32 * 2**20
 MAX_DISAGREEMENT = 1.05  # between repetitions of a benchmark
-_PREFIXES = {"": 1.0, "K": 1e3, "M": 1e6, "G": 1e9, "T": 1e12}
+_PREFIXES = ("", "K", "M", "G", "T")
 _NCCL_HEADER = re.compile(r"#\s+(size\s+count\s.*busbw.*)")
 _NCCL_ROW = re.compile(r"\b\d+[ \t]+\d+[ \t]+[a-z]\w+[ \t].*")  # a launcher may prefix it
 _NCCL_RANK = re.compile(r"#\s+Rank\s+(\d+)\s(?:\s*Group\s+(\d+)\s)?.*?\son\s+(\S+)")
@@ -76,7 +76,8 @@ def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
 
     This inverts the cost of a ring in ``models/library/costs.spn``.
     """
-    hops, depth = workers - 1, math.ceil(math.log2(workers))
+    hops = workers - 1
+    depth = math.ceil(math.log2(workers))
     return {
         "all_reduce": (2 * hops / workers, 2 * hops),
         "broadcast": (min(hops, 1), hops),
@@ -98,8 +99,10 @@ def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) ->
     The smallest transfers determine the delay and the largest the bandwidth. Both are medians, so
     that stalls do not matter. If all sizes are similar, the delay is unknown.
     """
-    bandwidth, sizes = weighted_rate(volumes, seconds, 0.5), volumes / messages
-    small, large = sizes <= np.quantile(sizes, 0.25), sizes > sizes.max() / 2
+    bandwidth = weighted_rate(volumes, seconds, 0.5)
+    sizes = volumes / messages
+    small = sizes <= np.quantile(sizes, 0.25)
+    large = sizes > sizes.max() / 2
     if sizes[small].max() > sizes.max() / 4:
         return Level(bandwidth=bandwidth, source=source)
     limit = float((seconds / messages)[large].min())
@@ -146,11 +149,8 @@ def read_benchmark(path: str | Path) -> Level | None:
     except OSError:
         return None  # the trace reader reports it
     if text.lstrip().startswith("{"):
-        return (
-            _read_iperf_json(text, file)
-            if re.search(r'"version":\s*"iperf', text[:99999])
-            else None
-        )
+        is_iperf = re.search(r'"version":\s*"iperf', text[:99999])
+        return _read_iperf_json(text, file) if is_iperf else None
     if header := _NCCL_HEADER.search(text):
         return _read_nccl_tests(text, header[1].split(), file)
     return _read_iperf_text(text, file) if re.search(r"ID\].*Interval\s+Transfer", text) else None
@@ -220,13 +220,15 @@ def _read_iperf_json(text: str, file: Path) -> Level:
 
 
 def _read_iperf_text(text: str, file: Path) -> Level:
-    # iperf3 uses decimal prefixes for bits and binary ones for bytes.
-    rates = [
-        float(number)
-        * (_PREFIXES[prefix] / 8 if unit == "bits" else 1024 ** list(_PREFIXES).index(prefix))
-        for totals in map(_IPERF_TOTAL.findall, text.split("ID]"))  # one table at a time
-        for _, number, prefix, unit in [t for t in totals if t[0] == "SUM"] or totals
-    ]
+    rates = []
+    for table in text.split("ID]"):
+        streams = _IPERF_TOTAL.findall(table)
+        sums = [stream for stream in streams if stream[0] == "SUM"]
+        for _, number, prefix, unit in sums or streams:
+            # iperf3 uses decimal prefixes for bits and binary ones for bytes.
+            power = _PREFIXES.index(prefix)
+            factor = 1000**power / 8 if unit == "bits" else 1024**power
+            rates.append(float(number) * factor)
     link = _iperf_link(rates[-1] if rates and not _IPERF_UDP.search(text) else 0.0, file)
     if max(rates) <= MAX_DISAGREEMENT * min(rates):
         return link

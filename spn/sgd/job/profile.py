@@ -23,7 +23,7 @@ from spn.sgd.mechanism import Trait, find_mechanism
 from spn.traces.records import Ints, Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
-MIN_PAUSE = 0.1  # of a step; any Python program spends some time between its operators
+MIN_UNEXPLAINED = 0.1  # of a step; any Python program spends some time between its operators
 RECORDED_SIZES = {
     "trainable_bytes": "trainable parameters",
     "frozen_bytes": "frozen parameters",
@@ -64,6 +64,8 @@ class Recording:
         Samples of one pass.
     pause, pause_every : float
         Mean seconds of a pause, such as an evaluation, and the steps from one to the next.
+    only_pause : int or None
+        If a single pause was seen, the number of the step after it.
     sizes, facts : dict
         The bytes that the recorder measured, and all that it wrote, by its keys.
     notes : tuple
@@ -80,6 +82,7 @@ class Recording:
     batch: float | None = None
     pause: float = 0.0
     pause_every: float = 0.0
+    only_pause: int | None = None
     sizes: dict[str, int] = field(default_factory=dict)
     facts: dict[str, Any] = field(default_factory=dict)
     notes: tuple[Note, ...] = ()
@@ -111,8 +114,8 @@ class Recording:
             if size:
                 yield RECORDED_SIZES[key], size, format_memory(size), ""
         for key, name in RECORDED_SETTINGS.items():
-            if self.facts.get(key):
-                yield name, self.facts[key], str(self.facts[key]), ""
+            if fact := self.facts.get(key):
+                yield name, fact, "true" if fact is True else str(fact), ""
 
     def describe(self) -> Iterator[str]:
         """Yield a line for each fact."""
@@ -231,7 +234,7 @@ class Profile:
         """Return the main facts, in seconds and bytes."""
         return {
             "mechanism": self.mechanism,
-            "workers": self.logged_workers or self.layout.devices,
+            "workers": self.devices,
             "layout": asdict(self.layout),
             "steps": max(map(len, self.runs)),
             "step_time": self.step_time,
@@ -258,6 +261,21 @@ class Profile:
     def workers(self) -> int:
         """The workers of the traced job's model, each of which is a tensor-parallel group."""
         return self.layout.workers
+
+    @property
+    def devices(self) -> int:
+        """The devices of the recorded run, also if only its log is known."""
+        return self.logged_workers or self.layout.devices
+
+    @property
+    def replicas(self) -> int:
+        """The batches that the recorded run processed side by side."""
+        return self.logged_workers or self.layout.replicas
+
+    @property
+    def blocked_time(self) -> float:
+        """Mean seconds per step in which a worker waited for communication."""
+        return float(np.mean([step.duration - step.local for step in self.steps]))
 
     @property
     def weights(self) -> float | None:
@@ -294,7 +312,7 @@ class Profile:
     def unexplained_pause(self) -> float:
         """Mean seconds per step in which a worker may have waited for a server without a record."""
         seconds = float(np.mean([np.diff(step.pauses).sum() for step in self.steps]))
-        return seconds if seconds > MIN_PAUSE * self.step_time else 0.0
+        return seconds if seconds > MIN_UNEXPLAINED * self.step_time else 0.0
 
     @property
     def shows_passes(self) -> bool:

@@ -86,17 +86,19 @@ def find_schedule(steps: Sequence[Step], world: int) -> Schedule:
     first = [(t, step) for step in cycles[0] for t in step.transfers]
     transfers = [[t for step in cycle for t in step.transfers] for cycle in cycles]
     sizes = np.median([[max(t.size, 0) for t in row] for row in transfers], axis=0)
-    patterns = [_pattern(t) for t, _ in first]
+    patterns = [_name_pattern(t) for t, _ in first]
     gradient = np.array([is_gradient(*pair) for pair in first], dtype=bool)
     blocks = (
-        np.mean([[_blocks(t, s, world) for s in c for t in s.transfers] for c in cycles], axis=0)
+        np.mean(
+            [[_is_blocking(t, s, world) for s in c for t in s.transfers] for c in cycles], axis=0
+        )
         >= 0.5
     )
     early = np.mean(
         [[t.finished <= s.optimizer[0] for s in c for t in s.transfers] for c in cycles], axis=0
     )
     deferred = gradient & ~blocks & (early >= 0.5)
-    times = np.array([_issue_and_wait(cycle, blocks, deferred) for cycle in cycles])
+    times = np.array([_time_issue_and_wait(cycle, blocks, deferred) for cycle in cycles])
     return Schedule(
         period=period,
         cycles=cycles,
@@ -109,19 +111,19 @@ def find_schedule(steps: Sequence[Step], world: int) -> Schedule:
     )
 
 
-def _pattern(transfer: Transfer) -> str:
+def _name_pattern(transfer: Transfer) -> str:
     if transfer.name == "gloo:broadcast":  # NCCL pipelines a broadcast along a ring instead
         return "tree_broadcast"
     return _PATTERNS.get(transfer.pattern, "all_reduce")
 
 
-def _signature(step: Step) -> tuple[Collective, ...]:
+def _list_patterns(step: Step) -> tuple[Collective, ...]:
     return tuple(t.pattern for t in step.transfers)
 
 
 def _find_cycles(steps: Sequence[Step]) -> tuple[int, list[tuple[Step, ...]]]:
     runs = [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]
-    signatures = [_signature(step) for step in runs[0]]
+    signatures = [_list_patterns(step) for step in runs[0]]
     reducing = [any(is_gradient(t, step) for t in step.transfers) for step in runs[0]]
     # A period must repeat to be believed, unless it explains steps without any gradient exchange.
     longest = len(signatures) if any(reducing) and not all(reducing) else (len(signatures) + 1) // 2
@@ -137,7 +139,7 @@ def _find_cycles(steps: Sequence[Step]) -> tuple[int, list[tuple[Step, ...]]]:
     return period, [window for window, key in zip(windows, keys, strict=True) if key == typical]
 
 
-def _blocks(transfer: Transfer, step: Step, world: int) -> bool:
+def _is_blocking(transfer: Transfer, step: Step, world: int) -> bool:
     """Return whether work waited for a transfer, other than for gradients at the end of a pass."""
     if not is_gradient(transfer, step):
         return transfer.blocked > 0 or world == 1
@@ -148,9 +150,11 @@ def _blocks(transfer: Transfer, step: Step, world: int) -> bool:
     return world > 1 and material and transfer.finished < last
 
 
-def _issue_and_wait(cycle: tuple[Step, ...], blocks: Flags, deferred: Flags) -> Floats:
+def _time_issue_and_wait(cycle: tuple[Step, ...], blocks: Flags, deferred: Flags) -> Floats:
     """Return when each collective is issued and awaited, as an array of shape (2, m)."""
-    times, offset, first = np.zeros((2, len(blocks))), 0.0, 0
+    times = np.zeros((2, len(blocks)))
+    offset = 0.0
+    first = 0
     for step in cycle:
         own = slice(first, first + len(step.transfers))
         issued, finished = (
@@ -161,7 +165,8 @@ def _issue_and_wait(cycle: tuple[Step, ...], blocks: Flags, deferred: Flags) -> 
         awaited = np.where(blocks[own], finished, points[np.searchsorted(points, finished)])
         awaited[deferred[own]] = finished[deferred[own]].max(initial=0.0)
         times[:, own] = offset + issued, offset + awaited
-        offset, first = offset + step.local, own.stop
+        offset = offset + step.local
+        first = own.stop
     return times
 
 
@@ -170,8 +175,11 @@ def rebucket(schedule: Schedule, overheads: Floats, bucket: float) -> tuple[Sche
 
     Returns the schedule and the overheads of its collectives, whose sum is unchanged.
     """
-    steps, old = [cycle[0] for cycle in schedule.cycles], schedule.buckets
-    sizes, shares, closing = np.abs(steps[0].gradient_sizes), [0.0], []
+    steps = [cycle[0] for cycle in schedule.cycles]
+    old = schedule.buckets
+    sizes = np.abs(steps[0].gradient_sizes)
+    shares = [0.0]
+    closing = []
     for tensor, share in enumerate(sizes / sizes.sum()):
         shares[-1] += share
         if shares[-1] >= bucket or tensor == len(sizes) - 1:
@@ -230,7 +238,8 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats
         for b, t in bursts
         if t.sum() > 0 and is_timed[b].any()
     ]
-    link, modelled = None, np.zeros(len(volumes))
+    link = None
+    modelled = np.zeros(len(volumes))
     if sized:
         sent, counts, seconds = np.array(sized).T
         link = fit_link(sent, counts, seconds, f"collectives on {ranks} of {world} ranks")
@@ -259,7 +268,8 @@ def _find_bursts(spans: Floats) -> list[tuple[slice, Floats]]:
 
     Returns each group with the busy time that its members add on the rank that was busy least.
     """
-    starts, ends = spans[..., 0], np.maximum.accumulate(spans[..., 1], axis=1)
+    starts = spans[..., 0]
+    ends = np.maximum.accumulate(spans[..., 1], axis=1)
     previous = np.hstack([starts[:, :1], ends[:, :-1]])
     added = np.maximum(ends - np.maximum(starts, previous), 0.0)
     separate = np.flatnonzero((starts - previous > MAX_BURST_GAP_NS * NS).all(axis=0))

@@ -14,9 +14,14 @@ from spn.traces.records import Flags, Ints
 
 # A change of level must be significant, large, and explain a part of the variance. The last
 # condition keeps the mild serial correlation of most long runs from counting as one.
-LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1, 0.2, 3
+LEVEL_SIGNIFICANCE = 1e-3
+MIN_LEVEL_RATIO = 1.1
+MIN_EXPLAINED = 0.2
+MIN_LEVEL_STEPS = 3
 # Periodic slow steps must be significant, recur three times, and hardly ever be left out.
-PERIOD_SIGNIFICANCE, MIN_PERIODS, MIN_REGULARITY = 0.02, 3, 0.8
+PERIOD_SIGNIFICANCE = 0.02
+MIN_PERIODS = 3
+MIN_REGULARITY = 0.8
 MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
 MAX_PATTERNS = 16  # combinations of a period and a remainder
 MIN_SMOOTHED_STEPS = 15  # of which independent ones seem smoothed with a probability below 1e-3
@@ -32,9 +37,11 @@ def find_level_change(times: Floats) -> int:
     n = len(times)
     if n < 2 * MIN_LEVEL_STEPS or times.min() <= 0 or times.max() < MIN_LEVEL_RATIO * times.min():
         return 0
-    x, k = np.log(times) - np.log(times).mean(), np.arange(MIN_LEVEL_STEPS, n - MIN_LEVEL_STEPS + 1)
+    x = np.log(times) - np.log(times).mean()
+    k = np.arange(MIN_LEVEL_STEPS, n - MIN_LEVEL_STEPS + 1)
     shares = np.cumsum(x)[k - 1] ** 2 * n / (k * (n - k)) / (x @ x)
-    split, explained = int(k[shares.argmax()]), min(shares.max(), 1.0)
+    split = int(k[shares.argmax()])
+    explained = min(shares.max(), 1.0)
     p_value = len(k) * special.betainc(n / 2 - 1, 0.5, 1 - explained)
     low, high = sorted(map(np.median, np.split(times, [split])))
     if p_value > LEVEL_SIGNIFICANCE or explained < MIN_EXPLAINED or high < MIN_LEVEL_RATIO * low:
@@ -62,12 +69,15 @@ def _find_period(slow: Flags, numbers: Ints) -> tuple[int, int]:
     Nearly all steps with the same remainder of their number must be slow, and that must be unlikely
     for any period and remainder if the slow steps were placed at random.
     """
-    best, n, starts = (PERIOD_SIGNIFICANCE, 0, 0), len(slow), set(numbers[slow].tolist())
+    best = (PERIOD_SIGNIFICANCE, 0, 0)
+    n = len(slow)
+    starts = set(numbers[slow].tolist())
     for first, second in combinations(numbers[slow][:MAX_PERIOD_CANDIDATES].tolist(), 2):
         if first == second or starts.isdisjoint((2 * second - first, 3 * second - 2 * first)):
             continue  # This test is much faster for long logs.
         members = (numbers - first) % (second - first) == 0
-        size, hits = members.sum(), slow[members].sum()
+        size = members.sum()
+        hits = slow[members].sum()
         if hits >= max(MIN_PERIODS, MIN_REGULARITY * size):
             # There are about n^2 / (2 size^2) progressions of that size.
             p_value = special.bdtrc(hits - 1, size, slow.mean()) * max(1, (n / size) ** 2 / 2)

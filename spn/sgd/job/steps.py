@@ -30,7 +30,7 @@ MIN_SILENCE_NS = 1_000_000  # a host that is launching work makes calls more oft
 MAX_RESUME_NS = 10_000_000  # time that a host thread may take to resume after a transfer
 MAX_BURST_GAP_NS = 100_000  # between transfers that keep a link busy
 MIN_FORWARD_OPERATORS = 0.25  # per gradient; most parameters have an operator of their own
-MAX_LAG_CHANGE = 0.05  # of a step; see _Worker.windows
+MAX_LAG_CHANGE = 0.05  # of a step; see _Worker.list_windows
 POINT_TO_POINT = (Collective.SEND, Collective.RECV)
 # The host waits for PyTorch's loader processes, or DALI is preparing a batch.
 PREFETCH = r"_MultiProcessingDataLoaderIter.__next__|\[DALI\]\[Executor\] RunCPU"
@@ -316,7 +316,9 @@ def measure_steps(trace: Trace, steps: Steps, mark: str | None = None) -> list[S
     list of Step
         Ordered by worker, then by time.
     """
-    node, step_of, launched = trace.node(), members(trace, steps, mark), launch_times(trace)
+    node = trace.node()
+    step_of = members(trace, steps, mark)
+    launched = launch_times(trace)
     computing = trace.timed() & (trace.kind == Kind.COMPUTE) & (step_of >= 0)
     busy = np.zeros((len(steps), len(trace.nodes)))
     np.add.at(busy, (step_of[computing], node[computing]), trace.duration_ns[computing])
@@ -358,7 +360,7 @@ def measure_steps(trace: Trace, steps: Steps, mark: str | None = None) -> list[S
         cycles = trace.origin.format == "Kineto" and (rank >= 0 or not len(worker.transfers))
         identity = int(np.argmax(keys[:, 0] == rank)) if cycles else index
         chosen = np.flatnonzero(usable & (identities == keys[index]).all(axis=1))
-        for number, begin, end in worker.windows(steps, chosen):
+        for number, begin, end in worker.list_windows(steps, chosen):
             measured.append(replace(worker.measure(identity, number, begin, end), rank=rank))
     return measured
 
@@ -372,10 +374,13 @@ class _Worker:
     """The records of one worker. Attributes named after records hold indices into the trace."""
 
     def __init__(self, trace: Trace, own: Flags, servers: Flags, launched: Ints) -> None:
-        self.trace, self.start, self.end = trace, trace.start_ns, trace.start_ns + trace.duration_ns
+        self.trace = trace
+        self.start = trace.start_ns
+        self.end = trace.start_ns + trace.duration_ns
         self.origin = int(self.start[trace.timed()].min())
         device = own & (trace.layer == Layer.DEVICE)
-        self.on_device, self.host = bool(device.any()), own & ~device
+        self.on_device = bool(device.any())
+        self.host = own & ~device
         self.launched = self._complete_launches(launched, device)
         self._align_clocks(device)
         self.transfers = self._select_transfers(device, servers)
@@ -478,7 +483,8 @@ class _Worker:
 
     def _find_blocking(self) -> tuple[Intervals, Ints]:
         """Return the intervals blocked by transfers, and the time waited for each record."""
-        trace, records = self.trace, self.transfers
+        trace = self.trace
+        records = self.transfers
         kernels = bool((trace.layer[records] == Layer.DEVICE).any())
         if len(records) and not self.on_device:
             waits = self.host & (trace.kind == Kind.WAIT) & (trace.layer == Layer.RANGE)
@@ -491,7 +497,8 @@ class _Worker:
         began = np.maximum(self.start[records], np.append(NO_TIME, self.busy.end)[gap])
         last_end = np.full(len(self.busy.start) + 1, NO_TIME)
         np.maximum.at(last_end, gap, end)
-        released, resumed = last_end[gap], np.append(self.busy.start, last_end[-1])[gap]
+        released = last_end[gap]
+        resumed = np.append(self.busy.start, last_end[-1])[gap]
         blocking = end - began > MIN_BLOCKED_NS
         prompt = resumed - released < np.maximum(MAX_RESUME_NS, (released - began) // 2)
         if kernels:
@@ -510,28 +517,29 @@ class _Worker:
         return without(union(began[blocking], end[blocking]), self.busy), waited
 
     def _correct_late_ends(self, records: Ints, tolerance: int) -> None:
-        """End a transfer with the pause it caused: its thread may log the end after work
-        resumed.
-        """
-        pause_starts, pause_ends = np.append(NO_TIME, self.busy.end), self.busy.start
+        """End a transfer with the pause that it caused, since its thread may log the end later."""
+        pause_starts = np.append(NO_TIME, self.busy.end)
+        pause_ends = self.busy.start
         for record in records.tolist():
-            start, end = self.start[record], self.end[record]
+            start = self.start[record]
+            end = self.end[record]
             first, last = np.searchsorted(pause_ends, (max(start, end - tolerance), end))
             lengths = pause_ends[first:last] - np.maximum(pause_starts[first:last], start)
             if len(lengths) and lengths.max() > 2 * (end - pause_ends[first + lengths.argmax()]):
                 self.end[record] = pause_ends[first + lengths.argmax()]
 
-    def reach(self, host_times: Ints) -> Ints:
+    def to_device_time(self, host_times: Ints) -> Ints:
         """Return when the device has finished the work launched before each host time."""
         if not self.on_device:
             return host_times
         done = self.work_done[np.searchsorted(self.work_launches, host_times)]
         return np.asarray(np.maximum(host_times, done))
 
-    def windows(self, steps: Steps, chosen: Ints) -> list[tuple[int, int, int]]:
+    def list_windows(self, steps: Steps, chosen: Ints) -> list[tuple[int, int, int]]:
         """Return the number, start and end on the host of each optimizer step."""
         chosen = chosen[np.argsort(steps.start[chosen])]
-        begins, ends = steps.start[chosen], (steps.start + steps.step)[chosen]
+        begins = steps.start[chosen]
+        ends = (steps.start + steps.step)[chosen]
         # Time between marks belongs to the step, unless the profiler paused there.
         gaps = begins[1:] - ends[:-1]
         adjacent = (np.diff(steps.number[chosen]) == 1) & (np.diff(steps.part[chosen]) == 0)
@@ -564,8 +572,8 @@ class _Worker:
         if len(windows) > 2:
             # Starting the profiler disturbs the lag of the device, and so the first step's length.
             host = np.array([[begin, end] for _, begin, end in windows])
-            lag_change = np.diff(self.reach(host) - host).ravel()
-            lengths = np.diff(self.reach(host)).ravel()
+            lag_change = np.diff(self.to_device_time(host) - host).ravel()
+            lengths = np.diff(self.to_device_time(host)).ravel()
             deviations = np.array([lag_change[0], lengths[0] - lengths[1:].mean()])
             if max(deviations.min(), -deviations.max()) > MAX_LAG_CHANGE * lengths[1:].mean():
                 del windows[0]
@@ -579,7 +587,7 @@ class _Worker:
 
     def measure(self, worker: int, number: int, begin: int, end: int) -> Step:
         """Measure the step whose work was launched between two host times."""
-        zero, stop = self.reach(np.array([begin, end]))
+        zero, stop = self.to_device_time(np.array([begin, end]))
         waits = clip(self.blocked, zero, stop)
         busy = clip(self.busy, zero, stop)
         work = self._union(self._within(self.main_stream, begin, end)).length() * NS
@@ -627,8 +635,8 @@ class _Worker:
             operators=len(self._within(self.work, begin, end)),
             early_updates=len(self._within(self.optimizer_calls, first_gradient, pass_ends[-1])),
             server_update=self._time_servers(begin, end),
-            backward=local(self.reach(backward)),
-            gradient_times=local(self.reach(self.end[gradients])),
+            backward=local(self.to_device_time(backward)),
+            gradient_times=local(self.to_device_time(self.end[gradients])),
             gradient_sizes=sizes,
             has_unequal_passes=any(len(own) < len(sizes) for own in passes),
             transfers=tuple(
@@ -644,7 +652,7 @@ class _Worker:
         if len(skips) != 1 or len(backward) != 2:
             return step
         name = self.trace.operations[self.trace.operation[skips[0]]]
-        starts = (self.reach(np.insert(backward, 1, self.start[skips])) - zero) * NS
+        starts = (self.to_device_time(np.insert(backward, 1, self.start[skips])) - zero) * NS
         return repeat_pass(
             step, starts[0], starts[1], starts[2], int(name.removeprefix(SKIPPED_PASSES))
         )
@@ -735,7 +743,7 @@ class _Worker:
         first = (
             self.start[updates[0]] if len(self.gradients) else last - self._union(updates).length()
         )
-        return np.minimum(self.reach(np.array([first, last])), stop)
+        return np.minimum(self.to_device_time(np.array([first, last])), stop)
 
     def _split_passes(self, gradients: Ints) -> list[Ints]:
         """Return the gradients of each backward pass of a step."""
@@ -762,7 +770,7 @@ class _Worker:
         start = self.start[transfers]
         link_free = np.append(NO_TIME, np.maximum.accumulate(self.end[transfers]))[:-1]
         queued = start < link_free + MAX_BURST_GAP_NS
-        ready = self.reach(self.launched[transfers])
+        ready = self.to_device_time(self.launched[transfers])
         issued = np.where(queued, np.minimum(ready, start), start)
         # With one rank, NCCL runs no kernel. Its call can be far ahead of the device, and would
         # then seem to be part of the forward pass.

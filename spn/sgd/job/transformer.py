@@ -121,7 +121,10 @@ def read_transformer(path: Path) -> Transformer | None:
         return _convert_config(config, str(path))
     except ValueError as error:
         message = f"{path} does not describe a plain encoder or decoder: {error}"
-        help = "leave it out, and give -p parameters=N -p dtype=bf16 with activation_memory or peak_memory"
+        help = (
+            "leave it out, and give -p parameters=N -p dtype=bf16 with activation_memory or "
+            "peak_memory"
+        )
         raise make_error(DataError, "E0840", message, help=help) from None
 
 

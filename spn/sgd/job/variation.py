@@ -8,6 +8,7 @@ See docs/theory/prediction.md.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -217,8 +218,7 @@ def _find_own_share(job: Profile, times: Floats) -> float:
     """
     if len(job.runs) > 1 or job.workers == 1 or not job.schedule or job.schedule.period > 1:
         return 1.0
-    blocked = float(np.mean([step.duration - step.local for step in job.steps]))
-    return min(1.0, blocked / max(expected_wait(times.sum(axis=1), job.workers), NS))
+    return min(1.0, job.blocked_time / max(expected_wait(times.sum(axis=1), job.workers), NS))
 
 
 def _separate_ranks(times: Floats, workers: Ints, numbers: Ints, has_barrier: bool) -> Separated:
@@ -354,7 +354,7 @@ def sample_steps(times: Floats, length: float = 1.0) -> Floats:
 def _extend_sample(times: Floats) -> Floats:
     """Repeat the recorded steps, and add the slower ones that many workers would meet."""
     n = len(times)
-    copies = -(-SAMPLES // n)
+    copies = math.ceil(SAMPLES / n)
     times = times[np.argsort(times.sum(axis=1))]
     totals = times.sum(axis=1)
     rows = times.repeat(copies, axis=0)
@@ -389,10 +389,10 @@ def fit_mixture(seconds: Floats) -> Distribution:
         return float(abs(quantiles - ordered[part]) @ weights[part])
 
     parts = [np.arange(len(ordered))]
-    while (
-        len(parts) < MAX_PARTS
-        and sum(misfits := [*map(measure_misfit, parts)]) > MAX_MISFIT * ordered.mean()
-    ):
+    while len(parts) < MAX_PARTS:
+        misfits = [measure_misfit(part) for part in parts]
+        if sum(misfits) <= MAX_MISFIT * ordered.mean():
+            break
         worst = parts.pop(int(np.argmax(misfits)))
         is_fast = ordered[worst] <= ordered[worst[[0, -1]]].mean()
         parts += [worst[is_fast], worst[~is_fast]]

@@ -10,7 +10,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.sgd.empirical import CONTENTION
+from spn.sgd.empirical import CONTENTION, SLOW_LINK
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, Step, Transfer
@@ -21,7 +21,6 @@ from spn.traces.records import Collective, Flags, Ints
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
-SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
 SIMILAR_REPLICAS = 0.9  # of the work of the slowest
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 # Columns in base units, or in the model language.
@@ -92,7 +91,7 @@ def build_workload(
         Forward operations by layer, then backward operations in reverse.
     """
     if Trait.SERVER in job.traits and job.steps[0].transfers and not job.shows_passes:
-        return _from_messages(job, max_layers, has_barrier, is_reordered)
+        return _build_from_messages(job, max_layers, has_barrier, is_reordered)
     pipeline = Trait.PIPELINE in job.traits
     stages = job.stages if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
@@ -104,16 +103,21 @@ def build_workload(
         times, updates, slowdown = _sample_passes(job, measured[0][0], length, has_barrier)
     # Each stage has a column for its forward pass and one for the backward pass of each layer. The
     # forward pass is divided among the layers in proportion to their backward times.
-    unit, mean = np.eye(times.shape[1]), times.mean(axis=0)
+    unit = np.eye(times.shape[1])
+    mean = times.mean(axis=0)
     # The model divides the layers evenly, so each traced stage must have equally many.
     limit = min(max(1, max_layers // len(stages)), *(len(s) for _, s in measured))
-    forward, backward, sizes, first = [], [], np.zeros(0), 0
+    forward = []
+    backward = []
+    sizes = np.zeros(0)
+    first = 0
     for _, stage_sizes in measured:
         own = slice(first + 1, first + 1 + len(stage_sizes))
         merge = _merge_layers(mean[own], stage_sizes, limit, bucket)
-        forward.append(merge @ np.outer(_shares(mean[own]), unit[first]))
+        forward.append(merge @ np.outer(_normalise(mean[own]), unit[first]))
         backward.append(merge @ unit[own])
-        sizes, first = np.append(sizes, merge @ stage_sizes), own.stop
+        sizes = np.append(sizes, merge @ stage_sizes)
+        first = own.stop
     weights = np.vstack([*forward, np.vstack(backward)[::-1]])
     layers = range(1, len(sizes) + 1)
     return Workload(
@@ -193,17 +197,17 @@ def _sample_passes(
 
 def _detect_order(job: Profile) -> dict[str, str]:
     """Return whether a server's worker overlaps transfers, and in which order it pulls."""
-    used = [t.finished for t in job.steps[0].transfers if t.pattern is Collective.RECV]
     if Trait.SERVER not in job.traits:
         return {}
-    sent = [t.issued for t in job.steps[0].transfers if t.pattern is Collective.SEND]
+    used = [t.finished for t in job.steps[0].receives]
+    sent = [t.issued for t in job.steps[0].sends]
     if len(used) < 2 or min(sent, default=0.0) >= job.steps[0].gradient_times.max():
         return {"overlap": "false"}
     ascending = np.mean(np.diff(used) >= 0)
     return {"order": ("reverse", "random", "first_use")[round(2 * ascending)]}
 
 
-def _shares(values: Floats) -> Floats:
+def _normalise(values: Floats) -> Floats:
     return values / values.sum() if values.sum() > 0 else np.full(len(values), 1 / len(values))
 
 
@@ -213,7 +217,7 @@ def _update_time(step: Step, job: Profile) -> float:
     return step.update
 
 
-def other_communication(step: Step, job: Profile) -> float:
+def time_other_collectives(step: Step, job: Profile) -> float:
     """Return the seconds blocked by collectives that any mechanism needs, such as all-to-all."""
     return min(sum(t.blocked for t in _other_transfers(step, job)), step.duration - step.local)
 
@@ -222,9 +226,10 @@ def has_other_traffic(job: Profile) -> bool:
     """Return whether those collectives load the network noticeably beside the gradients."""
     sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
     if all(size >= 0 for row in sizes for size in row):
+        # Traffic that is small even for a slow link never matters.
         least = max(job.size or 0, job.step_time * SLOW_LINK)
         return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * least)
-    blocked = np.mean([other_communication(step, job) for step in job.steps])
+    blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
     return bool(blocked > OTHER_TRAFFIC * job.step_time)
 
 
@@ -238,26 +243,24 @@ def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
 
 def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats]:
     """Return each pass's forward time and backward time by layer, and the bytes of each layer."""
-    gradients = [_gradients(step, job) for step in steps]
+    gradients = [_find_gradients(step, job) for step in steps]
     candidates = select_typical(steps)
-    ((shape, _),) = Counter(_gradients(step, job)[0].shape for step in candidates).most_common(1)
-    typical = next(step for step in candidates if _gradients(step, job)[0].shape == shape)
-    usual, sizes = (
-        np.column_stack([typical.backward, _gradients(typical, job)[0]]),
-        _gradients(typical, job)[1],
+    ((shape, _),) = Counter(_find_gradients(step, job)[0].shape for step in candidates).most_common(
+        1
     )
+    typical = next(step for step in candidates if _find_gradients(step, job)[0].shape == shape)
+    ready, sizes = _find_gradients(typical, job)
+    usual = np.column_stack([typical.backward, ready])
     rows = []
     for step, (ready, _) in zip(steps, gradients, strict=True):
         if ready.shape == shape:
             marks = np.column_stack([step.backward, ready])
         else:  # Stretch a typical step, since this one's duration matters at a barrier.
             marks = usual * step.optimizer[0] / max(typical.optimizer[0], NS)
-        backward = np.diff(
-            np.minimum(np.minimum.accumulate(marks[:, ::-1], axis=1)[:, ::-1], step.optimizer[0])
-        )
-        rest = (
-            step.local + other_communication(step, job) - _update_time(step, job) - backward.sum()
-        )
+        ordered = np.minimum.accumulate(marks[:, ::-1], axis=1)[:, ::-1]
+        backward = np.diff(np.minimum(ordered, step.optimizer[0]))
+        in_passes = step.local + time_other_collectives(step, job) - _update_time(step, job)
+        rest = in_passes - backward.sum()
         rows.append(np.hstack([np.full((len(marks), 1), max(rest, 0.0) / len(marks)), backward]))
     times = np.vstack(rows)
     gaps = np.median(times[:, 1:], axis=0)
@@ -266,7 +269,7 @@ def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
 
 
-def _gradients(step: Step, job: Profile) -> tuple[Floats, Floats]:
+def _find_gradients(step: Step, job: Profile) -> tuple[Floats, Floats]:
     """Return completion times of shape (passes, tensors) and relative sizes, as far as recorded."""
     sizes = [t.size for t in step.transfers]
     if job.schedule and job.size is None and len(sizes) == len(job.schedule.payloads):
@@ -277,9 +280,9 @@ def _gradients(step: Step, job: Profile) -> tuple[Floats, Floats]:
     if (step.gradient_sizes > 0).any():
         return step.gradient_times, np.maximum(step.gradient_sizes, 0.0)
     if not step.gradient_times.size:
-        return (
-            (issued[None], payloads) if buckets else (np.array([[step.optimizer[0]]]), np.ones(1))
-        )
+        if buckets:
+            return issued[None], payloads
+        return np.array([[step.optimizer[0]]]), np.ones(1)
     if not buckets:
         return step.gradient_times, np.ones(len(step.gradient_sizes))
     owner = np.minimum(np.searchsorted(issued, step.gradient_times[-1]), len(buckets) - 1)
@@ -288,21 +291,23 @@ def _gradients(step: Step, job: Profile) -> tuple[Floats, Floats]:
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:
     """Return a 0/1 matrix that merges neighbours, delaying as few bytes as briefly as possible."""
-    closes, filled = np.zeros(len(sizes)), 0.0
+    closes = np.zeros(len(sizes))
+    filled = 0.0
     for layer in reversed(range(len(sizes)) if bucket else ()):
         filled += sizes[layer] / sizes.sum()
         if bucket and filled >= bucket:
-            closes[layer], filled = 1.0, 0.0
+            closes[layer] = 1.0
+            filled = 0.0
     starts = np.arange(len(sizes))
     while len(starts) > limit:
-        time, size = (np.add.reduceat(_shares(x), starts) for x in (times, sizes))
+        time, size = (np.add.reduceat(_normalise(x), starts) for x in (times, sizes))
         loss = (time[:-1] + time[1:]) * (size[:-1] + size[1:]) + closes[starts[1:]]
         starts = np.delete(starts, loss.argmin() + 1)
     owner = np.searchsorted(starts, np.arange(len(sizes)), side="right") - 1
     return np.eye(len(starts))[:, owner]
 
 
-def _cut(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
+def _cut_at_events(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
     """Cut steps into operations at events, given as local times of shape (steps, events).
 
     Returns the durations, and for each event the number of operations before it. Events that are
@@ -320,14 +325,15 @@ def _cut(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
     return np.diff(np.sort(marks[:, cuts], axis=1)), nearest
 
 
-def _from_messages(
+def _build_from_messages(
     job: Profile, max_layers: int, has_barrier: bool, is_reordered: bool
 ) -> Workload:
     """Cut the steps of a server's worker where it uses a received tensor or sends one."""
     messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in job.steps]
     ((names, _),) = Counter(tuple(t.name for t in row) for row in messages).most_common(1)
     chosen = [i for i, row in enumerate(messages) if tuple(t.name for t in row) == names]
-    steps, messages = [job.steps[i] for i in chosen], [messages[i] for i in chosen]
+    steps = [job.steps[i] for i in chosen]
+    messages = [messages[i] for i in chosen]
     pulled = np.array([t.pattern is Collective.RECV for t in messages[0]])
     sizes = np.array([abs(t.size) for t in messages[0]], dtype=float)
     events = np.array(
@@ -350,7 +356,7 @@ def _from_messages(
     lengths = np.array([step.local for step in steps])
     events[:, pulled] -= events[:, pulled].min(axis=1, keepdims=True)
     events[:, ~pulled] += (lengths - events[:, ~pulled].max(axis=1, initial=0.0))[:, None]
-    times, cuts = _cut(events, lengths, 2 * max_layers)
+    times, cuts = _cut_at_events(events, lengths, 2 * max_layers)
     times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
     count = times.shape[1]
     reads = np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count)
@@ -393,14 +399,15 @@ def follow_schedule(
     `size` is the traced bytes of all gradients, and `bucket` a new bucket size relative to it.
     `update_share` is the size of a worker's shard of the optimizer, relative to the traced one.
     """
-    schedule, overheads = job.schedule, job.overheads
+    schedule = job.schedule
+    overheads = job.overheads
     assert schedule is not None
     if bucket is not None:
         schedule, overheads = rebucket(schedule, overheads, bucket)
     lengths = [sum(step.local for step in cycle) for cycle in schedule.cycles]
     marks = np.column_stack([schedule.issued, schedule.awaited, lengths])
     marks = _rescale_updates(marks, schedule.cycles, update_share)
-    times, cuts = _cut(marks[:, :-1], marks[:, -1], MAX_CUTS)
+    times, cuts = _cut_at_events(marks[:, :-1], marks[:, -1], MAX_CUTS)
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
     operations = np.arange(times.shape[1])[:, None]

@@ -21,7 +21,7 @@ from spn.core.expr.nodes import exact
 from spn.core.files import write
 from spn.core.formatting import quantity
 from spn.core.measure import Measure
-from spn.core.model import FileSetting, Model, declare_sample_size
+from spn.core.model import FileSetting, Model, Parameter, declare_sample_size
 from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
@@ -102,6 +102,16 @@ class Configuration:
         return Path(self.model.source.name)
 
     @property
+    def follows_schedule(self) -> bool:
+        """Whether the model keeps the recorded collectives in place of the mechanism's own."""
+        return "collectives" in self.tables
+
+    @property
+    def follows_graph(self) -> bool:
+        """Whether a worker is the recorded graph of operations instead of a chain of layers."""
+        return "edges" in self.tables
+
+    @property
     def params(self) -> dict[str, Setting]:
         """All overrides for :func:`spn.load`."""
         arrays = {name: cells for table in self.tables.values() for name, cells in table.items()}
@@ -134,15 +144,13 @@ class Configuration:
 
     def export(self, path: str | os.PathLike[str]) -> list[Path]:
         """Write an editable model with its tables beside it, and return all files written."""
-        path, model = Path(path), self.load()
+        path = Path(path)
+        model = self.load()
         lines, files = self._format_header(path)
         others = dict(self.values)
         for p in model.parameters:
             if others.pop(p.name, None) is not None:
-                text = p.word or (
-                    str(p.value) if p.kind == "count" else quantity(p.value, p.dimension, 7)
-                )
-                lines.append(f"param {p.name} : {p.kind} = {text}{_COMMENTS.get(p.name, '')}")
+                lines.append(_format_parameter(p))
         sizes = [self.recorded_steps, *(getattr(v, "sample_size", 0) for v in others.values())]
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
@@ -203,6 +211,11 @@ def format_scaled(distribution: Distribution, parameter: str, examples: str = ""
     return f"scale({text}, {parameter} / {distribution.mean():.7g} s)"
 
 
+def _format_parameter(p: Parameter) -> str:
+    number = str(p.value) if p.kind == "count" else quantity(p.value, p.dimension, 7)
+    return f"param {p.name} : {p.kind} = {p.word or number}{_COMMENTS.get(p.name, '')}"
+
+
 def _format_import(file: Path, importer: Path) -> str:
     start = folder("models") if file.is_relative_to(folder("models")) else importer.parent
     return f'import "{Path(os.path.relpath(file, start)).as_posix()}"'
@@ -232,7 +245,8 @@ def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
     for name, parameter, distribution in _find_misaligned(
         inputs, mechanism, workers, inputs.params
     ):
-        text, mean = inputs.params[name], distribution.mean()
+        text = inputs.params[name]
+        mean = distribution.mean()
         if not isinstance(text, str) or parameter in text:
             text = distribution.literal("s")
         scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
@@ -457,7 +471,7 @@ def _choose_model(inputs: Inputs, mechanism: Mechanism, workers: int, editable: 
     job = inputs.job
     if job is None or inputs.coarse:
         return mechanism
-    if follows_schedule(inputs, mechanism):
+    if needs_schedule(inputs, mechanism):
         return _build_schedule_model(mechanism, find_mechanism(job.mechanism))
     if not job.graph or Trait.SERVER not in mechanism.traits:
         return mechanism
@@ -486,7 +500,8 @@ def _build_graph_model(mechanism: Mechanism) -> Mechanism:
     """Replace the library's worker by a graph of operations, if the mechanism works with that."""
     components = (s for s in mechanism.syntax.statements if isinstance(s, ast.Component))
     worker = next((s for s in components if s.name.text == "Worker"), None)
-    graph, server = read_bundled("library/graph.spn"), read_bundled("library/server.spn")
+    graph = read_bundled("library/graph.spn")
+    server = read_bundled("library/server.spn")
     clashes = mechanism.parameters & (graph.parameters - server.parameters)
     if worker is None or not is_from_library(worker.span) or clashes:
         return mechanism
@@ -641,7 +656,7 @@ _follow_graph = lru_cache(maxsize=2)(follow_graph)
 _follow_schedule = lru_cache(maxsize=2)(follow_schedule)
 
 
-def follows_schedule(inputs: Inputs, mechanism: Mechanism) -> bool:
+def needs_schedule(inputs: Inputs, mechanism: Mechanism) -> bool:
     """Return whether to keep the recorded collectives, because the library's would differ."""
     job = inputs.job
     if job is None or job.schedule is None or inputs.coarse:
@@ -651,7 +666,8 @@ def follows_schedule(inputs: Inputs, mechanism: Mechanism) -> bool:
         return False
     if "shards" in job.settings:
         return False  # The recorded collectives are of two groups.
-    schedule, repeated = job.schedule, reduces_every_pass(job.schedule)
+    schedule = job.schedule
+    repeated = reduces_every_pass(job.schedule)
     has_size = job.size or inputs.settings.size is not None
     if has_size and not schedule.payloads[schedule.is_gradient].any():
         return False  # The recorded collectives would never send the gradients.
@@ -848,12 +864,15 @@ def _describe_buckets(job: Profile, writes: Floats, bucket: float) -> dict[str, 
     """Keep the latency of the buckets that merging layers has removed; `bucket` is relative."""
 
     def count_buckets(sizes: Floats) -> int:
-        closed, filled, limit = 0, 0.0, bucket * sizes.sum()
+        closed = 0
+        filled = 0.0
+        limit = bucket * sizes.sum()
         for size in sizes[sizes > 0].tolist():
             filled += size
             if filled >= limit:
-                closed, filled = closed + 1, 0.0
-        return max(1, closed + (filled > 0))
+                closed = closed + 1
+                filled = 0.0
+        return closed + 1 if filled or not closed else closed
 
     tensors = np.maximum(select_typical(job.steps)[0].gradient_sizes, 0.0)
     ratio = count_buckets(tensors) / count_buckets(writes)

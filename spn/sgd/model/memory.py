@@ -18,7 +18,7 @@ PEAK_TOLERANCE = 0.02  # A measured peak that is so close to the update's is tak
 _AVOIDABLE = ("temporaries", "buckets")  # by a fused optimizer, and by gradient_as_bucket_view
 
 
-class Verdict(StrEnum):
+class MemoryVerdict(StrEnum):
     """Whether a job fits on a device."""
 
     FITS = "fits"
@@ -53,20 +53,24 @@ class Memory:
         """Whether unknown activations can raise the peak."""
         return self.upper_bound > (1 + PEAK_TOLERANCE) * self.peak
 
-    def judge(self, capacity: float) -> Verdict:
+    def judge(self, capacity: float) -> MemoryVerdict:
         """Return the verdict for a device of so many bytes, which are infinite if unknown."""
         if self.peak > capacity:
-            return Verdict.DOES_NOT_FIT
+            return MemoryVerdict.DOES_NOT_FIT
         if math.isinf(capacity) or (self.is_lower_bound and self.upper_bound > capacity):
-            return Verdict.UNKNOWN
-        return Verdict.FITS if self.upper_bound <= (1 - HEADROOM) * capacity else Verdict.TIGHT
+            return MemoryVerdict.UNKNOWN
+        return (
+            MemoryVerdict.FITS
+            if self.upper_bound <= (1 - HEADROOM) * capacity
+            else MemoryVerdict.TIGHT
+        )
 
     def has_room(self, capacity: float) -> bool:
         """Return whether the job fits, or else leaves half of a device to unknown activations."""
-        if self.judge(capacity) is Verdict.UNKNOWN:
+        if self.judge(capacity) is MemoryVerdict.UNKNOWN:
             leaves_half = sum(self.backward.values()) <= capacity / 2
             return leaves_half and self.peak <= (1 - HEADROOM) * capacity
-        return self.judge(capacity) is Verdict.FITS
+        return self.judge(capacity) is MemoryVerdict.FITS
 
     def add_to_both(self, name: str, size: float) -> Memory:
         """Return a copy with more bytes of a part that is held throughout."""
@@ -154,11 +158,18 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
     measured = _divide_state(inputs, mechanism, traced)
     for name in _AVOIDABLE:
         if sum(measured.update.values()) > (1 + PEAK_TOLERANCE) * peak and measured.update[name]:
-            measured, state = _remove_part(measured, name), _remove_part(state, name)
+            measured = _remove_part(measured, name)
+            state = _remove_part(state, name)
     update = sum(measured.update.values())
     if inputs.given_terms.peak_memory is not None and update > (1 + PEAK_TOLERANCE) * peak:
-        message = f"peak_memory is less than the state that it should include: {list_parts(measured.update)}"
-        help = "give -p master_weights=false or -p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
+        message = (
+            "peak_memory is less than the state that it should include: "
+            f"{list_parts(measured.update)}"
+        )
+        help = (
+            "give -p master_weights=false or -p optimizer_memory=SIZE, or activation_memory "
+            "instead of peak_memory"
+        )
         raise make_error(ModelError, "E0212", message, help=help)
     growth = inputs.batch / terms.peak_batch if terms.peak_batch else 1.0
     if terms.activation_memory is not None:

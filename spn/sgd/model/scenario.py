@@ -80,6 +80,11 @@ def list_parameters(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Paramete
     return {parameter.name: parameter for model in models for parameter in model.parameters}
 
 
+def read_values(inputs: Inputs, plan: Plan) -> dict[str, float]:
+    """Return the parameter values of a plan's own model, in base units."""
+    return {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
+
+
 def evaluate(
     inputs: Inputs, plans: Sequence[Plan], context: Context, **options: float
 ) -> ResultTable:

@@ -103,7 +103,7 @@ def is_sequence(value: object) -> bool:
     return isinstance(value, Iterable) and not is_scalar
 
 
-def list_values(value: Any) -> list[Any]:
+def split_values(value: Any) -> list[Any]:
     """Return the items of a sequence or of a text such as "10Gbps,25Gbps", or the value alone."""
     if isinstance(value, str) and "," in value and not set(value) & set("(["):
         return [part.strip() for part in value.split(",")]

@@ -219,7 +219,10 @@ def convert_global_batch(terms: Terms) -> float | None:
         return size
     if terms.batch_unit != "tokens":
         if not terms.batch_unit and size * (terms.sequence or 0) > MAX_BATCH_TOKENS:
-            message = f"global_batch counts samples, and {size:,.0f} samples of {terms.sequence:,.0f} tokens are implausible"
+            message = (
+                f"global_batch counts samples, and {size:,.0f} samples of {terms.sequence:,.0f} "
+                "tokens are implausible"
+            )
             help = f"add the unit, as in -p global_batch={size:.0f}tokens or {size:.0f}samples"
             raise make_error(ModelError, "E0212", message, help=help)
         return size

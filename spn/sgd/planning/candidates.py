@@ -13,13 +13,13 @@ from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, estimate_memory
-from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.scenario import Plan, read_values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
+from spn.sgd.prediction.advice import list_other_buckets
 from spn.sgd.prediction.breakdown import INSTANT
 from spn.sgd.prediction.run import Basis
 
 MAX_STAGES = 32
-BUCKET_FACTORS = (1 / 4, 1 / 16, 4)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -166,17 +166,13 @@ def _list_defaults(
 ) -> dict[Mechanism, dict[str, float]]:
     """Return the workload and the network as each mechanism sees them, with an unsharded update."""
 
-    def read_values(mechanism: Mechanism) -> dict[str, float]:
-        parameters = list_parameters(inputs, [Plan(mechanism, devices)])
-        return {name: float(p.value) for name, p in parameters.items()}
-
-    common = read_values(find_mechanism("all-reduce"))
+    common = read_values(inputs, Plan(find_mechanism("all-reduce"), devices))
     common["reshard"] = inputs.settings.reshard is not False
     defaults = dict.fromkeys(mechanisms, common)
     for mechanism in mechanisms:
         if changed := mechanism.own_names & common.keys():
             with suppress(ModelError):  # The search reports an invalid plan.
-                own = read_values(mechanism)
+                own = read_values(inputs, Plan(mechanism, devices))
                 # The weights follow the size, unless they are declared too.
                 defaults[mechanism] = common | {
                     n: own[n] for n in own.keys() & {*changed, "weights"}
@@ -216,6 +212,6 @@ def _list_settings(
     if Trait.BUCKETS in traits and inputs.settings.bucket is None and workers > 1:
         current = min(values["bucket"], values["size"])
         smallest = 0 if inputs.job else values["size"] / values["layers"]
-        for bucket in (2 ** round(math.log2(current * factor)) for factor in BUCKET_FACTORS):
+        for bucket in list_other_buckets(current):
             if max(bucket, current) > smallest and min(bucket, current) < values["size"]:
                 yield base | {"bucket": bucket}

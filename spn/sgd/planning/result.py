@@ -18,8 +18,8 @@ from spn.sgd.prediction.result import (
     convert_row,
     describe_run,
     find_cost,
+    format_amount,
     format_duration,
-    format_rate,
     tabulate,
 )
 
@@ -48,7 +48,7 @@ class Goal:
         """Return the constraints that a plan violates, and the sentences that present it."""
         limits = {
             "deadline": ("duration", self.deadline, format_duration),
-            "budget": ("cost", self.budget, format_rate),
+            "budget": ("cost", self.budget, format_amount),
             "memory": ("memory", capacity, format_memory),
         }
         violated = {}
@@ -175,13 +175,14 @@ class Recommendation(Prediction):
             cells = {name: cells.get(name, "") for name in names}
             cells["settings"] = " ".join(_list_settings(row))
             rows.append({" ": "*" if row is self.best else "", **cells})
+        search = self.details["search"]
         title = (
-            "Front of time against cost ({candidates:,} plans, {fitting:,} left by memory, "
-            "{simulated:,} simulated)"
+            f"Front of time against cost ({count(search['candidates'], 'plan')}, "
+            f"{search['fitting']:,} left by memory, {search['simulated']:,} simulated)"
         )
         if hidden := len(self.front) - len(front):
             title += f"; -v shows {hidden} more"
-        return tabulate(rows, title.format_map(self.details["search"]))
+        return tabulate(rows, title)
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to the data of a prediction, with ``best``, ``nearest`` and ``violated``."""

@@ -27,8 +27,8 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import Plan, list_parameters, try_plans
-from spn.sgd.model.settings import is_sequence, list_values
+from spn.sgd.model.scenario import Plan, list_parameters, read_values, try_plans
+from spn.sgd.model.settings import is_sequence, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
 from spn.sgd.planning.result import Goal, Recommendation, describe_plan, get_time_and_cost
@@ -45,12 +45,12 @@ from spn.sgd.prediction.run import (
     Basis,
     add_interval,
     fit_basis,
-    list_rates,
     merge_bandwidth,
+    parse_rates,
+    pop_workers,
     predict_plans,
     read_request,
     split_options,
-    take_workers,
     with_unknowns,
 )
 from spn.sgd.prediction.sensitivity import Effects, find_dominant, measure_effects
@@ -138,12 +138,12 @@ def plan(  # noqa: PLR0913
     """
     reading = split_options(plan, detail, options)
     params = convert_mapping(params)
-    rates = list_rates(bandwidth)
+    rates = parse_rates(bandwidth)
     mechanisms, presets = request.read_mechanisms(mechanism, merge_bandwidth(params, rates[0]))
-    counts = take_workers(presets, workers)
+    counts = pop_workers(presets, workers)
     params = presets | params
     goal = _read_goal(deadline, budget, params)
-    networks = list(product(list_values(cluster), rates))
+    networks = list(product(split_values(cluster), rates))
     require(bool(networks), "cluster", "at least one cluster", cluster)
     with Context.from_options("simulate", options).session() as context:
         profiles = []
@@ -163,7 +163,7 @@ def plan(  # noqa: PLR0913
                 len(variants) == len(networks), "clusters", "of different names", list(variants)
             )
             profiles.append(variants)
-        candidates = _list_all(
+        candidates = _list_all_candidates(
             _keep_recorded_batch(profiles), mechanisms, counts, params, measured, context
         )
         plans = _recommend(candidates, goal, context, explain)
@@ -211,7 +211,7 @@ def _distribute(
     params: Mapping[str, Setting], names: Sequence[str], copies: int
 ) -> list[dict[str, Setting]]:
     """Return copies of the parameters that each have one item of lists such as "2.5,4"."""
-    lists = {name: list_values(params[name]) for name in names if name in params}
+    lists = {name: split_values(params[name]) for name in names if name in params}
     for name, items in lists.items():
         expected = f"one value, or one for each cluster or profile ({copies})"
         require(len(items) in (1, copies), name, expected, params[name])
@@ -226,12 +226,12 @@ def _list_profiles(
     others = [source for source in sources if not _is_whole_job(source)]
     files = [[job, *others] for job in filter(_is_whole_job, sources)] or [others]
     if len(files) == 1:
-        files *= max(1, len(list_values(params.get("compute"))))
+        files *= max(1, len(split_values(params.get("compute"))))
     names = list(_PER_PROFILE)
     if (
         len(files) == 1
         and is_sequence(params.get("batch"))
-        and len(list_values(params["batch"])) > 1
+        and len(split_values(params["batch"])) > 1
     ):
         names.remove("batch")  # It has one value for each worker.
     return zip(files, _distribute(params, names, len(files)), strict=True)
@@ -246,7 +246,8 @@ def _is_whole_job(source: object) -> bool:
 def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, Inputs]]:
     """Give all profiles the global batch of the first recording, unless the user chose otherwise."""
     first = next(iter(profiles[0].values()))
-    terms, job = first.terms, first.job
+    terms = first.terms
+    job = first.job
     if terms.batch is None:
         raise make_error(
             DataError, "E0840", "a plan needs the samples of a pass", help="give -p batch=N"
@@ -258,7 +259,7 @@ def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, In
         and job.recording.batch
     ):
         batch = first.batch if first.settings.compute is None else job.recording.batch
-        size = batch * job.settings["accumulation"] * (job.logged_workers or job.layout.replicas)
+        size = batch * job.settings["accumulation"] * job.replicas
         return [{name: x.with_terms(global_batch=size) for name, x in p.items()} for p in profiles]
     if terms.steps and terms.global_batch is None:
         message = (
@@ -270,7 +271,7 @@ def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, In
     return profiles
 
 
-def _list_all(
+def _list_all_candidates(
     profiles: Sequence[Mapping[str, Inputs]],
     mechanisms: list[Mechanism],
     workers: int | list[int] | None,
@@ -370,11 +371,12 @@ def _fit_profile(
 
 def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
     for run in runs if inputs.capacity < math.inf else ():
-        values = {name: float(p.value) for name, p in list_parameters(inputs, [run.plan]).items()}
+        values = read_values(inputs, run.plan)
         if (peak := estimate_memory(inputs, run.plan.mechanism, values).peak) > inputs.capacity:
             yield (
-                f"the run with {count(run.workers, 'worker')} is taken for {run.mechanism}, which would need "
-                f"{format_memory(peak)}: if it was sharded, say so, as in --measured fsdp:{run.workers}=TIME"
+                f"the run with {count(run.workers, 'worker')} is taken for {run.mechanism}, which "
+                f"would need {format_memory(peak)}: if it was sharded, say so, as in --measured "
+                f"fsdp:{run.workers}=TIME"
             )
 
 
@@ -414,11 +416,9 @@ def _restore_schedule(candidate: Candidate) -> Candidate:
     shorter = replace(
         plan, params=tuple(item for item in plan.params if item not in implied.items())
     )
-    return (
-        replace(candidate, plan=shorter)
-        if "collectives" in shorter.configure(inputs).tables
-        else candidate
-    )
+    if shorter.configure(inputs).follows_schedule:
+        return replace(candidate, plan=shorter)
+    return candidate
 
 
 def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, Any]:
@@ -482,8 +482,9 @@ def _recommend(
     is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
     if "memory" in violated and "activations" in best.memory.backward:
         summary.append(
-            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true beside a config.json). "
-            "That repeats the forward pass, so compute must be timed with it."
+            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true "
+            "beside a config.json). That repeats the forward pass, so compute must be timed with "
+            "it."
         )
     elif is_largest and (violated or goal.deadline == math.inf):
         summary.append(
@@ -498,7 +499,8 @@ def _recommend(
             )
         if trials:
             summary.append(
-                f"So the choice depends on {prior.name}: these {len(trials) + 1} plans are worth a trial."
+                f"So the choice depends on {prior.name}: these {len(trials) + 1} plans are worth a "
+                "trial."
             )
             trials.insert(0, rows[best])
     assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
@@ -536,8 +538,14 @@ def _advise_growth(largest: Candidate) -> str:
         return "Give --workers to try more"
     passes = round(inputs.terms.global_batch / inputs.batch)
     if largest.values["accumulation"] == 1:
-        return "More need a larger global batch: give -p global_batch=N, or -p accumulation=1 to let it grow"
-    return f"More must fill whole nodes and divide the {passes:,} passes of a step: change --workers or global_batch"
+        return (
+            "More need a larger global batch: give -p global_batch=N, or -p accumulation=1 to let "
+            "it grow"
+        )
+    return (
+        f"More must fill whole nodes and divide the {passes:,} passes of a step: change --workers "
+        "or global_batch"
+    )
 
 
 def _measure_finalists(search: Search, finalists: Sequence[Candidate]) -> dict[Candidate, Effects]:

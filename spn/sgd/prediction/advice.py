@@ -65,7 +65,7 @@ def try_changes(
     yield from _try_repairs(inputs, focus, result, simulate)
     if focus.workers == 1 or (job and job.size is None and inputs.settings.size is None):
         return
-    if job and job.lacks_no_sync and "collectives" in focus.tables:
+    if job and job.lacks_no_sync and focus.follows_schedule:
         # Given the accumulation, the library's net replaces the recorded collectives.
         once = Plan(
             focus.requested, focus.workers, (("accumulation", inputs.get_count("accumulation")),)
@@ -135,9 +135,8 @@ def _is_affordable(
     old = estimate_memory(inputs, current, parameter_values(before))
     new = estimate_memory(inputs, other, parameter_values(after))
     needs_no_more = new.peak <= min(old.peak, inputs.capacity)
-    return needs_no_more or new.has_room(
-        SMALL_DEVICE if math.isinf(inputs.capacity) else inputs.capacity
-    )
+    capacity = SMALL_DEVICE if math.isinf(inputs.capacity) else inputs.capacity
+    return needs_no_more or new.has_room(capacity)
 
 
 def _try_parameters(
@@ -251,9 +250,14 @@ def _list_network_changes(
         text = f"overlap the backward pass (-p layers={COARSE_LAYERS})"
         yield "layers", COARSE_LAYERS, Change(text, 0, "none; the job may do so already")
     current = min(values["bucket"], values["size"]) or values["size"] / 64
-    for bucket in (2 ** round(math.log2(current * factor)) for factor in (0.25, 0.0625, 4)):
+    for bucket in list_other_buckets(current):
         text = f"use buckets of {format_quantity(bucket, DATA)}"
         yield "bucket", bucket, Change(text, 0, setting=f"bucket_cap_mb={bucket / 2**20:g}")
+
+
+def list_other_buckets(current: float) -> list[int]:
+    """Return the bucket sizes that are worth trying, as powers of two in bytes."""
+    return [2 ** round(math.log2(current * factor)) for factor in (1 / 4, 1 / 16, 4)]
 
 
 def _list_doublings(

@@ -13,7 +13,7 @@ from spn.core.model import Parameter
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
-from spn.sgd.job.workload import find_contention, other_communication
+from spn.sgd.job.workload import find_contention, time_other_collectives
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import (
     NEGLIGIBLE,
@@ -192,7 +192,8 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
         yield Assumption(name, value, text, "given")
     if shape := terms.shape:
         name = "parameters" if terms.parameters in (None, shape.parameters) else "all parameters"
-        text = f"{shape.parameters / 1e9:.3g}B in {shape.layers} layers"
+        unit, suffix = (1e9, "B") if shape.parameters >= 999.5e6 else (1e6, "M")
+        text = f"{shape.parameters / unit:.3g}{suffix} in {shape.layers} layers"
         yield Assumption(name, shape.parameters, text, "estimated", shape.path)
 
 
@@ -276,7 +277,7 @@ def _remove_overlap(listed: dict[str, Assumption]) -> None:
 
 def _describe_mechanism(job: Profile, name: str) -> Assumption:
     origin: Origin = "measured" if job.shows_mechanism else "assumed"
-    note = f"of the trace, with {count(job.logged_workers or job.layout.devices, 'worker')}"
+    note = f"of the trace, with {count(job.devices, 'worker')}"
     return Assumption("mechanism", name, name, origin, note)
 
 
@@ -289,7 +290,7 @@ def _restore_traced_values(
         traced = float(np.mean([step.update + step.server_update for step in job.steps]))
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
-    if "edges" in configuration.tables:
+    if configuration.follows_graph:
         graph = {p.name: p for p in configuration.load().parameters}
         order = graph["order"].word
         compute = float(graph["compute"].value)
@@ -317,8 +318,9 @@ def _structural_assumptions(
     if job.layout.devices > max(job.layout.data, job.layout.shard) or job.layout.expert > 1:
         note = "compute includes the tensor-parallel collectives" if inputs.tensor > 1 else ""
         yield Assumption("layout", str(job.layout), str(job.layout), "measured", note)
-    if job.schedule and "collectives" in configuration.tables:
-        n, overhead = len(job.schedule.patterns), job.overheads.sum() / job.schedule.period
+    if job.schedule and configuration.follows_schedule:
+        n = len(job.schedule.patterns)
+        overhead = job.overheads.sum() / job.schedule.period
         yield Assumption(
             "collectives", n, str(n), "measured", f"{job.mechanism} keeps their recorded order"
         )
@@ -329,8 +331,8 @@ def _structural_assumptions(
             "measured",
             "of collectives beyond transfer time; kept constant",
         )
-    other = float(np.mean([other_communication(step, job) for step in job.steps]))
-    if other > NEGLIGIBLE * job.step_time and "collectives" not in configuration.tables:
+    other = float(np.mean([time_other_collectives(step, job) for step in job.steps]))
+    if other > NEGLIGIBLE * job.step_time and not configuration.follows_schedule:
         yield Assumption(
             "other collectives",
             other,
@@ -346,7 +348,7 @@ def _structural_assumptions(
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )
-    if "edges" in configuration.tables and (graph := choose_graph(inputs)):
+    if configuration.follows_graph and (graph := choose_graph(inputs)):
         n = graph.times.shape[1]
         note = f"with their dependencies; the layers begin with {', '.join(graph.tensors)}"
         yield Assumption("operations", n, str(n), "measured", note)

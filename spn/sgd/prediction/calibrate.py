@@ -103,7 +103,8 @@ class Calibration:
         """Limits of the recording, and the parameters that it does not determine."""
         known = {*self.parameters, *self.given}
         missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
-        job, link = self.inputs.job, self.inputs.cluster.network
+        job = self.inputs.job
+        link = self.inputs.cluster.network
         warnings = [*job.warnings, *self._check_summary(job)] if job else []
         warnings += self.inputs.cluster.warnings
         if link and link.is_local:
@@ -140,31 +141,41 @@ class Calibration:
 
     def remarks(self) -> list[str]:
         """Return the warnings, and notes on what else :func:`spn.predict` takes from the inputs."""
-        job, link = self.inputs.job, self.inputs.cluster.network
-        notes: dict[str, object] = {
-            "bandwidth may have been measured within one machine": self.inputs.may_be_local()
-            and not (link and link.is_local),
-            "bandwidth is that of a ring over all devices: set per_node only for a single node": link
-            and link.size
-            and not link.is_local
-            and "local_bandwidth" in self.parameters,
-        }
-        if job:
-            overhead = job.overheads.sum() / (job.schedule.period if job.schedule else 1)
-            notes |= {
+        warnings = [f"warning: {' '.join(warning.split())}" for warning in self.warnings]
+        return warnings + [f"note: {note}" for note in self._list_notes()]
+
+    def _list_notes(self) -> Iterator[str]:
+        job = self.inputs.job
+        link = self.inputs.cluster.network
+        is_local = link and link.is_local
+        if self.inputs.may_be_local() and not is_local:
+            yield "bandwidth may have been measured within one machine"
+        if link and link.size and not is_local and "local_bandwidth" in self.parameters:
+            yield "bandwidth is that of a ring over all devices: set per_node only for a single node"
+        if job is None:
+            return
+        if job.has_layers:
+            yield (
                 "unlike spn predict, this omits layers and buckets, so communication does not "
-                "overlap computation": job.has_layers,
+                "overlap computation"
+            )
+        overhead = job.overheads.sum() / (job.schedule.period if job.schedule else 1)
+        if overhead > NEGLIGIBLE * job.step_time:
+            yield (
                 f"unlike spn predict, this omits {format_time(overhead)} per step that collectives "
-                "take beyond their transfer time": overhead > NEGLIGIBLE * job.step_time,
+                "take beyond their transfer time"
+            )
+        if has_other_traffic(job):
+            yield (
                 "compute includes the wait for collectives other than gradients, whose traffic is "
-                "not modelled": has_other_traffic(job),
+                "not modelled"
+            )
+        if Trait.SHARDED_OPTIMIZER in job.traits and job.workers > 1:
+            yield (
                 f"update is the time for one of {job.workers} shards; spn predict rescales it for "
-                "other numbers": Trait.SHARDED_OPTIMIZER in job.traits and job.workers > 1,
-            }
-        notes |= dict.fromkeys(self.inputs.recording.describe(), True)
-        return [f"warning: {' '.join(warning.split())}" for warning in self.warnings] + [
-            f"note: {note}" for note, applies in notes.items() if applies
-        ]
+                "other numbers"
+            )
+        yield from job.recording.describe()
 
     def _lines(self) -> Iterator[str]:
         job = self.inputs.job
@@ -333,7 +344,8 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
     for name in values.keys() - (_PARAMETERS.keys() - {"spread"}):
         values[name].sample_size = int(size)
     _add_fallbacks(values)
-    step, compute = values.get("step"), values.get("compute")
+    step = values.get("step")
+    compute = values.get("compute")
     if step and compute and not compute.needs and step.substitute({"compute": ""}) == step:
         return {**values, "compute": str(compute)}  # An edited step may leave it without effect.
     return dict(values)
@@ -341,7 +353,8 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
 
 def _anchor_paths(value: ast.Expr) -> str:
     """Return the text of a value, with the folder added to data files that lie next to its source."""
-    text, folder = value.span.text, Path(value.span.source.name).parent
+    text = value.span.text
+    folder = Path(value.span.source.name).parent
     firsts = (n.arguments[0].value for n in nodes(value) if isinstance(n, ast.Call) and n.arguments)
     for file in sorted(firsts, key=lambda node: -node.span.start):
         if isinstance(file, ast.Text) and (path := folder / file.value).exists():
@@ -361,7 +374,8 @@ def _add_fallbacks(values: dict[str, FileSetting]) -> None:
         values["shards"].needs = "shard_size"  # Sharded data parallelism uses the name too.
     if "compression" in values and "size" in values:
         sent = FileSetting(f"({values['size']}) * ({values['compression']})")
-        values["size"].needs, values["size"].fallback = "compression", sent
+        values["size"].needs = "compression"
+        values["size"].fallback = sent
     if passes := values.get("accumulation"):
         _add_whole_steps(values, passes)
 
@@ -379,5 +393,7 @@ def _add_whole_steps(values: dict[str, FileSetting], passes: str) -> None:
         one_pass = value.substitute({"compute": f"compute / ({passes})"})
         whole = FileSetting(templates[name].format(one_pass))
         whole.constants = {n: f"({passes}) * ({v})" for n, v in value.constants.items()}
-        whole.sample_size, whole.passes = value.sample_size, str(passes)
-        value.needs, value.fallback = "accumulation", whole
+        whole.sample_size = value.sample_size
+        whole.passes = str(passes)
+        value.needs = "accumulation"
+        value.fallback = whole

@@ -11,9 +11,9 @@ from spn.core.formatting import count
 from spn.sgd.caveat import Caveat, as_caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_variation
-from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
+from spn.sgd.job.workload import build_workload, has_other_traffic, time_other_collectives
 from spn.sgd.mechanism import Trait
-from spn.sgd.model.configuration import Configuration, follows_schedule
+from spn.sgd.model.configuration import Configuration, needs_schedule
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.prediction.assumptions import ONE_LAYER
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
@@ -52,6 +52,7 @@ def find_caveats(
             )
             yield Caveat(message, "W0802")
         yield from _check_resized(inputs, job)
+        yield from _check_pause(inputs, job)
         yield from (as_caveat(note, "W0801") for note in job.notes)
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
         yield from _check_stalls(job, outcome)
@@ -70,6 +71,17 @@ def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
         yield Caveat(message, "W0802")
 
 
+def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+    recording = job.recording
+    pause = inputs.terms.pause
+    if pause and recording.only_pause is not None and inputs.given_terms.pause_every is None:
+        message = (
+            f"the pause before step {recording.only_pause} was seen only once, but is taken to "
+            "recur: give -p pause_every=N, or -p pause=0s if it does not"
+        )
+        yield Caveat(message, "W0801", pause / (pause + recording.pause_every * job.step_time))
+
+
 def _check_network(
     inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
 ) -> Iterator[Caveat]:
@@ -81,8 +93,8 @@ def _check_network(
         yield Caveat(message, "W0803", exposed)
     if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
         message = (
-            "the network was not measured, so the estimate assumes "
-            f"{assumed['bandwidth']}: give --cluster or --bandwidth, or add the output of nccl-tests or iperf3"
+            f"the network was not measured, so the estimate assumes {assumed['bandwidth']}: give "
+            "--cluster or --bandwidth, or add the output of nccl-tests or iperf3"
         )
         yield Caveat(message, "W0803", exposed)
     cluster = inputs.cluster
@@ -120,9 +132,9 @@ def _check_mechanism(
             "describe the recorded job: use a model that is built on the library"
         )
         yield Caveat(message, "W0804")
-    if job is None or "collectives" in configuration.tables:
+    if job is None or configuration.follows_schedule:
         return
-    if follows_schedule(Inputs(job=job), mechanism):
+    if needs_schedule(Inputs(job=job), mechanism):
         message = f"these settings replace the recorded collectives by the library's {name}"
         yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
     if configuration.values.get("backend") == "gloo" and configuration.workers > 1:
@@ -143,7 +155,7 @@ def _check_mechanism(
             f"the job also has large collectives that are not gradients: for {name} they keep their "
             "recorded waiting time and do not load the network"
         )
-        blocked = np.mean([other_communication(step, job) for step in job.steps])
+        blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
         yield Caveat(message, "W0804", float(blocked) / outcome.step_time or None)
     times = list_own_times(job)
     test = independence(times) if Trait.SLACK in mechanism.traits else None
@@ -197,7 +209,7 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
             )
             yield Caveat(message, "W0807", excess * outcome.efficiency)
     # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
-    blocked = float(np.mean([step.duration - step.local for step in job.steps])) / job.step_time
+    blocked = job.blocked_time / job.step_time
     if job.schedule and len(job.runs) < job.workers and blocked > MIN_EFFECT:
         message = (
             f"with {len(job.runs)} of {job.workers} ranks traced, waiting for peers cannot be "

@@ -106,12 +106,12 @@ class Posterior:
         ranges = {}
         extremes = {}
         for prior in priors:
-            score = self.scores.get(prior, 0.0)
-            reach = Z * self.deviations.get(prior, 1.0)
-            ranges[prior.name] = sorted(prior.compute_value(score + x) for x in (-reach, reach))
             ends = self.extremes.get(prior, [{prior: -Z}, {prior: Z}])
-            if prior not in self.scores:
-                ranges[prior.name] = sorted(prior.compute_value(end[prior]) for end in ends)
+            limits = [end[prior] for end in ends]
+            if prior in self.scores:
+                reach = Z * self.deviations.get(prior, 1.0)
+                limits = [self.scores[prior] - reach, self.scores[prior] + reach]
+            ranges[prior.name] = sorted(map(prior.compute_value, limits))
             extremes[prior] = [_assign(priors, scores) for scores in ends]
         values = {prior.name: prior.stated for prior in priors} | fitted
         return Tuning(inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes)
@@ -163,11 +163,11 @@ def fit_runs(
     if abs(errors[worst]) > MAX_RESIDUAL * fit.noise[worst]:
         misfit = abs(errors[worst])
         warnings.append(_warn_unexplained(runs[worst], fit.times[worst]))
-    warnings += _warn_contradicted(fit.name(fit.scores))
+    warnings += _warn_contradicted(fit.label_scores(fit.scores))
     held_out = [run.workers / time for run, time in zip(runs, fit.hold_out(), strict=True)]
     return Posterior(
         list_priors,
-        fit.name(fit.scores),
+        fit.label_scores(fit.scores),
         dict(zip(fit.list_free(), np.sqrt(np.diag(covariance)).tolist(), strict=True)),
         fit.find_extremes(covariance),
         tuple(zip(runs, held_out, strict=True)),
@@ -192,8 +192,9 @@ def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
             values = prior.stated, prior.compute_value(score)
             before, after = (format_quantity(x, prior.parameter.dimension) for x in values)
             message = (
-                f"the runs contradict the traced or benchmarked {prior.name} of {before}, so {after} is used. "
-                "Check their settings, and name their mechanism, as in --measured ddp:8=910ms"
+                f"the runs contradict the traced or benchmarked {prior.name} of {before}, so "
+                f"{after} is used. Check their settings, and name their mechanism, as in "
+                "--measured ddp:8=910ms"
             )
             yield Caveat(message, "W0809")
 
@@ -226,7 +227,7 @@ class _Fit:
         self.slopes = np.zeros((len(runs), len(self.priors)))
         self.times, self.noise = self._simulate(self.scores)
 
-    def name(self, scores: Floats) -> dict[Prior, float]:
+    def label_scores(self, scores: Floats) -> dict[Prior, float]:
         """Return the scores of the inputs that do not have their stated values."""
         entries = zip(self.priors, scores.tolist(), self.free, strict=True)
         return {prior: score for prior, score, is_free in entries if is_free or score}
@@ -306,7 +307,7 @@ class _Fit:
             ends[prior] = [self._find_end(directions, sign * axis) for sign in (-1, 1)]
         for k in np.flatnonzero(~self.free).tolist():
             ends[self.priors[k]] = [self._shift_stated(k, sign * Z) for sign in (-1, 1)]
-        return {prior: list(map(self.name, pair)) for prior, pair in ends.items()}
+        return {prior: list(map(self.label_scores, pair)) for prior, pair in ends.items()}
 
     def _shift_stated(self, k: int, end: float) -> Floats:
         """Move input k towards a score as far as the free inputs can make up for it."""
@@ -343,7 +344,7 @@ class _Fit:
             if any(prior.deviation == UNKNOWN for prior in lacking):
                 times[k] = math.nan
             elif lacking or abs(times[k] / self.times[k] - 1) > SMALL_CHANGE:
-                known = {p: score for p, score in self.name(scores).items() if p in learnt}
+                known = {p: score for p, score in self.label_scores(scores).items() if p in learnt}
                 trials[k] = self._build_plan(k, known)
         if trials:
             results = try_plans(self.inputs, list(trials.values()), self.context, MAX_FIRINGS)
@@ -360,7 +361,7 @@ class _Fit:
         return plan
 
     def _simulate(self, scores: Floats) -> tuple[Floats, Floats]:
-        plans = [self._build_plan(k, self.name(scores)) for k in range(len(self.runs))]
+        plans = [self._build_plan(k, self.label_scores(scores)) for k in range(len(self.runs))]
         results = try_plans(self.inputs, plans, self.context, MAX_FIRINGS)
         outcomes = []
         for plan, result in zip(plans, results, strict=True):
@@ -376,7 +377,7 @@ class _Fit:
         return times, np.array([estimate_run_error(outcome) for outcome in actual])
 
     def _measure_slopes(self) -> None:
-        scores = self.name(self.scores)
+        scores = self.label_scores(self.scores)
         trials = {}
         distances = {}
         for k, own in enumerate(self.own):

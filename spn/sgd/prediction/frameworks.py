@@ -7,11 +7,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from spn.core.table import Column, Table
-from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.mechanism import ZERO_STAGES, Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan
 
-_ZERO_STAGES = {"all-reduce": 0, "zero1": 1, "zero2": 2, "fsdp": 3}
 _MECHANISMS = {
     "PyTorch": {
         "all-reduce": "DistributedDataParallel",
@@ -30,7 +29,7 @@ _MECHANISMS = {
         "fsdp": "fsdp=True",
     },
     "Accelerate": {
-        **{name: f"--use_deepspeed --zero_stage {n}" for name, n in _ZERO_STAGES.items()},
+        **{name: f"--use_deepspeed --zero_stage {n}" for n, name in ZERO_STAGES.items()},
         "all-reduce": "neither --use_fsdp nor --use_deepspeed",
         "fsdp": "--use_fsdp",
     },
@@ -41,7 +40,8 @@ _MECHANISMS = {
         "fsdp": 'strategy="fsdp"',
     },
     "DeepSpeed": {
-        name: f'"zero_optimization": {{"stage": {n}}}' for name, n in _ZERO_STAGES.items()
+        name: f'"zero_optimization": {{"stage": {n}}}'
+        for n, name in {0: "all-reduce", **ZERO_STAGES}.items()
     },
 }
 _PYTORCH_SETTINGS = {

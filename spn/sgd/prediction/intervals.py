@@ -207,6 +207,6 @@ def _hidden_host_time(job: Profile, outcome: Outcome) -> float:
     """
     waits = list_loader_waits(job, job.steps).mean()
     idle = np.mean([step.idle for step in job.steps]) - waits
-    blocked = np.mean([step.duration - step.local for step in job.steps]) + waits
+    blocked = job.blocked_time + waits
     added = 1 - max(outcome.efficiency, outcome.load) - blocked / outcome.step_time
     return -math.log1p(-max(0.0, min(added, idle / outcome.step_time)))

@@ -24,7 +24,7 @@ from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
 from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.inputs import Inputs, JobSources, list_sources
-from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.scenario import Plan, list_parameters, read_values
 from spn.sgd.model.terms import expand_suffix
 from spn.sgd.reading.read import list_paths, read_profile
 from spn.traces.files import open_sources
@@ -263,7 +263,7 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
     modelled = inputs.job
     if modelled and modelled.size and job.size and abs(job.size / modelled.size - 1) > 0.02:
         raise _error(job.path, f"has other gradients than {modelled.path}, so it is another job")
-    workers = job.logged_workers or job.layout.devices
+    workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
     row["mechanism"] = job.mechanism
     for name in ("accumulation", "compression", "period"):
@@ -379,7 +379,10 @@ def _read_rate(where: str, row: Row, plan: Plan, inputs: Inputs) -> float:
         if per_step := _count_per_step(name, plan, inputs):
             rates[name] = _read_number(where, row, name) / per_step
         elif not rates:
-            help = "give the samples per device and pass as -p batch=N, and their tokens as -p sequence=N"
+            help = (
+                "give the samples per device and pass as -p batch=N, and their tokens as -p "
+                "sequence=N"
+            )
             raise _error(where, f"has {name}, but how many a step processes is unknown", help)
     if not rates:
         raise _error(where, "must have a positive number for its step time or throughput")
@@ -399,7 +402,7 @@ def _count_per_step(column: str, plan: Plan, inputs: Inputs) -> float:
     terms = inputs.terms
     if terms.batch is None:
         return 0.0
-    values = {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
+    values = read_values(inputs, plan)
     samples = inputs.count_samples(values) * _read_batch(plan, terms.batch) / terms.batch
     if terms.counts_tokens:
         return samples if column == "tokens_per_s" else 0.0
@@ -447,15 +450,12 @@ def _read_rows(
     """Return the header, the numbered rows, and warnings about the file."""
     warnings: list[str] = []
     try:
-        (_, header), *rows = list(
-            numbered_rows(
-                next(open_sources(Path(path))), lambda *texts: warnings.append(": ".join(texts))
-            )
-        ) or [(0, [])]
+        source = next(open_sources(Path(path)))
+        lines = list(numbered_rows(source, lambda *texts: warnings.append(": ".join(texts))))
     except DataError as error:
-        raise _error(
-            path, f"cannot be read: {error.diagnostics[0].message}", error.diagnostics[0].help
-        ) from None
+        first = error.diagnostics[0]
+        raise _error(path, f"cannot be read: {first.message}", first.help) from None
+    (_, header), *rows = lines or [(0, [])]
     return header, rows, warnings
 
 
@@ -463,25 +463,27 @@ def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterato
     others = []
     for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
         if name := _match_parameter(column, parameters):
-            yield f"column {column} of the measured runs is ignored: name it {name} to set that parameter"
+            yield (
+                f"column {column} of the measured runs is ignored: name it {name} to set that "
+                "parameter"
+            )
         else:
             others.append(column)
     if others:
-        yield f"the measured runs have columns that are not parameters and are ignored: {', '.join(others)}"
+        yield (
+            "the measured runs have columns that are not parameters and are ignored: "
+            f"{', '.join(others)}"
+        )
 
 
 def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
     """Return the parameter that a word of the column names or abbreviates, or a similar one."""
     names = sorted(set(parameters) - {"step", "workers"})
-    return next(
-        (
-            n
-            for word in re.findall(r"[a-z]{4,}", column.lower())
-            for n in names
-            if n.startswith(word) and "_" not in n
-        ),
-        closest_match(column, names),
-    )
+    for word in re.findall(r"[a-z]{4,}", column.lower()):
+        for name in names:
+            if name.startswith(word) and "_" not in name:
+                return name
+    return closest_match(column, names)
 
 
 def _error(path: str | os.PathLike[str], problem: str, help: str = "") -> SpnError:

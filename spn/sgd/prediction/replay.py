@@ -106,7 +106,10 @@ class Replay:
         if self.ok:
             return text
         if self.overhead > self.unexplained / 2 > 0:
-            return f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on any network."
+            return (
+                f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on "
+                "any network."
+            )
         return f"{text} The intervals allow for as much."
 
 
@@ -140,7 +143,7 @@ def check_count(
     batch = inputs.batch if is_restated else recording.batch
     passes = job.settings["accumulation"]
     samples = recording.samples or recording.batch * passes
-    replicas = job.logged_workers or job.layout.replicas
+    replicas = job.replicas
     check = Count(
         counted=replicas * samples / recording.step_time,
         modelled=replicas * batch * passes / step_time,
@@ -153,8 +156,9 @@ def check_count(
             and abs(tokens / recording.tokens - 1) > COUNT_TOLERANCE
         ):
             message = (
-                f"a recorded sample had {recording.tokens / samples:.4g} tokens, but the given sequence is "
-                "used with the recorded times: leave it out, or give its time as -p compute=TIME"
+                f"a recorded sample had {recording.tokens / samples:.4g} tokens, but the given "
+                "sequence is used with the recorded times: leave it out, or give its time as -p "
+                "compute=TIME"
             )
             return replace(check, disagreement=message)
         return check
@@ -165,13 +169,17 @@ def check_count(
             "batch, record that, or give its time as -p compute=TIME"
         )
     elif abs(batch * passes / samples - 1) > COUNT_TOLERANCE / 2:
-        reason = f"{counted} by the framework's settings: if the count is right, give -p batch={samples / passes:.4g}"
+        reason = (
+            f"{counted} by the framework's settings: if the count is right, give -p "
+            f"batch={samples / passes:.4g}"
+        )
     elif fits_time:  # The user has already followed the advice below.
         return check
     else:
         reason = (
-            f"a step took {quantity(recording.step_time, TIME, 3)}, but {quantity(step_time, TIME, 3)} "
-            f"in the model: fit it with --measured {job.layout.devices}={recording.step_time:.4g}s -p compute=fit"
+            f"a step took {quantity(recording.step_time, TIME, 3)}, but "
+            f"{quantity(step_time, TIME, 3)} in the model: fit it with --measured "
+            f"{job.layout.devices}={recording.step_time:.4g}s -p compute=fit"
         )
     return replace(
         check, disagreement=f"the model does not reproduce the counted samples/s, since {reason}"
@@ -239,7 +247,7 @@ def _replay(inputs: Inputs, context: Context) -> Replay | None:
         measured=job.period,
         modelled=modelled,
         overhead=predicted - modelled,
-        waiting=float(np.mean([step.duration - step.local for step in job.steps])),
+        waiting=job.blocked_time,
         tolerance=min(float(np.fmax(TOLERANCE, sampling_error(job, "duration"))), MAX_TOLERANCE),
         bandwidth=job.link.bandwidth if job.link else None,
         on_given_network=_try_network(inputs, given, plans[-1], context) if job.link else None,

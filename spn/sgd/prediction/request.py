@@ -34,7 +34,7 @@ from spn.sgd.model.configuration import (
     is_traced_bucket,
 )
 from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
-from spn.sgd.model.settings import convert_value, list_values
+from spn.sgd.model.settings import convert_value, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
 from spn.sgd.prediction.measured import Run
 from spn.simulation.options import require
@@ -92,7 +92,8 @@ def asks_only_memory(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> bool:
 
 def separate_shape(sources: JobSources) -> tuple[list[JobSource], Transformer | None]:
     """Return the sources without the configuration of a model, and the shape that it describes."""
-    others, shapes = [], []
+    others = []
+    shapes = []
     for source in list_sources(sources):
         if isinstance(source, str | os.PathLike) and (shape := read_transformer(Path(source))):
             shapes.append(shape)
@@ -128,7 +129,7 @@ def read_mechanisms(
     """
     if sources is None:
         return [], {}
-    items = sources.split(",") if isinstance(sources, str) else list_values(sources)
+    items = sources.split(",") if isinstance(sources, str) else split_values(sources)
     if isinstance(sources, Mapping):
         raise TypeError(
             "mechanism must be a name, a path, a Model or a list of them, got a mapping"
@@ -186,7 +187,8 @@ def check_parameters(
     inputs: Inputs, mechanisms: Sequence[Mechanism], params: Mapping[str, Setting]
 ) -> Iterator[str]:
     """Reject parameters that cannot apply, and warn about those that apply in part."""
-    declared, job = list_declared(mechanisms), inputs.job
+    declared = list_declared(mechanisms)
+    job = inputs.job
     for name in params:
         if name not in declared:
             message = f"{name} is not a parameter of {' or '.join(map(str, mechanisms))}"
@@ -229,20 +231,15 @@ def resolve_workers(
 ) -> list[int]:
     """Return the numbers of workers, by default the traced one and powers of two."""
     job = inputs.job
-    traced = (job.logged_workers or job.layout.devices) if job else 1
+    traced = job.devices if job else 1
     node = inputs.per_node
     replica = _count_replica(inputs, mechanisms)
     if workers is None and (listed := inputs.settings.slowdown):
         workers = len(listed) * inputs.tensor
     if workers is None:
-        most = (
-            8 * replica
-            if "stages" in list_declared(mechanisms) and replica == inputs.tensor
-            else 64
-        )
-        powers = {
-            n for i in range(20) if traced // 16 < (n := replica * 2**i) <= max(most, 4 * traced)
-        }
+        grows_pipeline = "stages" in list_declared(mechanisms) and replica == inputs.tensor
+        most = max(8 * replica if grows_pipeline else 64, 4 * traced)
+        powers = {n for i in range(20) if traced // 16 < (n := replica * 2**i) <= most}
         whole = math.lcm(node, replica)
         return sorted({n - n % whole or n for n in (traced, *powers)} | {r.workers for r in runs})
     counts = list(dict.fromkeys(workers)) if isinstance(workers, Iterable) else [workers]
@@ -278,13 +275,19 @@ def keep_global_batch(
     uneven = [n for n in counts if any(round(passes(m, n), 9) % 1 for m in mechanisms)]
     is_range = is_default or len(counts) == counts[-1] - counts[0] + 1
     if uneven == counts or (uneven and not is_range):
-        message = f"{uneven[0]} workers cannot divide the global batch of {global_batch:,.0f} into whole passes of {inputs.batch:g}"
+        message = (
+            f"{uneven[0]} workers cannot divide the global batch of {global_batch:,.0f} into whole "
+            f"passes of {inputs.batch:g}"
+        )
         help = "global_batch must be a multiple of batch times the data-parallel workers"
         raise make_error(ModelError, "E0212", message, help=help)
     too_few = [n for n in counts if n not in uneven and passes(mechanisms[0], n) > MAX_PASSES]
     uneven += too_few
     if too_few and (len(uneven) == len(counts) or not is_range):
-        message = f"a global_batch of {global_batch:,.0f} samples needs over {MAX_PASSES:,} passes on {count(too_few[0], 'worker')}"
+        message = (
+            f"a global_batch of {global_batch:,.0f} samples needs over {MAX_PASSES:,} passes on "
+            f"{count(too_few[0], 'worker')}"
+        )
         help = "use more workers or, if it counts tokens, add the unit, as in global_batch=4Mtokens"
         raise make_error(ModelError, "E0212", message, help=help)
     return [n for n in counts if n not in uneven]
@@ -311,8 +314,14 @@ def divide_logged_step(inputs: Inputs, has_layout: bool) -> Inputs:
         return inputs
     passes = global_batch / inputs.batch
     if passes > 1 and not (has_layout or job.recording.facts):
-        message = f"{job.path} does not show its workers, so the passes that a logged step accumulates are unknown"
-        help = "give the workers of the logged run, as in --layout data=8, or the time of one pass as -p compute=TIME"
+        message = (
+            f"{job.path} does not show its workers, so the passes that a logged step accumulates "
+            "are unknown"
+        )
+        help = (
+            "give the workers of the logged run, as in --layout data=8, or the time of one pass "
+            "as -p compute=TIME"
+        )
         raise make_error(DataError, "E0840", message, help=help)
     if job.recording.batch:  # Its batch is that of a whole step.
         return inputs
@@ -364,7 +373,8 @@ def _warn_unused(
     inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
 ) -> Iterator[str]:
     """Warn about each given parameter that has no effect on the predicted models."""
-    given, job = inputs.params, inputs.job
+    given = inputs.params
+    job = inputs.job
     cases = [(m, n, given) for n in reversed(counts) for m in mechanisms]
     cases += [(r.plan.mechanism, r.workers, {**dict(r.params), **given}) for r in runs]
     names = dict.fromkeys(name for *_, params in cases for name in params)
@@ -373,7 +383,7 @@ def _warn_unused(
     if job and is_traced_bucket(job, inputs.settings):
         names.pop("bucket", None)
     if job and "accumulation" in names and not job.shows_passes:
-        yield (f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
+        yield f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}"
 
     def family(mechanism: Mechanism) -> str:
         # Standard mechanisms share their parameters, but another one may override some.
@@ -419,7 +429,7 @@ def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int
         if own := [name for name in mechanism.own_declarations if name in changed]:
             configuration = configure(inputs, mechanism, workers)
             measured = configuration.replaced_names
-            if inputs.job and "collectives" in configuration.tables:
+            if inputs.job and configuration.follows_schedule:
                 measured |= {"layers", *inputs.job.settings}
             measured -= {mechanism.size_parameter, *inputs.params, *mechanism.presets}
             # Shards follow their declaration unless they were traced. That may need known nodes.

@@ -21,7 +21,7 @@ from spn.sgd.prediction.replay import Count, Replay
 
 MAX_WARNINGS = 3
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
-_VERDICTS = ("memory_verdict", "recomputed_verdict")
+_VERDICTS = {"memory": "memory_verdict", "recomputed_memory": "recomputed_verdict"}  # by measure
 ChangeKind = Literal["fault", "setting", "optimisation"]
 _CHANGE_TITLES = {
     "setting": "same training",
@@ -77,7 +77,7 @@ class Change:
     """A possible change, its relative gain in throughput, and its drawback.
 
     ``kind`` is "fault" for a repair, "setting" if the training stays the same, and "optimisation"
-    if it does not. ``setting`` says how to make the change in PyTorch.
+    if it does not. ``setting`` says how to make the change in the job's framework.
     """
 
     description: str
@@ -155,12 +155,23 @@ class Prediction(ResultTable):
         yield from ResultTable._list_columns(self)
         if "memory" in self.measures:
             records = list(map(convert_row, self.rows))
-            for name in ("memory_is_lower_bound", *_VERDICTS):
+            for name in ("memory_is_lower_bound", *_VERDICTS.values()):
                 if any(name in record for record in records):
                     yield name, [record.get(name) for record in records]
         if any(runs := self._list_measured()):
             yield "measured_steps", [pair[0].value if pair else math.nan for pair in runs]
             yield "error", [pair[1] / pair[0].value - 1 if pair else math.nan for pair in runs]
+
+    def to_records(self) -> list[dict[str, Any]]:
+        """Return one record per point and measure. Those of peak memory have a ``verdict``."""
+        records = []
+        for row in self.rows:
+            details = row.result.details if row.result else {}
+            for record in ResultTable.to_records(replace(self, rows=(row,))):
+                if (measure := record.get("measure", "")) in _VERDICTS:
+                    record["verdict"] = details[_VERDICTS[measure]]
+                records.append(record)
+        return records
 
     def to_table(self) -> Table:
         """Tabulate the predictions, next to measured values if there are any."""
@@ -170,8 +181,8 @@ class Prediction(ResultTable):
             if row.result and pair:
                 run, held_out = pair
                 ratio = row.result["steps"] / run.value
-                cells["measured"] = format_rate(row.result[find_rate(row.measures)[0]] / ratio)
-                cells["error without it"] = _signed(held_out / run.value - 1)
+                cells["measured"] = format_amount(row.result[find_rate(row.measures)[0]] / ratio)
+                cells["error without it"] = _format_error(held_out / run.value - 1)
             rows.append(cells)
         return tabulate(rows)
 
@@ -183,14 +194,14 @@ class Prediction(ResultTable):
         if not row.result:
             return cells | {unit: "failed"}
         rate = row.measures[name]
-        cells[unit] = format_rate(rate.value)
-        cells["90 % interval"] = f"{format_rate(rate.low)} to {format_rate(rate.high)}"
+        cells[unit] = format_amount(rate.value)
+        cells["90 % interval"] = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
         cells["step time"] = format_time(row.result["step_time"])
-        cells["efficiency"] = _percent(row.result["efficiency"])
+        cells["efficiency"] = _format_percent(row.result["efficiency"])
         if "duration" in row.measures:
             cells["run time"] = format_duration(row.result["duration"])
             cost = find_cost(row.measures)
-            cells[cost.replace("_", " ")] = format_rate(row.result[cost])
+            cells[cost.replace("_", " ")] = format_amount(row.result[cost])
         memory = row.measures.get("memory")
         if memory and (self.capacity < math.inf or not memory.note):
             cells["memory"] = format_peak(memory)
@@ -267,13 +278,13 @@ class Prediction(ResultTable):
     def _advice_blocks(self) -> Iterator[str | Table]:
         for change in self.changes:
             if change.kind == "fault":
-                yield f"Found: {change.description}: +{_percent(change.gain)}."
+                yield f"Found: {change.description}: +{_format_percent(change.gain)}."
         title = f"Best changes to {self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
         for kind, heading in _CHANGE_TITLES.items():
             columns = Column(heading), Column("gain", Align.RIGHT), Column("how"), Column("cost")
             changes = [change for change in self.changes if change.kind == kind]
             if rows := [
-                (c.description, f"+{_percent(c.gain)}", c.setting, c.cost) for c in changes
+                (c.description, f"+{_format_percent(c.gain)}", c.setting, c.cost) for c in changes
             ]:
                 yield Table(columns, tuple(rows), title)
                 title = ""
@@ -341,15 +352,15 @@ class Prediction(ResultTable):
 
 def _describe_count(recording: Recording, check: Count) -> str:
     text = (
-        f"Counted {format_rate(check.counted)} samples/s in the recorded job; its model gives "
-        f"{format_rate(check.modelled)} ({_signed(check.modelled / check.counted - 1)})."
+        f"Counted {format_amount(check.counted)} samples/s in the recorded job; its model gives "
+        f"{format_amount(check.modelled)} ({_format_error(check.modelled / check.counted - 1)})."
     )
     if not (recording.pause and recording.step_time):
         return f"{text} No pause was seen in {count(len(recording.numbers), 'step')}."
     slowdown = 1 + recording.pause / recording.pause_every / recording.step_time
     return (
         f"{text} With its pause of {format_time(recording.pause)} every {recording.pause_every:,.0f} "
-        f"steps, it made {format_rate(check.counted / slowdown)} samples/s."
+        f"steps, it made {format_amount(check.counted / slowdown)} samples/s."
     )
 
 
@@ -388,7 +399,7 @@ def convert_row(row: Row) -> dict[str, Any]:
         if name == "memory":
             record["memory_is_lower_bound"] = bool(estimate.note)
     details = row.result.details if row.result else {}
-    return record | {name: details[name] for name in _VERDICTS if name in details}
+    return record | {name: details[name] for name in _VERDICTS.values() if name in details}
 
 
 def tabulate(rows: list[dict[str, str]], title: str = "") -> Table:
@@ -419,16 +430,17 @@ def describe_run(measures: Mapping[str, Estimate]) -> str:
         estimate = measures[name]
         return f"{form(estimate.value)} ({form(estimate.low)} to {form(estimate.high)})"
 
-    hours = format_rate(measures["device_hours"].value)
+    hours = format_amount(measures["device_hours"].value)
     text = f"The run takes {with_interval('duration', format_duration)} and {hours} device hours"
     if "cost" in measures:
-        text += f", and costs {with_interval('cost', format_rate)}"
+        text += f", and costs {with_interval('cost', format_amount)}"
     if "pauses" in measures:
         text += f". It includes {format_duration(measures['pauses'].value)} of pauses"
     if "goodput" in measures:
         text += (
-            f". Failures and a checkpoint every {format_duration(measures['checkpoint_interval'].value)} "
-            f"take {100 * (1 - measures['goodput'].value):.2g} % of the run"
+            ". Failures and a checkpoint every "
+            f"{format_duration(measures['checkpoint_interval'].value)} take "
+            f"{100 * (1 - measures['goodput'].value):.2g} % of the run"
         )
     return f"{text}."
 
@@ -437,7 +449,7 @@ def format_duration(seconds: float) -> str:
     """Format the length of a run, such as 33.3 h."""
     for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
-            return f"{format_rate(seconds / length)} {unit}"
+            return f"{format_amount(seconds / length)} {unit}"
     return format_time(seconds)
 
 
@@ -445,11 +457,10 @@ def format_time(seconds: float) -> str:
     """Format a time to three digits, or a dash if it is unknown."""
     if math.isnan(seconds):
         return "-"
-    return (
-        f"{format_rate(seconds)} s"
-        if seconds >= 0.9994
-        else f"{number(round(max(0.0, seconds) * 1e3, 1 if seconds > 1e-3 else 2), 3)} ms"
-    )
+    if seconds >= 0.9994:
+        return f"{format_amount(seconds)} s"
+    decimals = 1 if seconds > 1e-3 else 2
+    return f"{number(round(max(0.0, seconds) * 1e3, decimals), 3)} ms"
 
 
 def format_quantity(value: float, dimension: Dimension, digits: int = 3) -> str:
@@ -460,18 +471,18 @@ def format_quantity(value: float, dimension: Dimension, digits: int = 3) -> str:
     return f"{float(f'{8 * value / 1000**power:.{digits}g}'):g} {' kMGT'[power]}bit/s"
 
 
-def format_rate(value: float) -> str:
+def format_amount(value: float) -> str:
     """Format a number to three significant digits, without an exponent."""
     value = float(f"{value:.3g}")
     decimals = 2 - math.floor(math.log10(value)) if 0 < value < math.inf else 0
     return f"{value:,.{max(0, decimals)}f}"
 
 
-def _percent(share: float) -> str:
+def _format_percent(share: float) -> str:
     return "" if math.isnan(share) else f"{100 * share:.0f} %"
 
 
-def _signed(share: float) -> str:
+def _format_error(share: float) -> str:
     if math.isnan(share):
         return "-"
     return f"{round(100 * share, 1) + 0.0:+.1f} %"

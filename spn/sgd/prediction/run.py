@@ -29,7 +29,7 @@ from spn.sgd.model.configuration import LINK_LOADS, align_means
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import Plan, evaluate, parameter_values
-from spn.sgd.model.settings import SETTINGS, list_values
+from spn.sgd.model.settings import SETTINGS, split_values
 from spn.sgd.model.terms import (
     check_terms,
     convert_global_batch,
@@ -49,8 +49,8 @@ from spn.sgd.prediction.result import (
     Prediction,
     describe_run,
     find_rate,
+    format_amount,
     format_quantity,
-    format_rate,
     format_time,
 )
 from spn.sgd.prediction.sensitivity import (
@@ -121,17 +121,14 @@ def predict(  # noqa: PLR0913
         ``"4=48000 tokens/s"``, a recording, or a table with the columns ``workers`` and
         ``step_time``, ``samples_per_s``, ``tokens_per_s`` or ``steps_per_s``. Further columns give
         the ``mechanism`` and the parameters of each run.
-    explain : bool
-        Whether to also find out where the time goes and which changes would help.
-    percentiles : bool
-        Whether that includes the median and 99th percentile of a step, which take another run.
+    explain, percentiles : bool
+        Whether to also find out where the time goes and which changes would help, and whether that
+        includes the median and 99th percentile of a step, which take another run.
     preview : callable, optional
         Receives the prediction as soon as its table is complete, before the explanation.
     **options
-        ``seed``, ``precision``, ``max_seconds``, ``n_jobs`` and ``progress`` as for
-        :func:`spn.sweep`; and the options, such as ``layout``,
-        of :func:`spn.read_profile`. ``step_time`` is the time of a step without the profiler, in
-        seconds or as text such as "76 ms".
+        Those of :func:`spn.read_profile`, such as ``layout`` and ``step_time``; and ``seed``,
+        ``precision``, ``max_seconds``, ``n_jobs`` and ``progress`` as for :func:`spn.sweep`.
 
     Returns
     -------
@@ -158,10 +155,10 @@ def predict(  # noqa: PLR0913
     0.4
     """
     reading = split_options(predict, detail, options)
-    rates = list_rates(bandwidth)
+    rates = parse_rates(bandwidth)
     params = merge_bandwidth(params, rates[0])
     mechanisms, presets = request.read_mechanisms(mechanism, params)
-    workers = take_workers(presets, workers)
+    workers = pop_workers(presets, workers)
     params = presets | params
     with Context.from_options("simulate", options).session() as context:
         traces, measured = separate_recordings(traces, measured, reading)
@@ -172,18 +169,31 @@ def predict(  # noqa: PLR0913
         mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
         plans, runs, warnings = _list_plans(inputs, mechanisms, workers, params, measured)
         basis = fit_basis(inputs, plans, params, runs, warnings, context)
-        prediction, results = predict_plans(basis, plans, context)
-        table = _add_bandwidths(prediction, basis, plans, rates, context)
-        if preview is not None:
-            preview(table)
-        out_of_time = any(isinstance(row.error, budget.TimeLimitError) for row in table.rows)
-        if explain and table.complete and not out_of_time:
-            prediction = replace(table, rows=prediction.rows)
-            prediction = explain_prediction(
-                basis.inputs, prediction, results, context, percentiles=percentiles
-            )
-            return replace(prediction, rows=table.rows)
-        return table
+        return _report(basis, plans, rates, context, preview, explain, percentiles)
+
+
+def _report(
+    basis: Basis,
+    plans: list[Plan],
+    rates: list[float],
+    context: Context,
+    preview: Callable[[Prediction], None] | None,
+    explain: bool,
+    percentiles: bool,
+) -> Prediction:
+    """Predict the plans at all rates, show that table, and then explain it for the first rate."""
+    prediction, results = predict_plans(basis, plans, context)
+    table = _add_bandwidths(prediction, basis, plans, rates, context)
+    if preview is not None:
+        preview(table)
+    out_of_time = any(isinstance(row.error, budget.TimeLimitError) for row in table.rows)
+    if explain and table.complete and not out_of_time:
+        prediction = replace(table, rows=prediction.rows)
+        prediction = explain_prediction(
+            basis.inputs, prediction, results, context, percentiles=percentiles
+        )
+        return replace(prediction, rows=table.rows)
+    return table
 
 
 def _predict_memory(
@@ -232,16 +242,16 @@ class Basis:
         return replace(self, given=given, posterior=posterior, tuning=posterior.tune(given))
 
 
-def list_rates(bandwidth: object) -> list[Any]:
+def parse_rates(bandwidth: object) -> list[Any]:
     """Return the rates in bytes per second. An absent or unknown rate is kept as it is."""
     if bandwidth is None or _is_unknown(bandwidth):
         return [bandwidth]
-    rates = list_values(bandwidth)
+    rates = split_values(bandwidth)
     require(bool(rates), "bandwidth", "at least one rate", rates)
     return [parse_quantity(rate, "bandwidth", SETTINGS["bandwidth"]) for rate in rates]
 
 
-def take_workers(
+def pop_workers(
     presets: dict[str, Setting], workers: int | Iterable[int] | None
 ) -> int | list[int] | None:
     """Remove the workers with which models were loaded, and return them unless some are given."""
@@ -322,7 +332,7 @@ def read_request(
 
 def _state_exact(inputs: Inputs, exact: object, mechanisms: Sequence[Mechanism]) -> Inputs:
     """Mark some inputs as certain, or raise ModelError for a name that is no parameter."""
-    names = frozenset(map(str, list_values(exact)))
+    names = frozenset(map(str, split_values(exact)))
     mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
     known = {ALL, *request.list_declared(mechanisms)}
     for name in sorted(names - known):
@@ -592,8 +602,8 @@ def _summarise(plan: Plan, row: Row, inputs: Inputs) -> str:
     name, unit = find_rate(row.measures)
     rate = row.measures[name]
     summary = (
-        f"{plan.mechanism} with {count(workers, 'worker')}: {format_rate(rate.value)} {unit} "
-        f"({format_rate(rate.low)} to {format_rate(rate.high)}), "
+        f"{plan.mechanism} with {count(workers, 'worker')}: {format_amount(rate.value)} {unit} "
+        f"({format_amount(rate.low)} to {format_amount(rate.high)}), "
         f"{format_time(workers / steps.value)} per step."
     )
     if "memory" in row.measures and row.measures["memory"].value > inputs.capacity:
@@ -604,6 +614,6 @@ def _summarise(plan: Plan, row: Row, inputs: Inputs) -> str:
     stages = parameter_values(row.result).get("stages", 1) if row.result else 1
     if (group := int(stages * inputs.tensor)) > 1 and name == "steps":
         summary += (
-            f" {group} workers share each batch: {format_rate(steps.value / group)} batches/s."
+            f" {group} workers share each batch: {format_amount(steps.value / group)} batches/s."
         )
     return summary

@@ -121,7 +121,7 @@ def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
 
 
 def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) -> float:
-    """Return the error of the log step time from using a rate beyond the size that it was measured at."""
+    """Return the error of the log step time from using a rate beyond its measured size."""
     inputs = tuning.inputs
     if inputs.cluster.network and "bandwidth" not in tuning.fitted:
         observed = max(observed, inputs.cluster.network.size, 2 * inputs.per_node)

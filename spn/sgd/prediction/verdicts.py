@@ -15,8 +15,14 @@ from spn.sgd.caveat import Note
 from spn.sgd.empirical import HEADROOM
 from spn.sgd.job.transformer import CHECKED_TYPES
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.memory import Memory, Verdict, estimate_memory, find_optimizer_ratio, list_parts
-from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.memory import (
+    Memory,
+    MemoryVerdict,
+    estimate_memory,
+    find_optimizer_ratio,
+    list_parts,
+)
+from spn.sgd.model.scenario import Plan, read_values
 from spn.sgd.prediction.assumptions import list_terms
 from spn.sgd.prediction.result import Prediction, format_peak, tabulate
 
@@ -82,7 +88,7 @@ def predict_memory(
     for plan in plans:
         coordinates = {"mechanism": plan.mechanism.name, "workers": plan.workers}
         try:
-            values = {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
+            values = read_values(inputs, plan)
         except ModelError as error:
             rows.append(Row(coordinates, error=error))
             continue
@@ -153,9 +159,12 @@ def describe_memory(inputs: Inputs, plan: Plan, memory: Memory, capacity: float)
 
 def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:
     verdict = memory.judge(capacity)
-    if verdict is Verdict.TIGHT:
-        return f"That is tight: under {100 * HEADROOM:.0f} % may remain for the allocator and the driver."
-    if verdict is not Verdict.UNKNOWN:
+    if verdict is MemoryVerdict.TIGHT:
+        return (
+            f"That is tight: under {100 * HEADROOM:.0f} % may remain for the allocator and the "
+            "driver."
+        )
+    if verdict is not MemoryVerdict.UNKNOWN:
         return f"It {verdict}."
     needs = ["-p memory=SIZE"] if math.isinf(capacity) else []
     if memory.is_lower_bound and inputs.terms.shape:

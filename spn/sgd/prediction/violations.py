@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, make_error
@@ -26,7 +26,7 @@ LIMITS = Limits(states=20_000)
 def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row], list[Caveat]]:
     """Return failed rows for the plans that can deadlock, and warnings about other properties."""
     rows: dict[Plan, Row] = {}
-    check = cache(lambda plan: _check_plan(inputs, plan))
+    check = cache(partial(_check_plan, inputs))
     warnings: dict[tuple[str, str], Caveat] = {}
     plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
     with suppress(budget.WorkLimitError), budget.allow(scale_work(WORK)):

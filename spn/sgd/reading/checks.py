@@ -23,10 +23,11 @@ NO_OPTIMIZER = (
 
 def check_one_model(trace: Trace, job: Profile) -> None:
     """Reject a folder in which a later run of another model has left its traces."""
-    gradients, sizes = trace.named(GRADIENT), dict[int, set[int]]()
-    for part in (
-        np.unique(trace.part[gradients]).tolist() if Trait.PIPELINE not in job.traits else ()
-    ):
+    if Trait.PIPELINE in job.traits:
+        return
+    gradients = trace.named(GRADIENT)
+    sizes: dict[int, set[int]] = {}
+    for part in np.unique(trace.part[gradients]).tolist():
         own = gradients & (trace.part == part)
         tensors = set(trace.bytes[own].tolist())
         if sizes.setdefault(int(trace.rank[own][0]), tensors) != tensors:
@@ -62,7 +63,8 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
         for k, part in enumerate(trace.parts)
         if has_timeline and k not in timed
     ]
-    steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
+    steps = max(map(len, job.runs))
+    passes = job.settings["accumulation"]
     warnings += _check_optimizer(job)
     warnings += _check_hidden_behaviour(trace, job)
     if Trait.PIPELINE not in job.traits and not job.recording.is_counted:

@@ -14,10 +14,10 @@ from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, is_gradient
 from spn.sgd.job.steps import NS
+from spn.sgd.mechanism import ZERO_STAGES
 from spn.sgd.reading.groups import Groups, ask_for_layout
 from spn.traces.records import Collective
 
-ZERO_STAGES = {1: "zero1", 2: "zero2", 3: "fsdp"}
 UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"
 
 
@@ -44,14 +44,16 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         job = replace(job, layout=replace(job.layout, data=1, shard=group))
     if reduces_every_pass(schedule):
         reduced /= job.settings["accumulation"]
-    settings, size = dict(job.settings), reduced or job.size
+    settings = dict(job.settings)
+    size = reduced or job.size
     # The gradients of a tensor-parallel layer may be recorded with the shape of the whole.
     if (
         job.size
         and job.layout.tensor == 1
         and min(abs(reduced / job.size / ratio - 1) for ratio in (0.5, 0.25)) < 0.02
     ):
-        settings["compression"], size = reduced / job.size, job.size
+        settings["compression"] = reduced / job.size
+        size = job.size
     if mechanism == "local-sgd":
         settings["period"] = schedule.period
     elif is_hybrid:
@@ -147,7 +149,8 @@ def _distribute_size(schedule: Schedule, size: float, service: Floats) -> Schedu
 
 
 def _name_collective_mechanism(schedule: Schedule) -> str:
-    cycle, gradient = schedule.cycles[0], schedule.is_gradient
+    cycle = schedule.cycles[0]
+    gradient = schedule.is_gradient
     reducing = [any(is_gradient(t, step) for t in step.transfers) for step in cycle]
     if sum(reducing) == 1 < len(cycle):
         return "local-sgd"

@@ -38,7 +38,9 @@ class _Dependencies:
     pulls: dict[str, int]
     pushes: dict[str, int]
 
-    def sign(self, pulls: Sequence[list[str]], pushes: Sequence[list[str]]) -> dict[str, Signature]:
+    def find_signatures(
+        self, pulls: Sequence[list[str]], pushes: Sequence[list[str]]
+    ) -> dict[str, Signature]:
         """Return the signature of each operation, given the groups of transfers that are merged."""
         before = defaultdict(int, {name: 1 << k for k, own in enumerate(pulls) for name in own})
         after = defaultdict(int, {name: 1 << k for k, own in enumerate(pushes) for name in own})
@@ -125,7 +127,7 @@ def _merge_operations(
     pushes: list[list[str]],
 ) -> OperationGraph:
     """Return the graph for groups of pulls and pushes, which are in their order of sending."""
-    signatures = graph.sign(pulls, pushes)
+    signatures = graph.find_signatures(pulls, pushes)
     # A GPU's kernels are named NAME:TYPE after their operation.
     of_name = [signatures.get(name.partition(":")[0], (0, 0)) for name in trace.operations]
     parts = np.unique(trace.part[works])

@@ -85,7 +85,7 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
     """Combine the metadata of a trace with the degrees that the user states, which prevail."""
     infos = [part.about.get("distributedInfo") for part in trace.parts]
     recorded = [info if isinstance(info, dict) else {} for info in infos]
-    worlds = sorted({_positive(info.get("world_size")) for info in recorded})
+    worlds = sorted({_read_count(info.get("world_size")) for info in recorded})
     if len(worlds) > 1 and worlds[-1] > 1:
         message = (
             f"the traces must be of one job, got world sizes {worlds[0] or 1} and {worlds[-1]}"
@@ -94,7 +94,7 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
         raise make_error(DataError, "E0840", message, help=help)
     config = recorded[0].get("pg_config")
     listed = [g for g in config if isinstance(g, dict)] if isinstance(config, list) else []
-    sizes = [(str(g.get("pg_desc")), _positive(g.get("pg_size"))) for g in listed]
+    sizes = [(str(g.get("pg_desc")), _read_count(g.get("pg_size"))) for g in listed]
     degrees = {
         axis: size
         for axis, pattern in _DESCRIPTIONS.items()
@@ -125,7 +125,7 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
     )
 
 
-def _positive(value: Any) -> int:
+def _read_count(value: Any) -> int:
     return value if isinstance(value, int) and value > 0 else 0
 
 

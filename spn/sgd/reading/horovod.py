@@ -59,6 +59,9 @@ def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | N
         logged_workers=groups.world,
         size=size or None,
         link=link,
-        source=f"{count(len(steps), 'step')} of {count(groups.world, 'rank')} from Horovod's all-reduces",
+        source=(
+            f"{count(len(steps), 'step')} of {count(groups.world, 'rank')} from Horovod's "
+            "all-reduces"
+        ),
         notes=tuple(warnings),
     )

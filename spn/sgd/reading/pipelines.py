@@ -24,8 +24,14 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
     stages, degree = _assign_stages(job, groups)
     traced = set(stages)
     if len(traced) not in (1, degree):
-        message = f"the job is a pipeline of {degree} stages, which differ, but {len(traced)} of them were given"
-        help = "give the trace of one rank of each stage, or correct their number with --layout pipeline=N"
+        message = (
+            f"the job is a pipeline of {degree} stages, which differ, but {len(traced)} of them "
+            "were given"
+        )
+        help = (
+            "give the trace of one rank of each stage, or correct their number with --layout "
+            "pipeline=N"
+        )
         raise make_error(DataError, "E0840", message, help=help)
     steps = [
         replace(step, stage=sorted(traced).index(stage), forward_times=_time_forward_passes(step))

@@ -244,9 +244,8 @@ def _read_steps(
         workers = groups.complete().devices if groups.degrees else count_logged_workers(trace)
         logged = 0 if table.is_local else workers
         source = describe_source(trace, table)
-        return Profile(
-            steps=steps, logged_workers=logged, source=source, notes=tuple(warnings)
-        ), groups
+        job = Profile(steps=steps, logged_workers=logged, source=source, notes=tuple(warnings))
+        return job, groups
     if not (len(trace) or len(trace.mark_number)):
         durations(trace)  # raises the error that lists the invalid records
     complete = find_steps(trace, mark, warmup)
@@ -260,9 +259,8 @@ def _read_steps(
         steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
         return Profile(steps=steps, notes=(*warnings, *report_warmup(skipped, warmup))), groups
     steps, groups = _merge_tensor_groups(measure_steps(trace, complete, mark), groups)
-    return Profile(
-        steps=steps, period=_measure_period(complete, steps), notes=tuple(warnings)
-    ), groups
+    period = _measure_period(complete, steps)
+    return Profile(steps=steps, period=period, notes=tuple(warnings)), groups
 
 
 def _check_drift(trace: Trace, complete: Steps, warmup: int | None) -> list[Note]:
@@ -290,7 +288,8 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
             raise make_error(DataError, "E0805", message, help=help)
         warnings.append(
             f"the trace has no step marks, so its {len(complete)} steps are guessed from "
-            f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with --mark"
+            f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with "
+            "--mark"
         )
     return warnings
 
@@ -377,8 +376,14 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
             groups = groups.with_defaults(shard=groups.complete().data)
         return detect_collectives(job, groups, size)
     if trace.matching("CollectiveReduce").any():
-        message = f"no step of {trace.origin.path} contains the exchange of gradients, so the recording ended within a step"
-        help = "record at least three whole steps, or describe the job without a trace, as in -p compute=300ms -p size=100MB"
+        message = (
+            f"no step of {trace.origin.path} contains the exchange of gradients, so the recording "
+            "ended within a step"
+        )
+        help = (
+            "record at least three whole steps, or describe the job without a trace, as in -p "
+            "compute=300ms -p size=100MB"
+        )
         raise make_error(DataError, "E0805", message, help=help)
     layout = Layout(tensor=groups.degrees.get("tensor", 1))
     if not job.source and (world := groups.world or 1) > layout.devices:

@@ -21,12 +21,11 @@ from spn.sgd.job.schedule import find_schedule
 from spn.sgd.job.slow_steps import find_level_change
 from spn.sgd.job.steps import NS, Step
 from spn.sgd.job.variation import FEW_STEPS
-from spn.sgd.mechanism import Trait
-from spn.sgd.reading.collectives import ZERO_STAGES
+from spn.sgd.mechanism import ZERO_STAGES, Trait
 from spn.traces import Layer, Trace
 from spn.traces.records import Flags, Ints
 
-MIN_PAUSE = 3  # relative to the 95th percentile, which still includes regular waits for data
+MIN_PAUSE_RATIO = 3  # relative to the 95th percentile, which still includes regular waits for data
 # Rough seconds that the profiler adds to an operator. They only decide whether to warn.
 OPERATOR_COST = 2e-6
 DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
@@ -70,7 +69,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         raise make_error(DataError, "E0805", message, help=help)
     if facts.get("device") == "cuda":
         times = _remove_lasting_overhead(times, facts.get("steps_before_profile", len(times)))
-    is_pause = times > MIN_PAUSE * np.quantile(times, 0.95, method="lower")
+    is_pause = times > MIN_PAUSE_RATIO * np.quantile(times, 0.95, method="lower")
     usual = times[~is_pause]
     samples, tokens, filling = _count_full_step(counts[~is_pause])
     recording = Recording(
@@ -112,19 +111,14 @@ def _add_pauses(recording: Recording, times: Floats, numbers: Ints, is_pause: Fl
         regular = excess > excess.max() / 2
         interval = _find_period(numbers, regular) or len(times) / int(regular.sum())
     pause = float(excess[regular].mean() + excess[~regular].sum() * interval / len(times))
-    notes = recording.notes
-    if regular.sum() == 1:
-        message = (
-            f"the pause before step {numbers[regular][0]} was seen only once, but is taken to recur: "
-            "give -p pause_every=N, or -p pause=0s if it does not"
-        )
-        notes += (Caveat(message, "W0801", pause / (pause + interval * recording.times.mean())),)
-    return replace(recording, pause=pause, pause_every=interval, notes=notes)
+    only_pause = int(numbers[regular][0]) if regular.sum() == 1 else None
+    return replace(recording, pause=pause, pause_every=interval, only_pause=only_pause)
 
 
 def _remove_lasting_overhead(times: Floats, profile: int) -> Floats:
     """Undo a jump at the `profile`, since CUDA's tracing library can leave a process slower."""
-    before, after = times[:profile], times[profile : 2 * profile]
+    before = times[:profile]
+    after = times[profile : 2 * profile]
     if len(after) and np.median(after) > np.quantile(before, 0.75):
         return np.append(before, times[profile:] * np.median(before) / np.median(after))
     return times
@@ -153,7 +147,8 @@ def _warn_incomplete(folder: Path, facts: Mapping[str, object]) -> Iterator[str]
 def _warn_level(times: Floats, numbers: Ints) -> Iterator[Caveat]:
     change = find_level_change(times)
     if change and len(times) - change >= FEW_STEPS:
-        before, after = times[:change].mean(), times[change:].mean()
+        before = times[:change].mean()
+        after = times[change:].mean()
         if (effect := abs(after / times.mean() - 1)) > MIN_LEVEL_EFFECT:
             message = (
                 f"steps take {quantity(before, TIME, 3)} at first and {quantity(after, TIME, 3)} from "
@@ -188,7 +183,8 @@ def _complete_old_recording(job: Profile, trace: Trace) -> Recording:
     gaps = np.diff([step.number for step in job.runs[0]])
     calls = int(np.median(gaps)) if len(gaps) else 1  # It ended a step with each optimizer call.
     if calls > 1 and recording.step_time and recording.source:
-        step_time, pause_every = calls * recording.step_time, recording.pause_every / calls
+        step_time = calls * recording.step_time
+        pause_every = recording.pause_every / calls
         recording = replace(
             recording, step_time=step_time, pause_every=pause_every, times=np.zeros(0)
         )
@@ -255,7 +251,7 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
 
 def _remove_overhead(job: Profile, step_time: float) -> Profile:
     """Scale the local work so that steps take `step_time`. The network stays as measured."""
-    blocked = float(np.mean([step.duration - step.local for step in job.steps]))
+    blocked = job.blocked_time
     ratio = step_time / job.step_time
     factor = (step_time - blocked) / (job.step_time - blocked)
     wait_factor = 1.0

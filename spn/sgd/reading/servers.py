@@ -198,7 +198,8 @@ def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) ->
 
 def _time_after_push(step: Step, rate: float, size: float) -> float:
     """Return how long a worker was blocked between its gradients and new parameters."""
-    pushes, pulls = step.sends, step.receives
+    pushes = step.sends
+    pulls = step.receives
     if not (pushes and pulls and step.blocked):
         return 0.0
     arrival = 0.0

@@ -20,7 +20,8 @@ MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correla
 
 def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], list[Note]]:
     """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
-    runs, first = table.runs, table.runs[0]
+    runs = table.runs
+    first = table.runs[0]
     times = first.compute + first.update
     warnings = check_level(times, np.arange(first.skipped + len(times)) + 1) if len(times) else []
     if not warnings and is_smoothed(times * NS):
@@ -87,7 +88,8 @@ def _find_offset(run: Run, first: Run) -> int:
     def correlate(offset: int) -> float:
         """Return the correlation in standard errors, at most the square root of the steps."""
         _, i, k = np.intersect1d(run.number - offset, first.number, return_indices=True)
-        x, y = (run.compute + run.update)[i], (first.compute + first.update)[k]
+        x = (run.compute + run.update)[i]
+        y = (first.compute + first.update)[k]
         varies = len(i) and np.ptp(x) and np.ptp(y)
         return float(np.corrcoef(x, y)[0, 1] * np.sqrt(len(i))) if varies else 0.0
 
