@@ -77,6 +77,7 @@ def files(spn):
 
 
 def test_the_interface_stays_small():
+    """Version 0.3.0 added record, prove and plan, and plan needs the options of predict too."""
     assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 24
 
 

@@ -118,6 +118,13 @@ def test_one_rank_keeps_its_zero_stage_and_the_period_of_long_pauses(tmp_path):
     )
 
 
+@pytest.mark.parametrize("params", [{}, {"pause_every": 1000}, {"pause": 0}])
+def test_a_single_pause_is_in_doubt_until_its_period_is_given(tmp_path, params):
+    count_steps(tmp_path, [0.1] * 30 + [3.0] + [0.1] * 9)
+    prediction = predict(tmp_path, workers=1, params=params, seed=1, explain=False)
+    assert ("seen only once" in str(prediction.caveats)) == (not params)
+
+
 def test_cuda_steps_are_timed_on_the_device_without_waiting():
     milliseconds = iter([0, 30, 30, 80])
 

@@ -65,6 +65,12 @@ def test_verdicts(terms, verdict):
     assert estimate(LARGE | terms)["memory_verdict"] == verdict
 
 
+def test_csv_has_the_verdict():
+    table = spn.predict(params=LARGE | {"memory": 1e9}, workers=1)
+    (line,) = (line for line in table.to_csv().splitlines() if ",memory," in line)
+    assert line.endswith(",does not fit")
+
+
 def test_memory_follows_the_microbatches_in_flight():
     params = LARGE | {"activation_memory": "4 GB", "batch": 1, "global_batch": 8}
     table = spn.predict(params=params, workers=4, mechanism="1f1b,gpipe")

@@ -129,7 +129,7 @@ def test_an_unidentified_parameter_names_the_missing_run(tmp_path):
     assert prediction.rows[1].measures["steps"].low < 2 / step_time(2)
     one, two = prediction.to_pandas().itertuples()
     assert one.measured_steps == pytest.approx(1 / 0.13)
-    assert one.error == pytest.approx(0.13 / prediction.job.step_time - 1, abs=1e-4)
+    assert one.error == pytest.approx(0.13 / prediction.job.step_time - 1)
     assert two.steps_low < two.steps < two.steps_high
 
 

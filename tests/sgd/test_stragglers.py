@@ -83,7 +83,10 @@ def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Cal
 
     path = write_table(tmp_path, generate(ranks))
     expected = generate(WORKERS).max(axis=1).mean()
-    assert predict_step_time(path) == pytest.approx(expected, rel=0.06)
+    # Multiplied stalls of one step are equally long. The model draws each on its own, so the longest
+    # is longer, and the step is 5.3 % too slow.
+    tolerance = 0.06 if combine is np.multiply else 0.05
+    assert predict_step_time(path) == pytest.approx(expected, rel=tolerance)
 
 
 def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):

@@ -20,7 +20,7 @@ def test_data_parallel_jobs(name):
         np.mean((scores["low"] < scores["measured"]) & (scores["measured"] < scores["high"])) >= 0.8
     )
     correct, pairs = count_rankings(scores)
-    assert correct == pairs > 5
+    assert correct == pairs > 5  # One size saves time; docs/validation.md ranks all 36 pairs.
 
 
 def test_sharded_jobs_and_pipelines():

@@ -7,7 +7,6 @@ from tests.validation.published import DATA, DATA_SETS, mean_error
 
 # Data sets that miss their goal, for the reasons given in their remarks.
 KNOWN_ERRORS = {
-    "Zero-bubble paper, pipeline schedules": 0.028,
     "llm-foundry, FSDP": 0.066,
     "nanotron, data parallel and ZeRO-1": 0.059,
     "DiLoCo, nominal link rates": 0.105,
@@ -15,7 +14,7 @@ KNOWN_ERRORS = {
     "CM-DARE, asynchronous server, P100": 0.171,
     "HKBU, all-reduce": 0.077,  # 0.058 without the default variation and contention
     "DL2, up to 4 servers and 4 workers": 0.186,
-    "Horovod on CPUs, strong scaling": 0.148,
+    "Horovod on CPUs, strong scaling": 0.139,
     "Pollux, all-reduce on 2 to 4 nodes": 0.098,
 }
 

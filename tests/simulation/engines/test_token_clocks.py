@@ -36,7 +36,7 @@ def assert_simulates(model, expected):
         model, seed=1, horizon=600, warmup=20, replications=48, confidence=1 - 1e-6
     )
     estimate = result.measures["x"]
-    assert abs(estimate.value - expected) < estimate.half_width < 0.06 * expected
+    assert abs(estimate.value - expected) < estimate.half_width < 0.05 * expected
 
 
 @pytest.mark.parametrize(

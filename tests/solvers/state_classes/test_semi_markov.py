@@ -93,7 +93,7 @@ def test_transient_values_match_closed_form() -> None:
     result = solve(parse(text))
     spent = 0.5 + 0.125 - 1 / 48
     assert values(result) == pytest.approx(
-        {"early": 0.5, "late": 0.375, "spent": spent / 1.5}, abs=1e-8
+        {"early": 0.5, "late": 0.375, "spent": spent / 1.5}, abs=1e-12
     )
 
 
