@@ -13,6 +13,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core.formatting import count
+from spn.core.net.model import Roles, Timed, Transition
 from spn.core.result_table import Row
 from spn.sgd.job.profile import Profile
 from spn.sgd.model.configuration import Configuration
@@ -28,7 +29,16 @@ from spn.viz.document import Prose, Section
 SHOWN_STEPS = 3
 SHOWN_RANKS = 8
 Lanes = dict[tuple[int, str], list[list[float]]]  # starts and ends in seconds, by rank and activity
-_COLOURS = {"compute": 0, "forward": 5, "backward": 0, "optimizer": 2, "communication": 1}
+_COLOURS = {
+    "compute": 0,
+    "forward": 5,
+    "backward": 0,
+    "optimizer": 2,
+    "communication": 1,
+    "other": 3,
+}
+# The library's transitions that no role or link classifies.
+_COMPUTATIONS = ("operation", "weight_gradient", "lose")
 _BACKGROUND = ("load", "slow_down", "recover")
 _TRANSFERS = ("run", "send", "arrive", "all_reduce", "average", "pull", "push")
 
@@ -221,7 +231,7 @@ def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> 
     model = configuration.load()
     stages = next((int(p.value) for p in model.parameters if p.name == "stages"), 0)
     shown = _select_ranks(range(configuration.workers // configuration.tensor))
-    owners = [_find_lanes(t.name, shown, stages) for t in model.net.transitions]
+    owners = [_find_lanes(t, model.net.roles, shown, stages) for t in model.net.transitions]
     lanes: Lanes = defaultdict(list)
     for fired, start, end in zip(*record_activities(model, 2 * horizon, seed, 10**6), strict=True):
         for key in owners[fired] if end > start else ():
@@ -229,13 +239,26 @@ def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> 
     return lanes
 
 
-def _find_lanes(transition: str, ranks: Sequence[int], stages: int) -> list[tuple[int, str]]:
+def _classify(t: Transition, name: str, roles: Roles) -> str:
+    """Return the activity of a transition, whose `name` has neither its instance nor its indices."""
+    if (isinstance(t, Timed) and t.transfer) or name in _TRANSFERS:
+        return "communication"
+    if t.name in roles.update or t.name in roles.local_update or name == "optimize":
+        return "optimizer"
+    if name in _COLOURS:
+        return name
+    if name == "lose" and not t.name.startswith("worker"):  # contention beside a layer
+        return "forward" if "forward" in t.name else "backward"
+    return "compute" if t.name in roles.compute or name in _COMPUTATIONS else "other"
+
+
+def _find_lanes(
+    t: Transition, roles: Roles, ranks: Sequence[int], stages: int
+) -> list[tuple[int, str]]:
     """Return the ranks and the activity of a transition such as worker[1].forward[2]."""
+    transition = t.name
     name = transition.rpartition(".")[2].partition("[")[0]
-    activities = dict.fromkeys(_TRANSFERS, "communication") | {"optimize": "optimizer"}
-    activity = name if name in _COLOURS else activities.get(name, "compute")
-    if name == "lose" and not transition.startswith("worker"):  # contention beside a layer
-        activity = "forward" if "forward" in transition else "backward"
+    activity = _classify(t, name, roles)
     indices = [int(index) - 1 for index in re.findall(r"(?<=[\[, ])\d+", transition)]
     if name in _BACKGROUND or transition.startswith("server"):
         return []

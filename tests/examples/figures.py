@@ -1,0 +1,60 @@
+"""Redraw docs/images with ``python -m tests.examples.figures [PAGE.md ...]``.
+
+A picture that a page's commands write is taken from those commands, so that the two agree.
+``python -m tests.validation architectures`` draws papers.svg, and editor.png is a screenshot.
+"""
+
+import re
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+import spn
+from spn.viz.plot import Plot
+from spn.viz.prediction import list_sections
+from tests.test_readme import DOCUMENTS, ROOT, RUN, Runner, blocks
+
+FOLDER = ROOT / "docs/images"
+
+
+def draw_library():
+    for name in ("1f1b", "async_ps", "backup_workers", "fsdp", "local_sgd", "ssp", "sync_ps"):
+        spn.draw(f"sgd/{name}.spn", FOLDER / f"{name}.svg")
+    spn.draw(spn.load("sgd/all_reduce.spn", layers=2), FOLDER / "all_reduce.svg")
+    spn.draw("sgd/ssp.spn", FOLDER / "ssp_gantt.svg", gantt=True)
+    spn.draw("rl/paced.spn", FOLDER / "paced.svg")
+    readme = blocks((ROOT / "README.md").read_text(encoding="utf-8"))
+    text = next(block.text for block in readme if block.language == "spn")
+    spn.draw(spn.parse(text, name="server", base=ROOT), FOLDER / "server.svg")
+
+
+def draw_timeline():
+    ranks = sorted(ROOT.glob("tests/data/traces/torch_gloo/ddp_small_w2_r*"))
+    prediction = spn.predict(ranks, workers=2, seed=1, explain=False)
+    (section,) = list_sections(prediction)
+    Plot(section.blocks[1:2]).save(FOLDER / "timeline.svg")
+
+
+def run_page(page):
+    """Run the blocks of a page until they have written its pictures."""
+    text = page.read_text(encoding="utf-8")
+    runnable = [block for block in blocks(text) if block.language in RUN and not block.not_run]
+    written = re.findall(r"\w+\.svg", "".join(block.text for block in runnable))
+    missing = set(re.findall(r"images/(\w+\.svg)", text)).intersection(written)
+    if not missing:
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        runner = Runner(Path(folder))
+        while not all(Path(folder, name).exists() for name in missing):
+            runner.run(runnable.pop(0))
+        for name in missing:
+            shutil.copy(Path(folder, name), FOLDER)
+
+
+if __name__ == "__main__":
+    for document in map(Path, sys.argv[1:] or DOCUMENTS):
+        run_page(document)
+    if not sys.argv[1:]:
+        draw_library()
+        draw_timeline()
