@@ -259,3 +259,28 @@ def test_a_tight_plan_is_the_last_resort(deadline, mechanism, verdict):
     params = LARGE | {"batch": 1, "samples": 800, "activation_memory": 1e9, "memory": 50e9}
     best = plan(params, deadline=deadline, workers=8, mechanism="zero1,fsdp")["best"]
     assert (best["mechanism"], best["memory_verdict"]) == (mechanism, verdict)
+
+
+@pytest.mark.slow
+def test_a_plan_reads_measured_runs_as_a_prediction_does():
+    """The recording has two passes, whereas a plan with its global batch on two workers has one."""
+    recording = TRACES / "recording"
+    run = {2: 1.5 * predict({}, recording, workers=1)["step_time"][0]}
+    results = (
+        predict({}, recording, workers=2, measured=run).to_dict(),
+        plan({"samples": 1000}, recording, deadline=1e6, workers=2, measured=run),
+    )
+    rates = [a["value"] for x in results for a in x["assumptions"] if a["name"] == "bandwidth"]
+    assert rates[1] == pytest.approx(rates[0], rel=0.02)
+
+    with pytest.raises(SpnError, match="reconciled with the trace at accumulation=16"):
+        plan({"samples": 1000, "global_batch": 256}, recording, deadline=1e6, measured=run)
+
+
+@pytest.mark.slow
+def test_a_recorded_run_keeps_its_passes_beside_a_global_batch():
+    recording = TRACES / "recording"
+    alone, fitted = (
+        predict({"global_batch": 64}, recording, workers=1, measured=x) for x in (None, recording)
+    )
+    assert fitted["step_time"] == pytest.approx(alone["step_time"], rel=0.05)

@@ -38,7 +38,7 @@ from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.breakdown import break_down
 from spn.sgd.prediction.frameworks import describe_launch
 from spn.sgd.prediction.intervals import summarise_result
-from spn.sgd.prediction.measured import Run, read_runs
+from spn.sgd.prediction.measured import Run, find_changed_passes, read_runs
 from spn.sgd.prediction.priors import Prior
 from spn.sgd.prediction.result import Assumption, format_quantity
 from spn.sgd.prediction.run import (
@@ -288,9 +288,7 @@ def _list_all_candidates(
         first = next(iter(variants.values()))
         searched = mechanisms or choose_mechanisms(first)
         counts = list(_list_batches(first, reference, workers)) or [first.tensor]
-        basis = _fit_profile(
-            first, searched, counts, with_unknowns(first, params), measured, context
-        )
+        basis = _fit_profile(first, searched, counts, params, measured, context)
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
             cluster = inputs.cluster
@@ -342,10 +340,11 @@ def _fit_profile(
     inputs: Inputs,
     mechanisms: list[Mechanism],
     counts: list[int],
-    params: Mapping[str, Setting],
+    given: Mapping[str, Setting],
     measured: Measured | None,
     context: Context,
 ) -> Basis:
+    params = with_unknowns(inputs, given)
     for mechanism in mechanisms:
         is_usable = "accumulation" in mechanism.parameters
         require(is_usable, "a mechanism in a plan", "built on library/workload.spn", mechanism.name)
@@ -359,7 +358,13 @@ def _fit_profile(
     runs: list[Run] = []
     warnings: list[str] = []
     if measured is not None:
-        runs, warnings = read_runs(measured, [default], request.list_declared(mechanisms), inputs)
+        declared = request.list_declared(mechanisms)
+        if "global_batch" in given:
+            runs, warnings = read_runs(measured, [default], declared, inputs)
+        else:  # Only the plans keep the recorded global batch. The runs are read as in a prediction.
+            requested = inputs.with_terms(global_batch=None)
+            runs, warnings = read_runs(measured, [default], declared, requested)
+            runs = [_keep_recorded_passes(run, inputs) for run in runs]
         warnings += _warn_impossible_runs(inputs, runs)
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
     warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
@@ -367,6 +372,13 @@ def _fit_profile(
     return fit_basis(
         inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, [*warnings], context
     )
+
+
+def _keep_recorded_passes(run: Run, inputs: Inputs) -> Run:
+    if inputs.terms.global_batch is None or not find_changed_passes(run.plan, inputs):
+        return run
+    recorded = {"accumulation": inputs.get_count("accumulation")}
+    return replace(run, plan=run.plan.with_params(recorded))
 
 
 def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
@@ -539,8 +551,8 @@ def _advise_growth(largest: Candidate) -> str:
     passes = round(inputs.terms.global_batch / inputs.batch)
     if largest.values["accumulation"] == 1:
         return (
-            "More need a larger global batch: give -p global_batch=N, or -p accumulation=1 to let "
-            "it grow"
+            "More need a larger global batch: give -p global_batch=N, or -p "
+            f"accumulation={inputs.get_count('accumulation')} to let it grow"
         )
     return (
         f"More must fill whole nodes and divide the {passes:,} passes of a step: change --workers "

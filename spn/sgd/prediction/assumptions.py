@@ -331,6 +331,10 @@ def _structural_assumptions(
             "measured",
             "of collectives beyond transfer time; kept constant",
         )
+    accumulates = inputs.get_count("accumulation") > 1 or inputs.terms.global_batch
+    if accumulates and job.workers == 1 and Trait.BUCKETS in configuration.requested.traits:
+        note = "only the last pass exchanges gradients; a recording of two workers would show it"
+        yield Assumption("no_sync()", "true", "true", "assumed", note)
     other = float(np.mean([time_other_collectives(step, job) for step in job.steps]))
     if other > NEGLIGIBLE * job.step_time and not configuration.follows_schedule:
         yield Assumption(

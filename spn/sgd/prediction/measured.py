@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.formatting import count
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
@@ -73,6 +74,7 @@ class Run:
     value: float
     is_comparable: bool = True  # whether the prediction has the same parameter values
     work: float = 1.0  # of a pass, relative to the predicted one
+    assumed_passes: int | None = None  # per step, if the request gives it others than the trace has
 
     @property
     def step_time(self) -> float:
@@ -138,6 +140,7 @@ def read_runs(
     warnings: list[str] = []
     repeats = defaultdict(list)
     skipped = set()
+    assumed = {}
     for source in _read_recordings(measured, inputs.job):
         for where, row in _list_rows(source, parameters, inputs, warnings):
             name = canonical_name(str(row.get("mechanism", mechanisms[0])))
@@ -148,6 +151,8 @@ def read_runs(
             params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
             plan = Plan(mechanism, _read_workers(where, row), params)
             repeats[plan].append(_read_rate(where, row, plan, inputs))
+            if not isinstance(source, Profile):
+                assumed[plan] = find_changed_passes(plan, inputs)
     if not repeats:
         others = f", only of {', '.join(sorted(skipped))}" if skipped else ""
         raise _error("there", f"is no measured run of {', '.join(map(str, mechanisms))}{others}")
@@ -158,10 +163,40 @@ def read_runs(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
             "in a column such as bucket"
         )
-    runs = [Run(p, float(np.mean(x)), work=_compare_work(p, inputs)) for p, x in repeats.items()]
+    runs = [
+        Run(p, float(np.mean(x)), work=_compare_work(p, inputs), assumed_passes=assumed.get(p))
+        for p, x in repeats.items()
+    ]
     if any(run.work != 1 for run in runs):
         warnings.append("runs with another batch are taken to compute in proportion to it")
     return runs, warnings
+
+
+def find_changed_passes(plan: Plan, inputs: Inputs) -> int | None:
+    """Return the passes per step that the request gives to a run, unless the trace has as many."""
+    job = inputs.job
+    if job is None or job.logged_workers or "accumulation" in dict(plan.params):
+        return None
+    request = inputs.with_params(dict(plan.params)).specialise(plan.mechanism, plan.workers)
+    passes = request.get_count("accumulation")
+    return None if passes == job.settings["accumulation"] else passes
+
+
+def check_passes(runs: Sequence[Run], job: Profile, *, are_explained: bool) -> Iterator[str]:
+    """Say that the runs are not taken for the traced job. Raise DataError if they then make no sense."""
+    run = next((run for run in runs if run.assumed_passes), None)
+    if run is None:
+        return
+    recorded = job.settings["accumulation"]
+    where = f"the run with {count(run.workers, 'worker')}"
+    setting = f"accumulation={run.assumed_passes}, which follows from the request"
+    help = (
+        f"if it had the recorded {recorded}, give --measured a CSV file with the columns workers, "
+        "step_time and accumulation"
+    )
+    if not are_explained:
+        raise _error(where, f"cannot be reconciled with the trace at {setting}", help)
+    yield f"{where} is taken to have had {setting}: {help}"
 
 
 def separate_recordings(
@@ -266,9 +301,10 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
     workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
     row["mechanism"] = job.mechanism
+    requested = inputs.specialise(find_mechanism(job.mechanism), workers).params
     for name in ("accumulation", "compression", "period"):
         usual = modelled.settings.get(name, 1) if modelled else 1
-        if job.settings.get(name, 1) != inputs.params.get(name, usual):
+        if job.settings.get(name, 1) != requested.get(name, usual):
             row[name] = job.settings.get(name, 1)
     if modelled:
         row |= _undo_changes(job, modelled, inputs)

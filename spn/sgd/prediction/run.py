@@ -42,7 +42,7 @@ from spn.sgd.prediction.assumptions import list_assumptions
 from spn.sgd.prediction.breakdown import explain_prediction
 from spn.sgd.prediction.caveats import find_caveats
 from spn.sgd.prediction.fitting import Posterior, Tuning, find_logged_run, fit_runs
-from spn.sgd.prediction.measured import Run, read_runs, separate_recordings
+from spn.sgd.prediction.measured import Run, check_passes, read_runs, separate_recordings
 from spn.sgd.prediction.priors import ALL, list_priors
 from spn.sgd.prediction.replay import Count, Replay, check_count, configure_traced, replay_job
 from spn.sgd.prediction.result import (
@@ -375,6 +375,8 @@ def fit_basis(
         warnings.append(Caveat(check.disagreement, "W0801"))
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
     posterior = fit_runs(inputs, runs, priors, context)
+    if inputs.job:
+        warnings += check_passes(runs, inputs.job, are_explained=not posterior.warnings)
     return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings, check)
 
 
