@@ -29,6 +29,7 @@ from spn.lang.replicas import (
     create_label,
 )
 from spn.lang.scope import EvaluationError, Report
+from spn.lang.syntax import ast
 
 SMALL_NET = 2000  # nodes; a user's net up to this size is written out to check all its replicas
 
@@ -74,10 +75,25 @@ def _pause_collection() -> Iterator[None]:
 
 def fold_model(source: Instantiation) -> tuple[Builder, Model] | None:
     """Build the folded model, or return None if no range has interchangeable members."""
-    for plan in source.template.plans:
+    for plan in select_plans(source):
         with suppress(NotSymmetricError, EvaluationError, ModelTooLargeError):
             return _fold_ranges(source, _create_partition(source, plan))
     return None
+
+
+def select_plans(source: Instantiation) -> Iterator[Plan]:
+    """Yield the ways to fold a file. If 8 workers differ, their 2 servers are not the replicas."""
+    for plan in source.template.plans:
+        size = measure_range(source, plan.ranges[0])
+        if plan.rival is None or size > measure_range(source, plan.rival):
+            yield plan
+
+
+def measure_range(source: Instantiation, written: ast.Range) -> int:
+    """Return the length of a range with the model's own values; 0 if it depends on an index."""
+    with suppress(EvaluationError):
+        return len(Evaluator(Report()).bounds(written, source.frame))
+    return 0
 
 
 def _create_partition(source: Instantiation, plan: Plan) -> Partition:

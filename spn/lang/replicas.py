@@ -41,11 +41,14 @@ class Plan(NamedTuple):
     members : Range or None
         If the first range counts groups, one that counts the members of all groups in turn. Only
         proofs need this: at a given size, each group becomes a class of members.
+    rival : Range or None
+        A range that is looped over together with the first, and is tried before it.
     """
 
     ranges: tuple[ast.Range, ...]
     parts: tuple[ast.Range, ...] = ()
     members: ast.Range | None = None
+    rival: ast.Range | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,10 +221,11 @@ def list_plans(statements: Sequence[ast.Statement]) -> list[Plan]:
     others = tuple(r for r in outermost[1:] if r.high.span.text not in inner)
     # A range that is also spelled from another start, as in 2..n, is a sequence.
     spellings = Counter(r.high.span.text for r in candidates)
-    inner.update(end for end, count in spellings.items() if count > 1)
-    arrays = [r for r in candidates[1:] if r.high.span.text not in inner]
+    sequences = {end for end, count in spellings.items() if count > 1}
+    arrays = [r for r in candidates[1:] if r.high.span.text not in inner | sequences]
     plans = [Plan((first, *arrays))] if arrays else []
-    plans += [Plan((r,)) for r in candidates[:MAX_CANDIDATES]]
+    for r in candidates[:MAX_CANDIDATES]:
+        plans.append(Plan((r,), rival=first if r.high.span.text in inner else None))
     if others:
         plans.append(Plan((first,), parts=others))
     for other in others[:MAX_CANDIDATES]:

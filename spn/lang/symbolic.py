@@ -67,7 +67,8 @@ from spn.core.source import Span
 from spn.lang.arithmetic import to_scalar
 from spn.lang.build import Builder, Instantiation
 from spn.lang.compose import arguments_of
-from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, ModelTooLargeError, Value
+from spn.lang.elaborate import measure_range, select_plans
+from spn.lang.evaluate import Frame, InvalidValueError, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring
 from spn.lang.lower import Lowering
 from spn.lang.names import Names
@@ -217,24 +218,17 @@ def build_case(
 
 def _list_plans(source: Instantiation, *, has_symbols: bool) -> list[Plan]:
     """Add plans for a few large groups, in which the j-th members of all groups form a replica."""
-    plans = [*source.template.plans, Plan(())]
+    plans = [*select_plans(source), Plan(())]
     statements = source.template.home.valid
     if has_symbols:
         return list(dict.fromkeys([*plans, *(Plan((r,)) for r in list_ranges(statements))]))
     for s in statements:
         match s:
             case ast.Use(index=(ast.Range() as groups, ast.Range() as members)):
-                shorter = max(_measure_range(source, groups), FEW_REPLICAS)
-                if _measure_range(source, members) > shorter:
+                shorter = max(measure_range(source, groups), FEW_REPLICAS)
+                if measure_range(source, members) > shorter:
                     return [Plan((members,)), *plans]
     return plans
-
-
-def _measure_range(source: Instantiation, written: ast.Range) -> int:
-    """Return the length of a range with the model's own values; 0 if it depends on an index."""
-    with suppress(EvaluationError):
-        return len(Evaluator(Report()).bounds(written, source.frame))
-    return 0
 
 
 def _follow_plan(
@@ -242,8 +236,8 @@ def _follow_plan(
 ) -> SymbolicBuilder:
     group_size = 0
     if plan.members:  # `SymbolicEvaluator.members` checks this guess for all values.
-        groups = _measure_range(source, plan.ranges[0])
-        group_size, rest = divmod(_measure_range(source, plan.members), max(1, groups))
+        groups = measure_range(source, plan.ranges[0])
+        group_size, rest = divmod(measure_range(source, plan.members), max(1, groups))
         if rest:
             raise NotSymmetricError
     cuts: list[_CutError] = []

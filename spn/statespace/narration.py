@@ -11,6 +11,7 @@ from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.model import INPUT, NEEDS, OUTPUT, ArcKind, Marking, Net, transition_index
+from spn.statespace.staleness import EXCESS
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
@@ -27,6 +28,8 @@ def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> 
         state = "nothing can fire" if is_dead else "training is stalled"
         return [*lines, f"{when} {state}.", *_abridge(waits, MAX_LINES)]
     places = {q for c in p.conditions for q in _find_culprits(net, c, marking)} or tokens
+    if EXCESS in places:  # The user's net has no such place.
+        return [*lines, f"{when} a gradient has a staleness of {tokens.get(EXCESS, 0)}."]
     counts = [f"#{place} = {tokens.get(place, 0)}" for place in sorted(places)]
     return [*lines, f"{when} {', '.join(_abridge(counts, MAX_NAMES)) or 'all places are empty'}."]
 
@@ -53,6 +56,7 @@ def _describe_run(net: Net, firings: Sequence[str]) -> Iterator[str]:
     tally = defaultdict[tuple[int, int], list[str]](list)
     for name, count in Counter(shown).items():
         tally[_find_replica(name), count].append(name)
+    yield "In total, but not in this order (-v lists the run):"
     for (_, count), names in sorted(tally.items()):
         times = "once" if count == 1 else f"{count:,} times"
         yield f"{times}: {', '.join(_abridge(names, MAX_NAMES))}"

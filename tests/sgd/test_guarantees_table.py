@@ -159,3 +159,21 @@ def test_renaming_changes_no_verdict(name, tmp_path):
     assert renamed.size_parameter == "my_workers"
     cells = [cell.replace("my_", "") for cell in compare(renamed).values()]
     assert cells == list(get_cells(name).values())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shards", [1, 2])
+def test_workers_that_take_turns_see_one_update_of_each_other_worker(tmp_path, shards):
+    """Round-robin synchronous parallel (Chen, Wang and Li, INFOCOM 2019)."""
+    file = tmp_path / "turns.spn"
+    file.write_text("""
+        import "library/server.spn"
+        use Server server(needed = 1)
+        for i in 1..workers {
+          place turn[i] = if(i == 1, 1, 0), waiting[i]
+          immediate accept[i] : received[i], turn[i], server.slot -> waiting[i], server.filled
+          immediate release[i] : waiting[i], server.reply -> worker[i].idle, turn[i mod workers + 1]
+        }
+    """)
+    model = spn.load(file, workers=3, shards=shards)
+    assert spn.solve(model, seed=1)["staleness"] == pytest.approx(2)

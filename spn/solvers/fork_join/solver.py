@@ -17,6 +17,7 @@ from fractions import Fraction
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of
+from spn.core.formatting import join_names
 from spn.core.measure import (
     FiringRate,
     LinkRate,
@@ -165,11 +166,11 @@ class Round:
 def evaluate_measures(model: Model, totals: Round, phases: Sequence[Phase]) -> dict[str, Estimate]:
     """Evaluate the measures from the totals of one cycle."""
     if not totals.seconds > 0:
-        span = next((t.span for t in model.net.transitions), None)
-        help = "give one of the transitions in the round a delay above 0"
-        raise make_error(
-            AnalysisError, "E0701", "a fork-join round takes no time", span=span, help=help
-        )
+        fired = [t for t in model.net.transitions if totals.firings.get(t.name)]
+        message = f"the round of {join_names([t.name for t in fired])} takes no time"
+        span = next((t.span for t in fired), None)
+        help = "give one of these transitions a delay above 0"
+        raise make_error(AnalysisError, "E0701", message, span=span, help=help)
     rewards = {
         p: _value(p, totals, phases)
         for m in model.measures
