@@ -273,7 +273,8 @@ class ResultTable(Tabular):
         self, names: Sequence[str], points: Sequence[Coordinates]
     ) -> Iterator[tuple[Column, list[str]]]:
         for name in names:
-            align = Align.LEFT if isinstance(points[0].get(name), str) else Align.POINT
+            is_numeric = all(isinstance(point.get(name), int | float | None) for point in points)
+            align = Align.POINT if is_numeric else Align.LEFT
             cells = [self.format_coordinate(name, point.get(name)) for point in points]
             yield Column(label_with_unit(name, self.unit(name)[0]), align), cells
 

@@ -146,14 +146,18 @@ def tooltips(chart: Chart) -> list[dict[str, Any]]:
 def _cells(s: Series) -> list[str]:
     if s.kind == "band":
         return [f"{number(a, 4)} to {number(b, 4)}" for a, b in zip(s.low, s.high, strict=True)]
-    return [
-        _cell(y, (s.high[i] - s.low[i]) / 2 if s.estimated(i) else None) for i, y in enumerate(s.y)
-    ]
+    return [_format_point(s, i) for i in range(len(s.y))]
 
 
-def _cell(y: float, half_width: float | None) -> str:
-    value_text, width = estimate(y, half_width, 5)
-    return f"{value_text} ± {width}" if width else value_text
+def _format_point(s: Series, i: int) -> str:
+    if not s.estimated(i):
+        return estimate(s.y[i], None, 5)[0]
+    half_width = (s.high[i] - s.low[i]) / 2
+    value, width = estimate(s.y[i], half_width, 5)
+    if not math.isclose(s.high[i] - s.y[i], half_width, rel_tol=0.01):
+        low, high = (estimate(end[i], half_width, 5)[0] for end in (s.low, s.high))
+        return f"{value} ({low} to {high})"
+    return f"{value} ± {width}" if width else value
 
 
 def subsample_indices(count: int, limit: int) -> Sequence[int]:

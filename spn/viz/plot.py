@@ -101,7 +101,8 @@ def plot(
 ) -> Plot:
     """Plot measures against a coordinate, with one line per combination of the others.
 
-    Intervals are drawn as bands, and failed points as crosses on the axis. A coordinate that is
+    Exact values have filled markers, and estimates hollow ones with a band for their interval. Points
+    that failed or have no finite interval are crosses on the axis. A coordinate that is
     not numeric gives a bar chart. Without `x`, `y` and `measured`, a prediction or a plan gives the
     chart that its command writes. The axes use the display units of the printed table.
 
@@ -202,7 +203,7 @@ def table_charts(
     numeric = [
         n
         for n in table.coordinates
-        if not any(isinstance(r.coordinates.get(n), str) for r in table.rows if r.result)
+        if all(isinstance(r.coordinates.get(n), int | float | None) for r in table.rows if r.result)
     ]
     candidates = table.varying or table.coordinates or [""]
     axis = x or table.x or next((name for name in candidates if name in numeric), candidates[-1])
@@ -249,7 +250,11 @@ def _groups(table: ResultTable, x: str) -> Iterator[tuple[str, list[Row]]]:
 def _estimate_series(
     name: str, x: Iterable[float], rows: Sequence[Row], y: str, factor: float
 ) -> Series:
-    estimates = [row.measures.get(y, Estimate(value=math.nan)).scaled(1 / factor) for row in rows]
+    missing = Estimate(value=math.nan)
+    estimates = [row.measures.get(y, missing).scaled(1 / factor) for row in rows]
+    # The value of an overloaded queue only says how long it was simulated, and dwarfs the others.
+    if any(e.half_width != math.inf for e in estimates):
+        estimates = [missing if e.half_width == math.inf else e for e in estimates]
     ends = [(e.low, e.high) if e.cells()[1] else (math.nan, math.nan) for e in estimates]
     low, high = zip(*ends, strict=True)
     return Series(name=name, x=tuple(x), y=tuple(e.value for e in estimates), low=low, high=high)
@@ -287,6 +292,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
             )
     xs = sorted({v for s in series for v in s.x}) or [0.0]
     ys = [v for s in series for v in s.y if math.isfinite(v)] or [0.0]
+    has_gaps = any(math.isnan(v) for s in series for v in s.y)
     is_geometric = 0 < LOG_SCALE_RATIO * xs[0] < xs[-1] and xs[len(xs) // 2] <= xs[-1] / 4
     log_y = is_geometric and 0 < LOG_SCALE_RATIO * min(ys) < 2 * max(ys)
     return Chart(
@@ -300,9 +306,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
             low=None if log_y or min(ys) < 0 else 0.0,
         ),
         series=tuple(series),
-        note="Crosses on the axis mark failed points."
-        if any(row.error for row in table.rows)
-        else "",
+        note="Crosses on the axis mark failed points." if has_gaps else "",
     )
 
 

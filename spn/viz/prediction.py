@@ -86,7 +86,9 @@ def _scaling_chart(prediction: Prediction) -> Chart:
     curves = defaultdict(list)
     for row in rows:
         label = prediction.label({n: v for n, v in row.coordinates.items() if n in names})
-        curves[label or "fastest plan"].append(row)
+        if isinstance(prediction, Recommendation):
+            label = f"fastest plan on {label}" if label else "fastest plan"
+        curves[label].append(row)
     runs = {(r.mechanism, r.workers): r.value for r, _ in prediction.runs if r.is_comparable}
     series = []
     for colour, (name, curve) in enumerate(curves.items()):
@@ -145,12 +147,15 @@ def _front_chart(plans: Recommendation) -> Chart:
     front = locate("front", plans.front)
     label = describe_plan(plans.nearest).partition(", ")[0]
     series = [front, replace(locate(label, [plans.nearest]), kind="measured")]
-    if (deadline := plans.goal.deadline / seconds) < math.inf:
-        series.append(
-            Series(name="deadline", x=(deadline, deadline), y=(0, max(front.high)), kind="ideal")
-        )
-    if (budget := plans.goal.budget) < math.inf:
-        series.append(Series(name="budget", x=front.x, y=(budget,) * len(front.x), kind="ideal"))
+    deadline = plans.goal.deadline / seconds
+    budget = plans.goal.budget
+    times = list(filter(math.isfinite, (*front.x, deadline)))
+    top = max(filter(math.isfinite, (*front.high, budget)))
+    if deadline < math.inf:
+        series.append(Series(name="deadline", x=(deadline, deadline), y=(0, top), kind="ideal"))
+    if budget < math.inf:
+        ends = min(times), max(times)
+        series.append(Series(name="budget", x=ends, y=(budget, budget), kind="ideal", colour=2))
     return Chart(
         title="Time against cost, with 90 % intervals",
         x=Axis(title=f"run time [{unit}]", log=True, whole=True),

@@ -31,6 +31,7 @@ MAX_COLUMNS: Final = 3  # charts in a row
 CORNERS: Final = ((5, -4), (-5, 4), (5, 4), (-5, -4), (5, -14), (-5, 14))  # of labels, in points
 GREY: Final = "#999999"
 DASHED: Final = (0, (4, 3))
+MAX_LABEL: Final = 36  # characters in the name of a bar
 _STYLE: Final[dict[str, Any]] = {
     "font.size": 10,
     "axes.spines.top": False,
@@ -87,7 +88,7 @@ def draw_on_axes(axes: Axes, chart: Chart, title: str = "") -> None:
     series = []
     for i, s in enumerate(chart.series):
         colour = i if s.colour is None else s.colour
-        series.append(replace(s, colour=n_earlier + colour))
+        series.append(s if s.kind == "ideal" else replace(s, colour=n_earlier + colour))
     x, y = (replace(axis, low=None, high=None) for axis in (chart.x, chart.y))
     _draw(axes, replace(chart, x=x, y=y, series=tuple(series)))
     if title:
@@ -196,7 +197,8 @@ def _series(axes: Axes, s: Series, i: int) -> None:
     name = _escape_math(s.name) or "_"
     match s.kind:
         case "ideal":
-            axes.plot(s.x, s.y, color=GREY, linestyle=DASHED, linewidth=1, zorder=1, label=name)
+            colour = GREY if s.colour is None else colour
+            axes.plot(s.x, s.y, color=colour, linestyle=DASHED, linewidth=1, zorder=1, label=name)
         case "band":
             axes.fill_between(
                 s.x, s.low, s.high, color=COLOURS[5], alpha=0.25, linewidth=0, label=name
@@ -220,11 +222,13 @@ def _series(axes: Axes, s: Series, i: int) -> None:
                 label=name,
             )
         case _:
-            style = "-"
+            (line,) = axes.plot(s.x, s.y, color=colour, marker=marker, label=name, zorder=2)
             if s.labels:
                 axes.hlines(s.y, s.left, s.right, color=colour, linewidth=1)
-                style = "-" if s.x[1:] else marker  # large, since it often lies on a curve
-            axes.plot(s.x, s.y, style, color=colour, markersize=11, label=name, zorder=2)
+            if s.labels and len(s.x) == 1:
+                line.set(linestyle="", markersize=11)  # large, since it often lies on a curve
+            else:
+                line.set_markevery([])  # This marker is for the legend.
             _markers(axes, s, colour, marker)
 
 
@@ -322,7 +326,7 @@ def _name_bars(axes: Axes, chart: Chart) -> None:
     tick_indices = range(
         0, len(chart.categories), 1 if chart.flat else 1 + len(chart.categories) // 16
     )
-    names = [_escape_math(chart.categories[i]) for i in tick_indices]
+    names = [_escape_math(_shorten_lines(chart.categories[i])) for i in tick_indices]
     if chart.flat:
         axes.set_yticks(list(tick_indices), names)
         axes.invert_yaxis()
@@ -331,6 +335,13 @@ def _name_bars(axes: Axes, chart: Chart) -> None:
     else:
         axes.set_xticks(list(tick_indices), names)
         axes.grid(visible=False, axis="x")
+
+
+def _shorten_lines(label: str) -> str:
+    """Cut the middle out of long lines, since similar names mostly differ at one end."""
+    half = MAX_LABEL // 2
+    lines = [x if len(x) <= MAX_LABEL else f"{x[:half]}…{x[-half:]}" for x in label.split("\n")]
+    return "\n".join(lines)
 
 
 def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
@@ -345,7 +356,12 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
         (axes.xaxis if side == "x" else axes.yaxis).set_major_locator(
             MaxNLocator(integer=True, nbins=9)
         )
-    if axis.low is not None or axis.high is not None:
+    if side == "y" and axis.low is not None and axis.high is None and axes.lines:
+        # A fixed limit would clip the curves that a user adds to the figure.
+        axes.update_datalim([(0, axis.low)], updatex=False)
+        cast(Any, axes.lines[0].sticky_edges.y).append(axis.low)
+        axes.autoscale_view(scalex=False)
+    elif axis.low is not None or axis.high is not None:
         (axes.set_xlim if side == "x" else axes.set_ylim)(axis.low, axis.high)
 
 

@@ -45,7 +45,20 @@ def select_durations(data: Any, name: str | None) -> Selection:
     if name is not None:
         message = f"name selects from a trace or a DataFrame, got {type(data).__name__}"
         raise make_error(DataError, "E0811", message, help="leave it out")
-    return Selection(data)
+    return Selection(data, warnings=_check_series_name(data))
+
+
+def _check_series_name(data: Any) -> tuple[str, ...]:
+    """Warn of a unit in the name of a Series. It is not applied, since ``x_ms / 1000`` keeps its name."""
+    name = getattr(data, "name", None)
+    if not isinstance(name, str) or np.asarray(data).dtype.kind == "m":
+        return ()
+    if parse_column(0, name).scale in (None, 10**9):
+        return ()
+    return (
+        f"the Series {name} is read as seconds; for the unit in its name, pass the DataFrame with "
+        f"name={name!r}",
+    )
 
 
 def _select_column(frame: Any, name: str | None) -> Selection:

@@ -78,7 +78,10 @@ def find_mismatch(
             MAX_DIFFERENCE * estimate,
         )
         if not abs(expected - estimate) <= max(tolerance, negligible * estimate):
-            return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
+            return (
+                f"its expected maximum of {k} draws is {expected:.4g} s, the sample's "
+                f"{estimate:.4g} s"
+            )
     return None
 
 

@@ -176,10 +176,13 @@ class Fit(Tabular):
                 else f"({a.note})"
             )
             rows.append((a.family, *cells, text))
+        title = f"families, the lowest {criterion} first"
+        if not all(math.isnan(a.cross_validated) for a in self.alternatives):
+            title += " (log-lik: cross-validated, per duration)"
         return Table(
             (Column("family"), *(Column(h, Align.POINT) for h in headings), Column("distribution")),
             tuple(rows),
-            f"families, the lowest {criterion} first (log-lik: cross-validated, per duration):",
+            f"{title}:",
         )
 
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
@@ -187,7 +190,7 @@ class Fit(Tabular):
         yield f"Fit: {self.describe()}"
         if self.alternatives:
             yield self.to_table()
-        yield f"{self.reason}; {self._quality()}"
+        yield f"Why {self.family}: {self.reason}"
         yield from (f"warning: {warning}" for warning in self.warnings)
 
     def _quality(self) -> str:

@@ -500,3 +500,9 @@ def test_fit_whose_variance_lies_beyond_the_sample() -> None:
     for sigma, is_beyond in ((0.5, False), (2.0, True)):
         sample = np.random.default_rng(0).permutation(lognorm(sigma).ppf(levels))
         assert ("the fit has a cv of" in str(fit(sample, samples=0).warnings)) == is_beyond
+
+
+def test_a_unit_in_the_name_of_a_series_is_pointed_out() -> None:
+    series = pytest.importorskip("pandas").Series([30, 40, 50, 60, 70], name="service_ms")
+    assert "service_ms is read as seconds" in str(spn.fit(series, "det"))
+    assert "read as seconds" not in str(spn.fit(series.rename("service_s"), "det"))
