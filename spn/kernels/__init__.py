@@ -8,5 +8,6 @@ try:
     from spn.kernels._compiled import *  # noqa: F403
 except ModuleNotFoundError as error:
     raise ImportError(
-        "the kernels of spn are not built for this Python; run `pip install -e .` in the checkout"
+        "spn was imported from a checkout whose kernels are not built for this Python; run "
+        "`pip install -e .` there, or leave that folder to use an installed spn"
     ) from error

@@ -132,22 +132,17 @@ def list_predictions():
 def measure_predictions(trees):
     """Yield table rows with the CPU seconds of each checkout, and this version's peak memory."""
     for label, arguments in list_predictions():
-        # Earlier versions cannot finish most of the large cases.
-        used = [ROOT] if "--max-seconds" in arguments else trees
-        outputs = (run(tree, HERE / "workloads.py", "predict", *arguments)[1] for tree in used)
-        seconds, memory = zip(*map(json.loads, outputs), strict=True)
-        yield [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
-    seconds, memory = json.loads(run(ROOT, HERE / "workloads.py", "search")[1])
-    yield [
-        "`spn plan`, over 1,000 candidates",
-        *format_cells([seconds], len(trees)),
-        f"{memory:.0f}",
-    ]
+        yield measure_workload(label, trees, "predict", *arguments)
+    yield measure_workload("`spn plan`, over 1,000 candidates", trees, "search")
     for names in ("all-reduce", "all-reduce zero1 fsdp 1f1b") if RESNET.exists() else ():
-        output = run(ROOT, HERE / "workloads.py", "configurations", RESNET, *names.split())[1]
-        seconds, memory = json.loads(output)
         label = f"ResNet-50, 1,000 configurations of {names.replace(' ', ', ')}"
-        yield [label, *format_cells([seconds], len(trees)), f"{memory:.0f}"]
+        yield measure_workload(label, trees, "configurations", RESNET, *names.split())
+
+
+def measure_workload(label, trees, *workload):
+    outputs = (run(tree, HERE / "workloads.py", *workload)[1] for tree in trees)
+    seconds, memory = zip(*map(json.loads, outputs), strict=True)
+    return [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
 
 
 def measure_recorder(trees):
@@ -202,7 +197,7 @@ def main():
     lines = [
         "# Benchmarks\n",
         f"Measured on {time.strftime('%Y-%m-%d')}: {os.cpu_count()} {platform.machine()} cores, Python {platform.python_version()}, initial load {os.getloadavg()[0]:.1f}.",
-        "`python -m tests.bench` regenerates this page. Repeated runs can differ by a factor of two.\n",
+        "`python -m tests.bench` regenerates the tables. Repeated runs can differ by a factor of two.\n",
         "## Predictions\n",
         "CPU seconds of `spn predict` on one core, with advice. Unless stated otherwise, the input is the",
         "trace `plain_trace.json.gz` with 2, 4 and 8 workers at 1 Gbit/s. The last column is the peak memory",
@@ -221,7 +216,9 @@ def main():
         measured = measure(trees.values(), Path(folder), not options.no_install)
         rows = ([label, *format_cells(values, len(trees))] for label, *values in measured)
         lines += format_table(["benchmark", *columns], rows)
-    (ROOT / "docs/benchmarks.md").write_text("\n".join(lines) + "\n", encoding="utf-8")
+    page = ROOT / "docs/benchmarks.md"
+    _, heading, reasons = page.read_text(encoding="utf-8").partition("\n## What became slower")
+    page.write_text("\n".join(lines) + "\n" + heading + reasons, encoding="utf-8")
 
 
 if __name__ == "__main__":
