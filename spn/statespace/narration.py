@@ -28,8 +28,8 @@ def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> 
         state = "nothing can fire" if is_dead else "training is stalled"
         return [*lines, f"{when} {state}.", *_abridge(waits, MAX_LINES)]
     places = {q for c in p.conditions for q in _find_culprits(net, c, marking)} or tokens
-    if EXCESS in places:  # The user's net has no such place.
-        return [*lines, f"{when} a gradient has a staleness of {tokens.get(EXCESS, 0)}."]
+    if EXCESS in places:  # an added place, which stops counting above the limit
+        return [*lines, f"{when} a gradient has a staleness of at least {tokens.get(EXCESS, 0)}."]
     counts = [f"#{place} = {tokens.get(place, 0)}" for place in sorted(places)]
     return [*lines, f"{when} {', '.join(_abridge(counts, MAX_NAMES)) or 'all places are empty'}."]
 

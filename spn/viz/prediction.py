@@ -90,6 +90,8 @@ def _scaling_chart(prediction: Prediction) -> Chart:
             label = f"fastest plan on {label}" if label else "fastest plan"
         curves[label].append(row)
     runs = {(r.mechanism, r.workers): r.value for r, _ in prediction.runs if r.is_comparable}
+    if isinstance(prediction, Recommendation):
+        runs.clear()  # The search has chosen other settings than theirs.
     series = []
     for colour, (name, curve) in enumerate(curves.items()):
         workers = [row.coordinates["workers"] for row in curve]

@@ -191,8 +191,8 @@ def check_passes(runs: Sequence[Run], job: Profile, *, are_explained: bool) -> I
     where = f"the run with {count(run.workers, 'worker')}"
     setting = f"accumulation={run.assumed_passes}, which follows from the request"
     help = (
-        f"if it had the recorded {recorded}, give --measured a CSV file with the columns workers, "
-        "step_time and accumulation"
+        f"if it had the recorded {recorded}, give --measured a CSV file with the header "
+        "workers,accumulation,step_ms (or samples_per_s)"
     )
     if not are_explained:
         raise _error(where, f"cannot be reconciled with the trace at {setting}", help)
@@ -395,7 +395,9 @@ def _read_number(where: str, row: Row, column: str) -> float:
     except (KeyError, TypeError, ValueError):
         value = math.nan
     if not 0 < value < math.inf:
-        raise _error(where, f"must have a positive number for {column}")
+        help = "write no unit: step_time is in seconds, and step_ms in milliseconds"
+        problem = f"must have a positive number for {column}"
+        raise _error(where, problem, help if column in TIME_COLUMNS else "")
     return value
 
 
