@@ -37,7 +37,10 @@ TRAFFIC = {
 def check_bandwidth_bound(files, mechanism):
     """The link is so slow that it dominates any trace. The margin is twice the precision."""
     params, multiple = TRAFFIC[mechanism]
-    tensor = spn.read_profile(files, size=102e6).layout.tensor  # devices that act as one worker
+    job = spn.read_profile(files, size=102e6)
+    if job.servers and mechanism == job.mechanism:  # Each server has a link of its own.
+        multiple *= max(job.servers.values()) / sum(job.servers.values())
+    tensor = job.layout.tensor  # devices that act as one worker
     options = {"workers": WORKERS * tensor, "bandwidth": 1e6, "precision": 0.05}
     prediction = predict(files, mechanism=mechanism, params={"size": 102e6, **params}, **options)
     values = {a.name: a.value for a in prediction.assumptions}
