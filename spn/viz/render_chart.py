@@ -229,6 +229,8 @@ def _series(axes: Axes, s: Series, i: int) -> None:
                 line.set(linestyle="", markersize=11)  # large, since it often lies on a curve
             else:
                 line.set_markevery([])  # This marker is for the legend.
+                if any(map(s.estimated, range(len(s.x)))):
+                    line.set_markerfacecolor("white")
             _markers(axes, s, colour, marker)
 
 
