@@ -51,6 +51,7 @@ _ESCAPES = (
     {sign: f"${command}$" for sign, command in _SIGNS.items()}
     | {c: "\\" + c for c in "&%#_{}"}
     | {"$": r"\symbol{36}", "^": r"\^{}", "…": r"\dots{}", "–": "--", "—": "---", "--": "-{}-"}
+    | {'"': r"\symbol{34}"}  # Some languages of babel make this character a command.
 )
 _SPECIAL = re.compile("|".join([*map(re.escape, _ESCAPES), "[^\0-~]"]))
 

@@ -140,7 +140,8 @@ def measure_predictions(trees):
 
 
 def measure_workload(label, trees, *workload):
-    outputs = (run(tree, HERE / "workloads.py", *workload)[1] for tree in trees)
+    # Each checkout runs its own file, because some of these workloads import internal modules.
+    outputs = (run(tree, tree / "tests/bench/workloads.py", *workload)[1] for tree in trees)
     seconds, memory = zip(*map(json.loads, outputs), strict=True)
     return [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
 

@@ -100,7 +100,7 @@ def test_discarded_gradients_need_a_measure_of_their_own():
 def test_a_limit_that_is_one_too_low_is_refuted(file, limit, params):
     assert prove_limit(f'import "{file}"', limit, workers=2, **params)
     verdict = prove_limit(f'import "{file}"', limit - 1, workers=2, **params)
-    assert verdict.holds is False and verdict.story[-1].endswith(f"= {limit}.")
+    assert verdict.holds is False and verdict.story[-1].endswith(f"at least {limit}.")
 
 
 def test_tokens_without_identity_are_not_guessed_about():

@@ -42,7 +42,7 @@ def test_tikz_balances_its_braces_and_escapes_texts() -> None:
     text = spn.draw(strange()).render("tikz").decode()
     bare = re.sub(r"\\[\\{}%]|%.*", "", text)
     assert bare.count("{") == bare.count("}")
-    assert r"{50 \% \textquotedbl{}of\textquotedbl{} \#1\_a}" in text
+    assert r"{50 \% \symbol{34}of\symbol{34} \#1\_a}" in text
 
 
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="there is no LaTeX")

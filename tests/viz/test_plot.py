@@ -167,7 +167,7 @@ def test_one_measure_against_another_for_models_with_different_parameters() -> N
         spn.compare(models, grid, x="ful", n_jobs=1)
 
 
-QUEUE = """
+OPEN_QUEUE = """
 param arrivals : 1/s = 1/s
 dist service = exp(mean = 0.5 s)
 place queue
@@ -179,7 +179,7 @@ measure length = E(#queue)
 
 @pytest.mark.slow
 def test_the_axis_ignores_an_overloaded_point_and_follows_an_added_curve() -> None:
-    table = spn.sweep(spn.parse(QUEUE), {"arrivals": [0.5, 1, 3]}, seed=1, n_jobs=1)
+    table = spn.sweep(spn.parse(OPEN_QUEUE), {"arrivals": [0.5, 1, 3]}, seed=1, n_jobs=1)
     (axes,) = spn.plot(table).figure.axes
     assert axes.get_ylim() == pytest.approx((0, 1), rel=0.1)  # M/M/1 at a load of 0.5
     axes.plot([0.5, 1], [1, 9])
@@ -189,5 +189,5 @@ def test_the_axis_ignores_an_overloaded_point_and_follows_an_added_curve() -> No
 @pytest.mark.slow
 def test_fitted_distributions_are_plotted_as_bars() -> None:
     fits = [spn.fit([0.3, 0.4, 0.5, 0.6, 0.7], family) for family in ("exp", "det")]
-    (chart,) = spn.plot(spn.sweep(spn.parse(QUEUE), {"service": fits}, n_jobs=1)).charts
+    (chart,) = spn.plot(spn.sweep(spn.parse(OPEN_QUEUE), {"service": fits}, n_jobs=1)).charts
     assert chart.series[0].y == pytest.approx((1, 0.75), rel=1e-4)  # Pollaczek-Khinchine

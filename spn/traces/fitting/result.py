@@ -108,11 +108,14 @@ class Fit(Tabular):
 
     def describe(self) -> str:
         """Summarise the distribution, sample and goodness of fit in one line."""
+        return f"{self._describe_sample()}; {self._quality()}"
+
+    def _describe_sample(self) -> str:
         origin = f" of {self.source}" if self.source else ""
         sample = f"{self.n} duration{'' if self.n == 1 else 's'}{origin}"
         return (
             f"{_format_distribution(self.distribution)} from {sample}: mean {self.mean:.6g} s, cv "
-            f"{self.cv:.4g}; {self._quality()}"
+            f"{self.cv:.4g}"
         )
 
     def literal(self) -> str:
@@ -187,10 +190,10 @@ class Fit(Tabular):
 
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the fitted distribution, the alternatives, the goodness of fit and warnings."""
-        yield f"Fit: {self.describe()}"
+        yield f"Fit: {self._describe_sample()}"
         if self.alternatives:
             yield self.to_table()
-        yield f"Why {self.family}: {self.reason}"
+        yield f"Why {self.family}: {self.reason}; {self._quality()}"
         yield from (f"warning: {warning}" for warning in self.warnings)
 
     def _quality(self) -> str:
