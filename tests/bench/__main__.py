@@ -50,6 +50,11 @@ def run(tree, *arguments, python=sys.executable, **variables):
     return time.perf_counter() - start, output
 
 
+def run_workload(tree, *workload):
+    """Return the values of a workload. Some import internal modules, so each checkout has its own."""
+    return json.loads(run(tree, tree / "tests/bench/workloads.py", *workload)[1])
+
+
 def install(tree, folder, command):
     """Return the seconds for installing a checkout, and for two runs with a new cache."""
     shutil.copytree(tree, folder / "source", ignore=shutil.ignore_patterns(".*", "build", "*.so"))
@@ -81,7 +86,7 @@ def measure(trees, folder, fresh):
         yield label, *map(min, zip(*rounds, strict=True))
     for labels, workload in WORKLOADS.items():
         rounds = [  # alternating, because the speed of a virtual machine drifts
-            [json.loads(run(tree, HERE / "workloads.py", *workload)[1]) for tree in trees]
+            [run_workload(tree, *workload) for tree in trees]
             for _ in range(2 if workload[0] == "firings" else 1)
         ]
         yield from zip(labels, *map(max, zip(*rounds, strict=True)), strict=True)
@@ -140,9 +145,7 @@ def measure_predictions(trees):
 
 
 def measure_workload(label, trees, *workload):
-    # Each checkout runs its own file, because some of these workloads import internal modules.
-    outputs = (run(tree, tree / "tests/bench/workloads.py", *workload)[1] for tree in trees)
-    seconds, memory = zip(*map(json.loads, outputs), strict=True)
+    seconds, memory = zip(*(run_workload(tree, *workload) for tree in trees), strict=True)
     return [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
 
 

@@ -1,7 +1,4 @@
-"""One measurement per process: ``python workloads.py FUNCTION [ARGUMENT ...]`` prints a JSON list.
-
-Only long-standing interfaces are used, so that older checkouts can run this file too.
-"""
+"""One measurement per process: ``python workloads.py FUNCTION [ARGUMENT ...]`` prints a JSON list."""
 
 import io
 import json
@@ -12,7 +9,6 @@ import sys
 import tempfile
 import time
 from contextlib import redirect_stdout
-from importlib import import_module
 from pathlib import Path
 
 import spn
@@ -95,11 +91,11 @@ def replications():
 
 
 def timeline():
+    from spn.simulation.timeline import write_timeline
+
     model = spn.load(Path(__file__).parents[2] / "models/intro/async_ps.spn")
-    module = spn if hasattr(spn, "write_timeline") else import_module("spn.simulation.timeline")
-    write = module.write_timeline  # version 0.1.0 exported it
     with tempfile.TemporaryDirectory() as folder:
-        result, seconds = timed(write, model, Path(folder, "t.json"), 1000.0, seed=1)
+        result, seconds = timed(write_timeline, model, Path(folder, "t.json"), 1000.0, seed=1)
     return [result.firings / seconds / 1e3]
 
 
