@@ -309,6 +309,12 @@ def _bars(axes: Axes, chart: Chart) -> None:
             **{towards: [base[int(x)] for x in s.x]},
             **style,
         )
+        for position, value in zip(at, s.y, strict=True):
+            if not (math.isfinite(value) or chart.stacked):  # An empty bar would look like 0.
+                if chart.flat:
+                    axes.text(0, position, " no result", va="center")
+                else:
+                    axes.text(position, 0, " no result", ha="center", va="bottom", rotation=90)
         with_interval = [k for k in range(len(s.y)) if s.estimated(k)]
         if with_interval and not chart.stacked:
             reach = {"xerr" if chart.flat else "yerr": _errors(s, with_interval)}

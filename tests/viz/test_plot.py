@@ -191,3 +191,10 @@ def test_fitted_distributions_are_plotted_as_bars() -> None:
     fits = [spn.fit([0.3, 0.4, 0.5, 0.6, 0.7], family) for family in ("exp", "det")]
     (chart,) = spn.plot(spn.sweep(spn.parse(OPEN_QUEUE), {"service": fits}, n_jobs=1)).charts
     assert chart.series[0].y == pytest.approx((1, 0.75), rel=1e-4)  # Pollaczek-Khinchine
+
+
+@pytest.mark.slow
+def test_an_overloaded_bar_does_not_look_like_zero() -> None:
+    grid = {"service": ["exp(mean = 0.5 s)", "exp(mean = 2 s)"]}
+    (axes,) = spn.plot(spn.sweep(spn.parse(OPEN_QUEUE), grid, seed=1, n_jobs=1)).figure.axes
+    assert [(x.get_text(), x.get_position()) for x in axes.texts] == [(" no result", (0, 1))]

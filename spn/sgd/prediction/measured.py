@@ -74,7 +74,7 @@ class Run:
     value: float
     is_comparable: bool = True  # whether the prediction has the same parameter values
     work: float = 1.0  # of a pass, relative to the predicted one
-    assumed_passes: int | None = None  # per step, if the request gives it others than the trace has
+    assumed_passes: int | None = None  # per step, if the request's differ from the recorded ones
 
     @property
     def step_time(self) -> float:
@@ -183,7 +183,7 @@ def find_changed_passes(plan: Plan, inputs: Inputs) -> int | None:
 
 
 def check_passes(runs: Sequence[Run], job: Profile, *, are_explained: bool) -> Iterator[str]:
-    """Say that the runs are not taken for the traced job. Raise DataError if they then make no sense."""
+    """Warn if a run is assumed to have another accumulation. Raise DataError if the fit failed too."""
     run = next((run for run in runs if run.assumed_passes), None)
     if run is None:
         return

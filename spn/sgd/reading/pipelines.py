@@ -165,7 +165,7 @@ def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[
     rounds = [rows for rows in rounds if reader.is_complete(rows)]
     spans = [reader.find_span(rows) for rows in rounds]
     if warmup is None:
-        warmup = count_warmup(np.array([stop - zero for zero, stop in spans]))
+        warmup = count_warmup(np.array([stop - start for start, stop in spans]))
     if len(rounds) <= warmup:
         message = f"{trace.origin.path} has no step with the passes of all its stages"
         help = (
@@ -192,7 +192,7 @@ class _PassReader:
         self.backward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)backward|bwd")
         # Clipping needs the norm of all gradients, so it mostly waits for the other stages.
         updates = (trace.kind == Kind.UPDATE) & ~trace.matching("clip")
-        self.works = self.forward | self.backward | updates
+        self.is_work = self.forward | self.backward | updates
 
     def is_complete(self, rows: list[Ints]) -> bool:
         passes = {int(mask[own].sum()) for own in rows for mask in (self.forward, self.backward)}
@@ -205,16 +205,16 @@ class _PassReader:
     def measure_idle_time(self, rows: list[Ints]) -> float:
         """Return the seconds without any work or transfer of known size, which a model would miss."""
         records = np.concatenate(rows)
-        records = records[self.works[records] | (self.trace.bytes[records] > 0)]
-        zero, stop = self.find_span(rows)
-        return (stop - zero - union(self.start[records], self.end[records]).length()) * NS
+        records = records[self.is_work[records] | (self.trace.bytes[records] > 0)]
+        start, stop = self.find_span(rows)
+        return (stop - start - union(self.start[records], self.end[records]).length()) * NS
 
-    def measure(self, worker: int, own: Ints, zero: int, stop: int, overhead: float) -> Step:
+    def measure(self, worker: int, own: Ints, start: int, stop: int, overhead: float) -> Step:
         """Measure the step of one rank, adding `overhead` seconds to its update."""
         trace = self.trace
-        work = own[self.works[own]]
+        work = own[self.is_work[own]]
         busy = union(self.start[work], self.end[work])
-        blocked = without(Intervals(np.array([zero]), np.array([stop])), busy)
+        blocked = without(Intervals(np.array([start]), np.array([stop])), busy)
         backward = own[self.backward[own]]
         ready = length_before(busy, self.end[backward]) * NS
         messages = own[trace.kind[own] == Kind.COMMUNICATION]
@@ -224,8 +224,8 @@ class _PassReader:
             worker=worker,
             rank=int(trace.rank[own[0]]),
             number=int(trace.mark_number[trace.step[own[0]]]),
-            start=(zero - int(self.start[0])) * NS,
-            duration=(stop - zero) * NS,
+            start=(start - int(self.start[0])) * NS,
+            duration=(stop - start) * NS,
             local=local,
             optimizer=(float(ready[-1]), local),
             forward_times=trace.duration_ns[own[self.forward[own]]] * NS,
@@ -233,8 +233,8 @@ class _PassReader:
             gradient_times=ready[:, None],
             gradient_sizes=np.array([-1]),
             transfers=tuple(
-                describe_transfer(trace, record, zero, time, time)
+                describe_transfer(trace, record, start, time, time)
                 for record, time in zip(messages.tolist(), issued.tolist(), strict=True)
             ),
-            blocked=tuple(map(tuple, ((np.transpose(blocked) - zero) * NS).tolist())),
+            blocked=tuple(map(tuple, ((np.transpose(blocked) - start) * NS).tolist())),
         )

@@ -44,29 +44,31 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
             f"({format_length(scene.width)},{format_length(scene.height)});"
         )
     for layer in scene.layers:
-        lines += _group(layer)
+        lines += _format_group(layer)
     return "\n".join([*lines, "\\end{tikzpicture}%"]) + "\n"
 
 
-def _group(group: Group) -> Iterator[str]:
+def _format_group(group: Group) -> Iterator[str]:
     if name := group.data.get("name"):
         yield f"% {group.css} {name}".replace("\n", " ")
     for item in group.items:
         if isinstance(item, Group):
-            yield from _group(item)
+            yield from _format_group(item)
         else:
-            yield _shape(item)
+            yield _format_shape(item)
 
 
-def _shape(s: Shape) -> str:
+def _format_shape(s: Shape) -> str:
     if isinstance(s, Text):
         anchor = "base west" if s.start else "base"
-        font = f"\\sffamily\\fontsize{{{format_length(s.size)}}}{{{format_length(1.2 * s.size)}}}\\selectfont"
+        size = format_length(s.size)
+        leading = format_length(1.2 * s.size)
+        font = f"\\sffamily\\fontsize{{{size}}}{{{leading}}}\\selectfont"
         if s.italic:
             font += "\\slshape"
         return (
             f"\\node[anchor={anchor}, text={_colour_name(s.fill)}, font={font}] at "
-            f"{_at((s.x, s.y))} "
+            f"{_format_point((s.x, s.y))} "
             f"{{{format_text(s.text)}}};"
         )
     style = []
@@ -78,23 +80,24 @@ def _shape(s: Shape) -> str:
         style.append(f"line width={format_length(0.8 * s.line)}bp")
     if s.dashed:
         style.append("dash pattern=on 4bp off 3bp")
-    return f"\\path[{', '.join(style)}] {_path(s)};"
+    return f"\\path[{', '.join(style)}] {_format_path(s)};"
 
 
-def _path(s: Shape) -> str:
+def _format_path(s: Shape) -> str:
     match s:
         case Circle(x=x, y=y, r=r):
-            return f"{_at((x, y))} circle[radius={format_length(r)}bp]"
+            return f"{_format_point((x, y))} circle[radius={format_length(r)}bp]"
         case Rectangle(x=x, y=y, width=width, height=height, r=r):
             corners = f"[rounded corners={format_length(r)}bp] " if r else ""
-            return f"{corners}{_at((x, y))} rectangle {_at((x + width, y + height))}"
+            return f"{corners}{_format_point((x, y))} rectangle {_format_point((x + width, y + height))}"
         case Spline(points=points):
             pieces = (points[n : n + 3] for n in range(1, len(points), 3))
-            return _at(points[0]) + "".join(
-                f" .. controls {_at(a)} and {_at(b)} .. {_at(c)}" for a, b, c in pieces
+            return _format_point(points[0]) + "".join(
+                f" .. controls {_format_point(a)} and {_format_point(b)} .. {_format_point(c)}"
+                for a, b, c in pieces
             )
         case Polygon(points=points):
-            return " -- ".join(map(_at, points)) + " -- cycle"
+            return " -- ".join(map(_format_point, points)) + " -- cycle"
     raise TypeError(f"no shape: {s!r}")
 
 
@@ -103,5 +106,5 @@ def _colour_name(role: str) -> str:
     return "spn" + "".join(c for c in role if c.isalnum())
 
 
-def _at(point: Point) -> str:
+def _format_point(point: Point) -> str:
     return f"({format_length(point[0])},{format_length(point[1])})"
