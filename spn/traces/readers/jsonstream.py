@@ -24,6 +24,10 @@ _SCAN: Any = json.JSONDecoder(strict=False).scan_once  # type: ignore[attr-defin
 _MIN_FAST_LENGTH = 1 << 12  # characters
 _SPACE = re.compile(r"[ \t\r\n]*").match
 _BETWEEN = re.compile(r"[ \t\r\n]*(,?)[ \t\r\n]*").match
+# PyTorch has written these, without quotes, for the rate of a copy that took no time
+# (pytorch/kineto, issue 105 and pull request 133).
+_NOT_FINITE = re.compile(r"-?(?:inf|nan)|N/A")
+_STRING_OR_NOT_FINITE = re.compile(rf'(?P<string>"(?:[^"\\]+|\\.)*"?)|{_NOT_FINITE.pattern}')
 
 
 class Item(NamedTuple):
@@ -96,6 +100,9 @@ class Window:
             except StopIteration as stop:
                 message = "a value was expected"
                 position = int(stop.value)
+                if _NOT_FINITE.match(self.text, position):
+                    self.text = self.text[:position] + _replace_not_finite(self.text[position:])
+                    continue
             except json.JSONDecodeError as error:
                 message = error.msg
                 position = error.pos
@@ -239,6 +246,11 @@ class Document:
                     else EOFError()
                 )
         window.at += 1
+
+
+def _replace_not_finite(text: str) -> str:
+    """Write NaN for words such as inf outside strings, without moving any other character."""
+    return _STRING_OR_NOT_FINITE.sub(lambda m: m["string"] or "NaN".rjust(len(m[0])), text)
 
 
 def _parse_batch_fast(text: str, at: int) -> tuple[list[Any], int] | None:

@@ -170,6 +170,17 @@ def test_an_empty_list_of_events_is_a_trace_with_a_problem(tmp_path: Path) -> No
     assert trace.span_ns() == 0
 
 
+@pytest.mark.parametrize("word", ["inf", "-inf", "nan", "-nan", "N/A"])
+def test_a_rate_that_is_not_a_json_number(tmp_path: Path, word: str) -> None:
+    name = f'copy "rate": {word}'
+    events = [event(name, 10 * k, 5) | {"args": {"GB/s": "RATE"}} for k in range(3)]
+    path = write(tmp_path, events)
+    path.write_text(path.read_text().replace('"RATE"', word))
+    trace = read(path)
+    assert trace.counts() == {name: 3}
+    assert trace.duration_ns.sum() == 15_000
+
+
 BROKEN = [
     (b"", "E0803", "is empty"),
     (b"  \n", "E0803", "is empty"),
