@@ -22,6 +22,7 @@ from spn.core.formatting import count, number, quantity
 from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
+from spn.traces.fitting.inputs import require_durations
 from spn.traces.fitting.select import RANKED_FAMILIES
 from spn.traces.readers.registry import read
 from spn.traces.records import Trace
@@ -122,6 +123,7 @@ class FitDurations(TraceCommand):
         yield from islice(fit.blocks(), 1, None)
 
     def _list_contents(self, trace: Trace) -> int:
+        require_durations(trace)
         phases = self._phases(trace)
         operations = trace.to_records()
         if self.json:

@@ -85,6 +85,13 @@ def test_a_trace_lists_the_phases_of_its_steps_first(spn: Run) -> None:
     )
 
 
+def test_a_trace_without_events_is_an_error(spn: Run) -> None:
+    Path("cut.json").write_text("[\n")
+    done = spn("fit", "cut.json")
+    assert done.code != 0
+    assert "cut.json holds no durations" in done.err
+
+
 def test_fit_prints_model_text_and_alternatives(spn: Run, durations: list[float]) -> None:
     done = spn("fit", "steps.csv", "--name", "duration", "--family", "gamma")
     assert done.code == 0

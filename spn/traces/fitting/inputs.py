@@ -80,15 +80,20 @@ def _select_column(frame: Any, name: str | None) -> Selection:
     return Selection(values, name)
 
 
+def require_durations(trace: Trace) -> None:
+    """Raise DataError (E0803) if a trace has neither records nor steps."""
+    if len(trace) == 0 and len(trace.mark_number) == 0:
+        raise make_error(
+            DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace)
+        )
+
+
 def durations(trace: Trace, name: str | None = None, mark: str | None = None) -> tuple[Floats, str]:
     """Return the durations of an operation or phase in seconds, and a label for them.
 
     Values are in recorded order and include zeros. See :func:`fit_file` for ``name`` and ``mark``.
     """
-    if len(trace) == 0 and len(trace.mark_number) == 0:
-        raise make_error(
-            DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace)
-        )
+    require_durations(trace)
     is_sum = name is None or (name == "step" and name not in trace.operations)
     if (
         is_sum
