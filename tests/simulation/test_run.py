@@ -161,6 +161,8 @@ def test_warm_up_of_a_far_start_is_left_out() -> None:
 def test_given_warm_up_is_used() -> None:
     result = simulate(mm1k(), seed=1, precision=0.05, warmup=123.0)
     assert 123 <= result.details["warm_up"] < 1000
+    result = simulate(mm1k(), seed=1, warmup=123.0, horizon=200.0, replications=4)
+    assert result.details["warm_up"] == 123
 
 
 def test_a_deterministic_net_is_exact() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
 
@@ -62,7 +63,10 @@ class AverageEstimation(Estimation):
     def _sample(self) -> Outcome | None:
         options = self.options
         if options.horizon is not None:
-            return super()._sample()
+            sample = super()._sample()
+            if isinstance(sample, Sample):
+                return replace(sample, warm_up=options.warmup or 0.0)
+            return sample
         one_long_run = self.graph is None or self.graph.one_long_run
         if options.replications is None:
             try:
