@@ -69,6 +69,11 @@ def test_spellings_of_a_run(measured):
     assert (run.workers, run.step_time) == (4, pytest.approx(0.5))
 
 
+def test_milliseconds_given_for_seconds_are_reported():
+    assert "Check their units" in str(predict({2: 1000 * time_step(2)}))
+    assert "W0809" not in str(predict({2: time_step(2, rate=2e8)}))
+
+
 def test_a_run_that_beats_its_computation_is_unexplained():
     prediction = predict({2: 0.15}, workers=2)
     assert "W0809" in str(prediction)

@@ -38,6 +38,7 @@ INSIGNIFICANT = 1.0  # as a difference between sums of squared scores
 NARROWED = 0.9  # Runs bear on an input if they leave less of its deviation than this,
 MOVED = 0.25  # or if they move its score further than this.
 MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the model
+MIN_RATE_SHARE = 0.01  # of a nominal rate; less suggests that the runs have the wrong unit
 MAX_FIRINGS = 200_000  # of a trial
 STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
 SMALL_CHANGE = 0.1  # of a step time, for which the linear model is trusted without a check
@@ -188,13 +189,22 @@ def _warn_unexplained(run: Run, modelled: float) -> Caveat:
 
 def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
     for prior, score in scores.items():
-        if prior.shape == "measured" and abs(score) > MAX_RESIDUAL:
-            values = prior.stated, prior.compute_value(score)
-            before, after = (format_quantity(x, prior.parameter.dimension) for x in values)
+        if abs(score) <= MAX_RESIDUAL:
+            continue
+        value = prior.compute_value(score)
+        before = format_quantity(prior.stated, prior.parameter.dimension)
+        after = format_quantity(value, prior.parameter.dimension)
+        if prior.shape == "measured":
             message = (
                 f"the runs contradict the traced or benchmarked {prior.name} of {before}, so "
                 f"{after} is used. Check their settings, and name their mechanism, as in "
                 "--measured ddp:8=910ms"
+            )
+            yield Caveat(message, "W0809")
+        elif prior.is_rate and value < MIN_RATE_SHARE * prior.stated:
+            message = (
+                f"the runs are so slow that a {prior.name} of {after} is used instead of {before}. "
+                "Check their units: a column step_time is in seconds, and step_ms in milliseconds"
             )
             yield Caveat(message, "W0809")
 
