@@ -5,7 +5,7 @@ package, because the files themselves cannot run in the interpreter.
 """
 
 try:
-    from spn.kernels._compiled import *  # noqa: F403
+    from spn.kernels._compiled import *  # noqa: F403 (the build decides the names)
 except ModuleNotFoundError as error:
     raise ImportError(
         "spn was imported from a checkout whose kernels are not built for this Python; run "

@@ -72,7 +72,7 @@ def display_unit(node: ast.Expr) -> Unit | None:
 class Checker(QueryChecker):
     """Checks statements against a scope, in the order of the file."""
 
-    def statement(self, statement: ast.Statement) -> bool:  # noqa: PLR0912
+    def statement(self, statement: ast.Statement) -> bool:  # noqa: PLR0912 (one case for each kind of node)
         """Check a statement, report its errors and return whether it is valid."""
         before = len(self.report.errors)
         self.scope.enter(statement)

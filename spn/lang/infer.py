@@ -76,7 +76,7 @@ class Inference:
 
     # --- expressions
 
-    def infer(self, node: ast.Expr, where: Context) -> Type | None:  # noqa: PLR0912
+    def infer(self, node: ast.Expr, where: Context) -> Type | None:  # noqa: PLR0912 (one case for each kind of node)
         """Return the type of an expression, or report an error and return None."""
         match node:
             case ast.Number():

@@ -64,7 +64,7 @@ from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
 @strict_keywords
-def simulate(  # noqa: PLR0913
+def simulate(  # noqa: PLR0913 (one keyword for each option)
     model: ModelSource,
     *,
     seed: int | None = None,

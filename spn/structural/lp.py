@@ -61,7 +61,7 @@ def solve_program(cost: Any, options: Mapping[str, Any] | None = None, **constra
     return solution
 
 
-def minimum(  # noqa: PLR0913
+def minimum(  # noqa: PLR0913 (one keyword for each option)
     cost: Mapping[int, float],
     n: int,
     *,

@@ -62,7 +62,7 @@ class Table:
         """Intern a thread of a node, and return its index."""
         return self.threads.setdefault((node, name), len(self.threads))
 
-    def add(  # noqa: PLR0913
+    def add(  # noqa: PLR0913 (one argument for each column)
         self,
         label: int,
         thread: int,
@@ -198,7 +198,7 @@ def _check_single_clock(table: Table, columns: Columns) -> None:
     )
 
 
-def finish(  # noqa: PLR0913
+def finish(  # noqa: PLR0913 (one argument for each column)
     table: Table,
     columns: Columns,
     origin: Origin,

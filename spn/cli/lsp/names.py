@@ -171,7 +171,7 @@ class _Reader:
 
     # --- declarations
 
-    def declare(self, statements: Iterable[ast.Statement], region: Region) -> None:  # noqa: PLR0912
+    def declare(self, statements: Iterable[ast.Statement], region: Region) -> None:  # noqa: PLR0912 (one case for each kind of node)
         for s in statements:
             match s:
                 case ast.Param(name=name):
@@ -228,7 +228,7 @@ class _Reader:
         for s in statements:
             self.statement(s, region)
 
-    def statement(self, s: ast.Statement, region: Region) -> None:  # noqa: PLR0912
+    def statement(self, s: ast.Statement, region: Region) -> None:  # noqa: PLR0912 (one case for each kind of node)
         match s:
             case ast.Component(name=name, formals=formals, body=body):
                 inner = self.region.inside[name.text]

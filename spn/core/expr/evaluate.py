@@ -76,7 +76,7 @@ def arithmetic(node: Node, leaf: Callable[[Node], Exact]) -> Exact:
     raise TypeError(f"not an expression: {node!r}")
 
 
-def binary(op: BinaryOp, a: Exact, b: Exact) -> Exact:  # noqa: PLR0912
+def binary(op: BinaryOp, a: Exact, b: Exact) -> Exact:  # noqa: PLR0912 (one case for each operator)
     """Evaluate ``a op b``; mixing exact and float operands gives a float."""
     match op:
         case BinaryOp.ADD:

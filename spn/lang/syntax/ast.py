@@ -639,7 +639,7 @@ def names(node: Expr) -> Iterator[Name]:
     return (n for n in walk(node) if isinstance(n, Name))
 
 
-def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912
+def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912 (one case for each kind of node)
     """Return the top-level expressions of a statement, excluding nested blocks."""
     roots: list[Expr | None] = []
     match statement:

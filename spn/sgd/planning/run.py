@@ -77,7 +77,7 @@ _PER_PROFILE = (
 _PER_CLUSTER = ("price", "memory", "lifetime")
 
 
-def plan(  # noqa: PLR0913
+def plan(  # noqa: PLR0913 (one keyword for each option)
     traces: JobSources = (),
     *,
     deadline: float | str | None = None,

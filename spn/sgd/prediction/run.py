@@ -71,7 +71,7 @@ EXACT = "exact"  # as a parameter name, lists the inputs that are certain
 _READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 
 
-def predict(  # noqa: PLR0913
+def predict(  # noqa: PLR0913 (one keyword for each option)
     traces: JobSources = (),
     *,
     mechanism: request.Mechanisms | None = None,

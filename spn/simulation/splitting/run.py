@@ -68,7 +68,7 @@ class _RunKind:
 
 
 @strict_keywords
-def splitting(  # noqa: PLR0913
+def splitting(  # noqa: PLR0913 (one keyword for each option)
     model: Model,
     importance: str | Operators | None = None,
     *,

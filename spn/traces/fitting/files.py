@@ -21,7 +21,7 @@ from spn.traces.readers.registry import read
 from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
 
 
-def fit_file(  # noqa: PLR0913
+def fit_file(  # noqa: PLR0913 (one keyword for each option)
     path: str | Path,
     name: str | None = None,
     family: str = "auto",

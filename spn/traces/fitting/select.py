@@ -128,7 +128,7 @@ def _data(x: Floats) -> _Data:
 
 # Poorly fitting candidates overflow and underflow harmlessly.
 @np.errstate(divide="ignore", over="ignore", invalid="ignore", under="ignore")
-def fit(  # noqa: PLR0913
+def fit(  # noqa: PLR0913 (one keyword for each option)
     durations: Sequence[float] | Floats | Trace | str | os.PathLike[str],
     family: str = "auto",
     criterion: str = "aicc",

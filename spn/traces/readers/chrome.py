@@ -140,7 +140,7 @@ class Events:
     numbered: int = 0  # number of events with a sequence number
     highest: int = -1  # highest sequence number
 
-    def take(self, events: Sequence[Any]) -> None:  # noqa: PLR0912
+    def take(self, events: Sequence[Any]) -> None:  # noqa: PLR0912 (inlined, since it runs for each event)
         """Add a batch of events. This hot loop costs about as much as parsing the JSON."""
         codes = self.codes
         rows = self.rows
@@ -192,7 +192,7 @@ class Events:
             else:
                 self._add_with_arguments(event, action, label, thread, start_ns, duration_ns)
 
-    def _add_with_arguments(  # noqa: PLR0912
+    def _add_with_arguments(  # noqa: PLR0912 (inlined, since it runs for each event)
         self, event: Event, action: int, label: int, thread: int, start_ns: int, duration_ns: int
     ) -> None:
         arguments = event.get("args")
