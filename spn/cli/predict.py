@@ -125,15 +125,18 @@ class Predict(TraceCommand):
         )
         if self.workers:
             options["workers"] = parse_values(self.workers)
+        options["percentiles"] = self._shows_percentiles()
         return options | {"params": parse_assignments(self.parameter), "progress": status.on_points}
 
-    def run(self) -> int:
+    def _shows_percentiles(self) -> bool:
         from spn.viz.output import IMAGE_FORMATS
 
-        options = self.collect_options()
         suffixes = {Path(path).suffix[1:].lower() for path in self.output or ()}
         has_document = bool(suffixes - {*IMAGE_FORMATS, "spn"})
-        options["percentiles"] = self.verbose or self.json or has_document
+        return self.verbose or self.json or has_document
+
+    def run(self) -> int:
+        options = self.collect_options()
         shown: list[str | Table] = []
 
         def print_table(prediction: Prediction) -> None:

@@ -6,7 +6,7 @@ import hashlib
 import math
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, fields, replace
 from itertools import starmap
@@ -150,6 +150,8 @@ class Context:
         seed are unchanged. With `max_seconds`, points that did not converge are repeated.
     options : mapping
         Solver options, as for :func:`spn.solve`.
+    solved : dict
+        Results that an analysis keeps for the rest of a :meth:`session`, under keys of its choice.
     """
 
     seed: int | None = None
@@ -160,12 +162,18 @@ class Context:
     progress: Callable[[int, int], None] | None = None
     checkpoint: str | os.PathLike[str] | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
+    solved: dict[Hashable, Result | None] = field(default_factory=dict, repr=False, compare=False)
+
+    @classmethod
+    def list_keywords(cls) -> list[str]:
+        """Return the fields that the caller of a public function can set."""
+        return [f.name for f in fields(cls) if f.name not in ("options", "solved")]
 
     @classmethod
     def from_options(cls, solver: str | Solver, options: Mapping[str, Any]) -> Context:
         """Separate the keywords of a public function into context and solver options."""
         rest = {**(solver.changed_options() if isinstance(solver, Solver) else {}), **options}
-        own = {f.name: rest.pop(f.name) for f in fields(cls)[:-1] if f.name in rest}
+        own = {name: rest.pop(name) for name in cls.list_keywords() if name in rest}
         resolve_method(PairedSimulation() if own.get("paired") else solver, rest)
         return cls(**own, options=rest)
 
@@ -182,7 +190,7 @@ class Context:
         with budget.limit(self.max_seconds), ExitStack() as stack:
             if executor is None and workers > 1 and can_fork():
                 executor = stack.enter_context(LocalPool(workers))
-            yield replace(self, seed=seed, executor=executor, max_seconds=None)
+            yield replace(self, seed=seed, executor=executor, max_seconds=None, solved={})
 
 
 def run(

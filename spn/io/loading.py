@@ -7,7 +7,7 @@ import re
 import stat
 import sys
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
 from fractions import Fraction
@@ -36,6 +36,7 @@ from spn.core.model import (
     FileSetting,
     Model,
     Override,
+    Parameter,
     check_overrides,
 )
 from spn.core.net.model import Net, Roles
@@ -433,6 +434,22 @@ def _warn_not_applied(model: Model, settings: Mapping[str, Setting]) -> Iterator
 def _get_value(model: Model, name: str) -> Exact:
     """Return the value of a parameter, or 0 if the model lacks it."""
     return next((p.value for p in model.parameters if p.name == name), Fraction(0))
+
+
+def evaluate_parameters(
+    source: Source, base: Path, params: Mapping[str, Setting]
+) -> Sequence[Parameter]:
+    """Return the parameters that the model in a text would have, without building its net.
+
+    Raises ModelError if the text or a value is invalid.
+    """
+    file = parse_text(_source(source.name, source.text))
+    settings = _apply_fallbacks(file, base, _merge_overrides(params, {}))
+    files = Files(base, overrides=settings)
+    instance = Instantiation(file, source.name, settings, files, files)
+    if instance.errors:
+        raise ModelError(*instance.errors)
+    return instance.parameters
 
 
 def _build_model(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Protocol, TypeVar
 
@@ -25,7 +25,7 @@ from spn.core.distributions.families import (
     Shifted,
 )
 from spn.core.distributions.family import Argument, Family, Form, Parameter, Role, Shape
-from spn.core.distributions.joint import Column, SharedDraw, columns_of
+from spn.core.distributions.joint import Column, SharedDraw, columns_of, map_columns
 from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.distributions.phases import Phases, take_part
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
@@ -526,19 +526,12 @@ class Distributions:
         if all(c.column == f"use{self._uses[c.row]}" for c in columns):
             return distribution
 
-        def rename(d: Distribution) -> Distribution:
-            match d:
-                case SharedDraw():
-                    return replace(d, column=f"use{self._uses[d.row]}")
-                case Column() if d.row in rows:
-                    return d.of(d.row, f"use{self._uses[d.row]}")
-                case Mixture() if columns_of(d):
-                    return Mixture(parts=tuple((p, rename(part)) for p, part in d.parts))
-                case Scaled() | Shifted():
-                    return replace(d, distribution=rename(d.distribution))
-            return d
+        def rename(column: Column) -> Column:
+            if column.row not in rows:
+                return column
+            return column.of(column.row, f"use{self._uses[column.row]}")
 
-        return rename(distribution)
+        return map_columns(distribution, rename)
 
     def declare(self, name: str, node: ast.Expr, override: Distribution | None) -> None:
         """Evaluate a ``dist`` declaration, unless the caller supplies an ``override``."""

@@ -6,7 +6,8 @@ A mechanism's name only labels its results. Everything else is read from its sta
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cache, cached_property, lru_cache, partial
@@ -15,9 +16,9 @@ from pathlib import Path
 
 from spn.core import resources
 from spn.core.errors import ModelError, hide_location, make_error, suggest
-from spn.core.model import FileSetting, Model
+from spn.core.model import FileSetting, Model, Parameter
 from spn.core.source import Source, Span
-from spn.io.loading import Files, Setting, get_definition, open_source, parse
+from spn.io.loading import Files, Setting, evaluate_parameters, get_definition, open_source, parse
 from spn.lang.include import resolve_includes
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
@@ -205,6 +206,11 @@ class Mechanism:
         """Build the model with these values alone."""
         return self.loader(**params)
 
+    def read_parameters(self, params: Mapping[str, Setting]) -> dict[str, Parameter]:
+        """Return the parameters of the model with these values, without building its net."""
+        with _hiding_library_location():
+            return {p.name: p for p in evaluate_parameters(self.full_source, self.base, params)}
+
     def read_default(self, name: str, **params: float) -> float:
         """Return the declared value of a parameter, which may depend on the others."""
         return _read_defaults(self, **params)[name]
@@ -217,7 +223,7 @@ def _get_value(declaration: ast.Param | ast.Dist) -> ast.Expr | None:
 @lru_cache(maxsize=64)
 def _read_defaults(mechanism: Mechanism, /, **params: float) -> dict[str, float]:
     declared = {name: value for name, value in params.items() if name in mechanism.parameters}
-    return {p.name: float(p.value) for p in mechanism.load(declared).parameters}
+    return {name: float(p.value) for name, p in mechanism.read_parameters(declared).items()}
 
 
 def is_from_library(span: Span) -> bool:
@@ -237,10 +243,19 @@ def _load_source(source: Source, base: Path, serial: int, /, **params: Setting) 
     The `serial` number tells requests apart, because imported files may change between them.
     """
     load = _load_cached if _are_literal(params.values()) else _load_cached.__wrapped__
-    try:
+    with _hiding_library_location():
         return load(source, base, serial, **params)
+
+
+@contextmanager
+def _hiding_library_location() -> Iterator[None]:
+    """Report a value that is out of range without the line of the library that checks it.
+
+    The message names that value, which is all that the user can change.
+    """
+    try:
+        yield
     except ModelError as error:
-        # Such a message names the value that is out of range, which is all that the user can change.
         first = error.diagnostics[0]
         if (
             first.code == "E0401"

@@ -35,6 +35,7 @@ from spn.simulation.estimators.base import (
 )
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
+from spn.simulation.estimators.short_runs import ShortRun, ShortRunEstimation
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
@@ -54,6 +55,7 @@ from spn.simulation.options import (
     check_types,
     require,
 )
+from spn.simulation.replicas import copy_replicas
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.cyclic_counters import wrap_cyclic_counters
@@ -281,8 +283,8 @@ def _estimate_folded(
 
 def _prepare(model: Model, options: SimulationOptions) -> Model:
     """Return an equivalent model for the estimators, or raise AnalysisError."""
-    if options.horizon is None:
-        model = reduce_to_tokens(model) or model
+    if options.horizon is None and (folded := get_folded(model)):
+        model = reduce_to_tokens(model) or copy_replicas(folded) or model
     model = substitute_constant_averages(expand_mean_delays(model))
     unsupported = list(check_measures_supported(model))
     if unsupported:
@@ -344,7 +346,7 @@ def _estimate(
             return MaxPlusEstimation(model, options, control, until, engine).result()
         except NoRecursionError:
             control.firings = 0
-    estimation = _estimation_class(kind)(model, options, control, until, engine)
+    estimation = _estimation_class(kind, until)(model, options, control, until, engine)
     result = estimation.result()
     if not (estimation.terminating and result.converged):
         return result
@@ -432,7 +434,9 @@ def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[
     return tuple(names) if names else None
 
 
-def _estimation_class(kind: MeasureKind) -> type[Estimation]:
+def _estimation_class(kind: MeasureKind, until: object) -> type[Estimation]:
+    if kind == LONG_RUN and isinstance(until, ShortRun):
+        return ShortRunEstimation
     if isinstance(kind, str):
         return TransientEstimation if kind == TIMES else AverageEstimation
     if isinstance(kind, Quantile):

@@ -14,7 +14,7 @@ one sample from any distribution.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import pairwise
@@ -26,7 +26,10 @@ from spn.core.distributions.base import Distribution, Floats, Style
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.family import assign, cumulative, not_negative
 from spn.core.distributions.leaves import leaves
+from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.random import Source
+from spn.core.distributions.scaled import Scaled
+from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import Exact
 
 
@@ -123,6 +126,9 @@ class SharedDraw(Column):
     def spelling(self, style: Style) -> str:
         return f"shared({self.marginal.spelling(style)})"
 
+    def of(self, row: str, column: str = "") -> Column:
+        return replace(self, row=row, column=column or self.column)
+
 
 def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]:
     """Create correlated distributions from the columns of a table.
@@ -193,3 +199,17 @@ def columns_of(distribution: Distribution) -> tuple[Column, ...]:
     if isinstance(distribution, Column):
         return (distribution,)
     return tuple(c for _, _, _, inner in distribution.components() or () for c in columns_of(inner))
+
+
+def map_columns(distribution: Distribution, change: Callable[[Column], Column]) -> Distribution:
+    """Return a possibly composite distribution with `change` applied to its joint columns."""
+    match distribution:
+        case Column():
+            return change(distribution)
+        case Mixture() if columns_of(distribution):
+            parts = distribution.parts
+            return Mixture(parts=tuple((p, map_columns(part, change)) for p, part in parts))
+        case Scaled() | Shifted():
+            inner = map_columns(distribution.distribution, change)
+            return replace(distribution, distribution=inner)
+    return distribution

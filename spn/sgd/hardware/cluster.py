@@ -8,6 +8,7 @@ import re
 import tomllib
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -101,12 +102,18 @@ class Cluster:
         for prefix, level in self.levels.items():
             if level.curve and f"{prefix}delay" not in given:
                 sizes, seconds = np.transpose(level.curve)
-                measured = fit_curve(level.curve, level.size, level.source)
-                startup = seconds - 2 * (1 - 1 / level.size) * sizes / measured.bandwidth
+                bandwidth = _fit_bandwidth(level.curve, level.size, level.source)
+                startup = seconds - 2 * (1 - 1 / level.size) * sizes / bandwidth
                 members = level.size if prefix or level.is_local else level.size / level.per_node
                 startup = np.interp(CURVE_SIZES, sizes, startup) / math.ceil(math.log2(members))
                 table[f"{prefix}startup_time"] = startup.clip(1e-9).round(9).tolist()
         return table
+
+
+@lru_cache(maxsize=16)
+def _fit_bandwidth(curve: tuple[tuple[float, float], ...], ranks: int, source: str) -> float:
+    """Return the bandwidth of a measured curve, which every configuration of a request needs."""
+    return fit_curve(curve, ranks, source).bandwidth
 
 
 def assemble_cluster(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 import os
 import re
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from pathlib import Path
 
 import numpy as np
@@ -23,6 +23,7 @@ from spn.core.formatting import quantity
 from spn.core.measure import Measure
 from spn.core.model import FileSetting, Model, Parameter, declare_sample_size
 from spn.core.net.model import timed_transitions
+from spn.core.provenance import canonical
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
@@ -76,7 +77,7 @@ _ALWAYS_MEASURED = frozenset({"workers", "compute", "spread", "step", "update", 
 _LAYER_NAMES = frozenset({"layers", "forward", "backward", "activation", "gradient"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@dataclass(frozen=True, kw_only=True, eq=False)
 class Configuration:
     """A model file with parameter values, and tables whose columns are array parameters."""
 
@@ -125,9 +126,18 @@ class Configuration:
             names.add("spread")
         return names
 
+    @cached_property
+    def key(self) -> Hashable:
+        """A value that is equal for two configurations only if they give the same model."""
+        return self.model, self.tensor, canonical(self.params)
+
     def load(self) -> Model:
         """Build the model."""
         return self.model.load(self.params)
+
+    def read_parameters(self) -> dict[str, Parameter]:
+        """Evaluate the model's parameters, which takes much less time than building its net."""
+        return self.model.read_parameters(self.params)
 
     def point(self) -> Point:
         """Return the experiment that computes the throughput."""
@@ -302,7 +312,7 @@ def find_unequal_inputs(
     values: list[dict[str, object]] = [{**m.own_declarations, **m.presets} for m in pair]
     for own, configuration in zip(values, (first, second), strict=True) if names else ():
         with suppress(ModelError):  # The table reports an invalid configuration.
-            own.update({p.name: p.value for p in configuration.load().parameters})
+            own.update({name: p.value for name, p in configuration.read_parameters().items()})
     return sorted(name for name in names if values[0].get(name) != values[1].get(name))
 
 

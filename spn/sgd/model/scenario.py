@@ -1,10 +1,18 @@
-"""Ways to run a job, and their evaluation. Scaling, fitting and advice only generate plans."""
+"""Ways to run a job, and their evaluation. Scaling, fitting and advice only generate plans.
+
+A plan is simulated either as a *row*, whose throughput is printed, or as a *trial*. A trial is a
+shorter simulation that answers a side question: a slope of the fit, an end of an interval, or the
+gain of a piece of advice. No configuration is simulated as a trial twice in one request.
+"""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 
@@ -14,17 +22,33 @@ from spn.core.errors import ModelError, RunInterruptedError, make_error
 from spn.core.model import Model, Parameter
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
-from spn.experiments.runner import Context, Point, run
+from spn.experiments.runner import Context, run
 from spn.io.loading import Setting
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.simulation.estimators.base import PRECISION, Estimates
+from spn.simulation.estimators.short_runs import ShortRun
 from spn.solvers import Simulation
 
-MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
-SATURATED_PRECISION = 0.03  # a fifth of the prediction interval on a full server link
 SIMULATION = Simulation()
+# The prediction interval on a full server link is about 15 %, so a simulation error of three times
+# the usual 1 % hardly widens it.
+SATURATED = 3
+# A fit makes dozens of trials. Only those of a net with rare events come near this limit.
+MAX_TRIAL_FIRINGS = 10_000_000
+
+
+class Effort(NamedTuple):
+    """How long a plan is simulated: for some steps, and until it has a relative `precision`."""
+
+    steps: int  # of all workers together
+    steps_per_worker: int
+    precision: float
+
+
+ROW = Effort(steps=2400, steps_per_worker=60, precision=PRECISION)
+TRIAL = Effort(steps=600, steps_per_worker=30, precision=3 * PRECISION)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +87,6 @@ class Plan:
         inputs = replace(inputs.with_params(dict(self.params)), coarse=inputs.coarse or self.coarse)
         return configure(inputs, self.mechanism, self.workers, editable=editable)
 
-    def point(self, inputs: Inputs) -> Point:
-        """Return the experiment. Plans with equally many workers draw the same random numbers."""
-        values = self, inputs.cluster.name, inputs.params, inputs.job and inputs.job.path
-        return replace(self.configure(inputs).point(), variant=repr(values))
-
 
 def build_model(inputs: Inputs, plan: Plan) -> Model:
     """Build the net of a plan for a job and a cluster, or raise ModelError."""
@@ -76,8 +95,10 @@ def build_model(inputs: Inputs, plan: Plan) -> Model:
 
 def list_parameters(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
     """Return the parameters of the mechanisms' own models. The first plan takes precedence."""
-    models = [build_model(inputs, replace(plan, coarse=True)) for plan in reversed(plans)]
-    return {parameter.name: parameter for model in models for parameter in model.parameters}
+    parameters: dict[str, Parameter] = {}
+    for plan in reversed(plans):
+        parameters |= replace(plan, coarse=True).configure(inputs).read_parameters()
+    return parameters
 
 
 def read_values(inputs: Inputs, plan: Plan) -> dict[str, float]:
@@ -85,46 +106,58 @@ def read_values(inputs: Inputs, plan: Plan) -> dict[str, float]:
     return {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
 
 
-def evaluate(
-    inputs: Inputs, plans: Sequence[Plan], context: Context, **options: float
-) -> ResultTable:
-    """Simulate the plans, and return a row with the measure ``steps`` for each.
-
-    `options` go to the simulator, unless the context sets them.
-    """
-    context = replace(context, options={**options, **context.options})
-    points = []
-    for plan in plans:
-        point = plan.point(inputs)
-        if plan.is_contended and context.options.get("precision") is None:
-            point = replace(point, options={"until": _is_precise})
-        points.append(point)
-    return run(points, SIMULATION, context)
+def evaluate(inputs: Inputs, plans: Sequence[Plan], context: Context) -> ResultTable:
+    """Simulate the plans as rows of a prediction, each with the measure ``steps``."""
+    return simulate_configurations([plan.configure(inputs) for plan in plans], ROW, context)
 
 
-def choose_precision(estimates: Estimates) -> float:
-    """Return the relative error of a simulation that hardly widens the prediction interval."""
-    load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
-    return PRECISION + (SATURATED_PRECISION - PRECISION) * load
-
-
-def _is_precise(estimates: Estimates) -> bool:
-    steps = estimates["steps"]
-    return (steps.error or 0.0) <= choose_precision(estimates) * steps.value
-
-
-def try_plans(
-    inputs: Inputs, plans: Sequence[Plan], context: Context, max_firings: float = MAX_TRIAL_FIRINGS
-) -> list[Result | None]:
-    """Evaluate the plans with a limited effort. The result of an invalid one is None."""
+def try_plans(inputs: Inputs, plans: Sequence[Plan], context: Context) -> list[Result | None]:
+    """Simulate the plans as trials, unless their results are known. An invalid plan gives None."""
     try:
-        table = evaluate(inputs, plans, context, max_firings=max_firings)
+        configurations = [plan.configure(inputs) for plan in plans]
     except ModelError:
         return [None for _ in plans]
-    if table.interrupted:
-        raise make_error(RunInterruptedError, "E0690", "interrupted")
-    budget.check()
-    return [row.result if row.result and row.result["steps"] > 0 else None for row in table.rows]
+    missing = {x.key: x for x in configurations if x.key not in context.solved}
+    if missing:
+        limited = replace(context, options={"max_firings": MAX_TRIAL_FIRINGS, **context.options})
+        with suppress(ModelError):  # All of them are invalid.
+            if simulate_configurations(list(missing.values()), TRIAL, limited).interrupted:
+                raise make_error(RunInterruptedError, "E0690", "interrupted")
+        budget.check()
+    return [context.solved.get(x.key) for x in configurations]
+
+
+def simulate_configurations(
+    configurations: Sequence[Configuration], effort: Effort, context: Context
+) -> ResultTable:
+    """Simulate some configurations, and keep their results in the context for later trials.
+
+    Each gets a short run, unless the context sets a precision. All convergence rules then apply.
+    """
+    precision = context.options.get("precision")
+    points = []
+    for configuration in configurations:
+        # A checkpoint must not take one simulation for another with the same coordinates.
+        variant = repr((configuration.key, effort, precision))
+        point = replace(configuration.point(), variant=variant)
+        if precision is None:
+            min_steps = max(effort.steps, effort.steps_per_worker * configuration.workers)
+            until = ShortRun("steps", min_steps, partial(_is_precise, effort.precision))
+            point = replace(point, options={"until": until})
+        points.append(point)
+    table = run(points, SIMULATION, context)
+    if not table.interrupted:
+        for configuration, row in zip(configurations, table.rows, strict=True):
+            is_valid = row.result is not None and row.result["steps"] > 0
+            context.solved[configuration.key] = row.result if is_valid else None
+    return table
+
+
+def _is_precise(precision: float, estimates: Estimates) -> bool:
+    """Return whether the throughput meets its target, which is wider on a loaded server link."""
+    load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
+    steps = estimates["steps"]
+    return (steps.error or 0.0) <= precision * (1 + (SATURATED - 1) * load) * steps.value
 
 
 def list_throughputs(results: Sequence[Result | None]) -> Floats:

@@ -101,6 +101,7 @@ class Recommendation(Prediction):
 
     The measures are those of a :class:`Prediction`, such as ``duration`` in seconds. In
     ``to_pandas()``, the Boolean columns ``best`` and ``front`` mark the chosen plan and the front.
+    Only the chosen plan has prediction intervals. Their ends are NaN in the other rows.
 
     Attributes
     ----------

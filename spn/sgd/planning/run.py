@@ -53,7 +53,7 @@ from spn.sgd.prediction.run import (
     split_options,
     with_unknowns,
 )
-from spn.sgd.prediction.sensitivity import Effects, find_dominant, measure_effects
+from spn.sgd.prediction.sensitivity import find_dominant, measure_effects
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.options import require
 
@@ -90,6 +90,7 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
     detail: Literal["fine", "coarse"] = "fine",
     measured: Measured | None = None,
     explain: bool = True,
+    percentiles: bool = True,
     **options: Any,
 ) -> Recommendation:
     """Find the cheapest way to train by a deadline, or the fastest within a budget.
@@ -117,7 +118,7 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
         Parameters and terms, including the length of the run; see docs/how-to/plan.md. A given
         parameter is not searched. A sequence, as in ``price=[3, 4]``, has one value for each
         cluster or profile.
-    detail, measured, explain, **options
+    detail, measured, explain, percentiles, **options
         As for :func:`spn.predict`, with ``checkpoint`` and ``executor`` as for :func:`spn.sweep`.
 
     Returns
@@ -166,7 +167,7 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
         candidates = _list_all_candidates(
             _keep_recorded_batch(profiles), mechanisms, counts, params, measured, context
         )
-        plans = _recommend(candidates, goal, context, explain)
+        plans = _recommend(candidates, goal, context, explain, percentiles)
     recorded = {"global_batch"} - params.keys()
     assumptions = (
         replace(a, origin="measured") if a.name in recorded else a for a in plans.assumptions
@@ -467,17 +468,15 @@ def _search(
 
 
 def _recommend(
-    candidates: list[Candidate], goal: Goal, context: Context, explain: bool
+    candidates: list[Candidate], goal: Goal, context: Context, explain: bool, percentiles: bool
 ) -> Recommendation:
     search, fitting, finalists = _search(candidates, goal, context)
     shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
-    effects = _measure_finalists(search, finalists)
     rows = {
         c: Row(
-            _describe_candidate(c, shows_batch),
-            add_interval(c.basis, c.plan, search.results[c], effects[c]),
+            _describe_candidate(c, shows_batch), _estimate_without_interval(c, search.results[c])
         )
-        for c in effects
+        for c in finalists
     }
     best = min(rows, key=lambda c: goal.rank(*get_time_and_cost(rows[c])))
     inputs = best.basis.inputs
@@ -487,9 +486,9 @@ def _recommend(
     rows[best] = replace(rows[best], result=result)
     if explain and result:
         simulate = partial(try_plans, inputs, context=context)
-        prediction = replace(
-            prediction, breakdowns=break_down(inputs, {best.plan: result}, simulate, context)
-        )
+        cases = {best.plan: result}
+        breakdowns = break_down(inputs, cases, simulate, context, percentiles=percentiles)
+        prediction = replace(prediction, breakdowns=breakdowns)
     violated, summary = goal.judge(rows[best], inputs.capacity)
     is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
     if "memory" in violated and "activations" in best.memory.backward:
@@ -503,7 +502,9 @@ def _recommend(
             f"The search ended at {count(best.plan.workers, 'worker')}. {_advise_growth(best)}."
         )
     trials: list[Row] = []
-    if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects[best])):
+    outcomes = {best.plan: summarise_result(inputs, best.plan, search.results[best])}
+    effects = measure_effects(best.basis.tuning, outcomes, context)[best.plan]
+    if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects)):
         for candidate, value, outcome in _list_rivals(search, fitting, best, prior):
             trials.append(Row(_describe_candidate(candidate, shows_batch), outcome))
             summary.append(
@@ -560,13 +561,18 @@ def _advise_growth(largest: Candidate) -> str:
     )
 
 
-def _measure_finalists(search: Search, finalists: Sequence[Candidate]) -> dict[Candidate, Effects]:
-    effects = {}
-    for basis in dict.fromkeys(c.basis for c in finalists):
-        results = {c.plan: search.results[c] for c in finalists if c.basis is basis}
-        outcomes = {plan: summarise_result(basis.inputs, plan, x) for plan, x in results.items()}
-        effects[basis] = measure_effects(basis.tuning, outcomes, search.context)
-    return {c: effects[c.basis][c.plan] for c in finalists}
+def _estimate_without_interval(candidate: Candidate, result: Result) -> Result:
+    """Return the prediction for a plan that is not chosen, with unknown ends of its intervals.
+
+    An interval needs two simulations for each uncertain input. For all the plans of a front, that
+    would take longer than the search.
+    """
+    predicted = add_interval(candidate.basis, candidate.plan, result, {})
+    measures = dict(predicted.measures)
+    for name, estimate in measures.items():
+        if estimate.interval:
+            measures[name] = replace(estimate, interval=(math.nan, math.nan))
+    return replace(predicted, measures=measures)
 
 
 def _list_rivals(

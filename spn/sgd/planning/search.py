@@ -12,10 +12,10 @@ from spn.core.errors import RunInterruptedError, SpnError, make_error
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import ROUNDING
-from spn.experiments.runner import Context, run
+from spn.experiments.runner import Context
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.memory import Memory, estimate_memory
-from spn.sgd.model.scenario import SIMULATION, Plan, parameter_values
+from spn.sgd.model.scenario import ROW, Plan, parameter_values, simulate_configurations
 from spn.sgd.planning.candidates import Candidate
 from spn.sgd.planning.result import Goal
 from spn.sgd.prediction.run import Basis
@@ -51,16 +51,21 @@ class Search:
             steps = self.rows.get(case, Row({})).measures.get("steps")
             if not steps or (steps.error or 0.0) > precision * steps.value:
                 missing.append(case)
-        points = [plan.point(basis.inputs) for basis, plan in missing]
-        points = [replace(point, variant=f"{point.variant} {precision}") for point in points]
-        context = replace(self.context, options={**self.context.options, "precision": precision})
+        if not missing:
+            return
+        configurations = [plan.configure(basis.inputs) for basis, plan in missing]
+        context = self.context
+        if context.options.get("precision") is not None:
+            context = replace(context, options={**context.options, "precision": precision})
         try:
-            rows = run(points, SIMULATION, context).rows if points else ()
+            rows = simulate_configurations(
+                configurations, ROW._replace(precision=precision), context
+            ).rows
         except RunInterruptedError:
             raise
         except SpnError as error:  # All points failed, but other candidates may not.
-            rows = (Row({}, error=error),) * len(points)
-        if len(rows) < len(points):
+            rows = (Row({}, error=error),) * len(missing)
+        if len(rows) < len(missing):
             raise make_error(RunInterruptedError, "E0690", "interrupted")
         budget.check()
         self.rows.update(zip(missing, rows, strict=True))

@@ -291,7 +291,7 @@ def _restore_traced_values(
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
     if configuration.follows_graph:
-        graph = {p.name: p for p in configuration.load().parameters}
+        graph = configuration.read_parameters()
         order = graph["order"].word
         compute = float(graph["compute"].value)
         listed["order"] = replace(listed["order"], value=order, text=order)

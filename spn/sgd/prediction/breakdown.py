@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -22,22 +22,12 @@ from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import Configuration, find_own_means
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import (
-    MAX_TRIAL_FIRINGS,
-    Plan,
-    choose_precision,
-    list_throughputs,
-    local_time,
-    parameter_values,
-    try_plans,
-)
+from spn.sgd.model.scenario import Plan, list_throughputs, local_time, parameter_values, try_plans
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
 from spn.sgd.prediction.intervals import list_own_times
 from spn.sgd.prediction.result import Breakdown, Prediction
-from spn.simulation.estimators.base import Estimates
 from spn.simulation.timeline import record_activities, step_transitions
 
-ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 INSTANT = {
     "bandwidth": 1e18,
     "local_bandwidth": 1e18,
@@ -61,16 +51,11 @@ def explain_prediction(
     percentiles: bool,
 ) -> Prediction:
     """Add where the time goes with the most workers, and which changes would help."""
-    longest = max(result.details.get("firings", 0) for result in results.values())
-    max_firings = ADVICE_EFFORT * max(MAX_TRIAL_FIRINGS, longest)
     predicted = dict(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
     last = {plan.mechanism: plan for plan in results}.values()
-    precision = context.options.get("precision")
-    until = partial(_is_resolved, [results[plan]["steps"] for plan in last], precision)
-    trial_context = replace(context, options={"until": until, **context.options})
-    simulate = partial(try_plans, inputs, context=trial_context, max_firings=max_firings)
+    simulate = partial(try_plans, inputs, context=context)
     cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
     try:
         with budget.limit(None):  # turns the deadline into an error here
@@ -90,14 +75,6 @@ def explain_prediction(
             f"the advice omits changes whose runs did not converge: {'; '.join(unconverged)}",
         )
     return replace(prediction, changes=changes, notes=notes)
-
-
-def _is_resolved(baselines: Sequence[float], precision: float | None, estimates: Estimates) -> bool:
-    """Return whether a trial is precise enough. A large change needs to be known only to a tenth."""
-    steps = estimates["steps"]
-    precision = precision or choose_precision(estimates)
-    change = min(abs(steps.value - baseline) for baseline in baselines)
-    return (steps.error or 0.0) <= max(precision * steps.value, min(change, steps.value / 2) / 10)
 
 
 def break_down(

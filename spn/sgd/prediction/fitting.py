@@ -21,13 +21,19 @@ from spn.core.formatting import count
 from spn.experiments.runner import Context
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
-from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import configure
+from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, evaluate, list_parameters, list_throughputs, try_plans
+from spn.sgd.model.scenario import (
+    Plan,
+    evaluate,
+    list_parameters,
+    list_throughputs,
+    read_values,
+    try_plans,
+)
 from spn.sgd.prediction.intervals import Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.priors import MAX_SCORE, QUEUE, UNKNOWN, Prior
+from spn.sgd.prediction.priors import MAX_SCORE, UNKNOWN, Prior
 from spn.sgd.prediction.result import format_quantity, format_time
 
 MAX_ROUNDS = 8
@@ -39,9 +45,10 @@ NARROWED = 0.9  # Runs bear on an input if they leave less of its deviation than
 MOVED = 0.25  # or if they move its score further than this.
 MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the model
 MIN_RATE_SHARE = 0.01  # of a nominal rate; less suggests that the runs have the wrong unit
-MAX_FIRINGS = 200_000  # of a trial
 STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
-SMALL_CHANGE = 0.1  # of a step time, for which the linear model is trusted without a check
+SMALL_CHANGE = 0.1  # of a step time, for which the linear model predicts a run that is left out
+SMALL_MOVE = 0.05  # of a step time, for which a move of the fit is accepted without a simulation
+NARROW = 0.15  # relative change of an input whose effect is estimated without a simulation
 
 Values = dict[str, float]
 Scores = Mapping[Prior, float]
@@ -127,19 +134,12 @@ def compare_variants(
 ) -> Floats:
     """Return the factor by which each change of values lengthens the step of its plan.
 
-    Both sides use the same random numbers. TCP makes a net slow and noisy, so it is left out
-    unless the change concerns its queue. The factor of an invalid plan is 1.
+    The factor of an invalid plan is 1.
     """
-    pairs = []
-    for plan, changes in trials:
-        base = plan
-        if Trait.SERVER in plan.mechanism.traits and QUEUE not in changes:
-            base = plan.with_params({"sharing": "ideal"})
-        pairs.append((base, base.with_params(changes)))
-    plans = list(dict.fromkeys(plan for pair in pairs for plan in pair))
-    results = try_plans(inputs, plans, context, MAX_FIRINGS) if plans else []
-    rates = dict(zip(plans, list_throughputs(results), strict=True))
-    factors = np.array([rates[base] / rates[changed] for base, changed in pairs])
+    plans = [plan for plan, _ in trials]
+    variants = [plan.with_params(changes) for plan, changes in trials]
+    rates = list_throughputs(try_plans(inputs, plans + variants, context))
+    factors = rates[: len(plans)] / rates[len(plans) :]
     return np.where(np.isnan(factors), 1.0, factors)
 
 
@@ -212,8 +212,9 @@ def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
 class _Fit:
     """The step times of n runs as a linear function of the demands of k inputs.
 
-    `times` are those of the net at `scores`. `slopes` has shape (n, k), and `noise` holds the
-    standard deviation of each run's log step time. An input that is not `free` has its stated value
+    `times` are those of the net at `scores`, and a worker computes for the share `efficiency` of
+    them. `slopes` has shape (n, k), and `noise` holds the standard deviation of each run's log step
+    time. An input that is not `free` has its stated value
     at a score of 0.
     """
 
@@ -235,7 +236,7 @@ class _Fit:
         self.scores = np.zeros(len(self.priors))
         self.free = np.ones(len(self.priors), dtype=bool)
         self.slopes = np.zeros((len(runs), len(self.priors)))
-        self.times, self.noise = self._simulate(self.scores)
+        self.times, self.noise, self.efficiency = self._simulate(self.scores)
 
     def label_scores(self, scores: Floats) -> dict[Prior, float]:
         """Return the scores of the inputs that do not have their stated values."""
@@ -257,33 +258,48 @@ class _Fit:
             is_strained = is_too_fast or self.scores.max() > IMPLAUSIBLE
             can_saturate = prior.is_rate or prior.deviation == GUESS_ERROR
             if is_strained and can_saturate and self.scores[k] < IMPLAUSIBLE:
-                best = self.scores, self.times, self.noise, self.slopes.copy()
+                best = self.scores, self.times, self.noise, self.efficiency, self.slopes.copy()
                 cost = self._compute_cost(self.scores)
                 self.scores = np.where(np.arange(len(self.priors)) == k, RESTART, self.scores)
-                self.times, self.noise = self._simulate(self.scores)
+                self.times, self.noise, self.efficiency = self._simulate(self.scores)
                 self._converge()
                 if self._compute_cost(self.scores) > cost:
-                    self.scores, self.times, self.noise, self.slopes = best
+                    self.scores, self.times, self.noise, self.efficiency, self.slopes = best
 
     def release_unaffected(self) -> None:
         """Return the inputs of which the runs say nothing to their stated values, and fit the rest."""
         deviations = np.sqrt(np.diag(self.estimate_covariance()))
         is_unknown = np.array([prior.deviation == UNKNOWN for prior in self.priors], dtype=bool)
         free = is_unknown | (deviations < NARROWED) | (abs(self.scores) > MOVED)
-        if not free.all():
-            self.free = free
-            self.scores = np.where(free, self.scores, 0.0)
-            self.times, self.noise = self._simulate(self.scores)
-            self._converge(has_slopes=True)
+        if free.all():
+            return
+        before = self._list_demands(self.scores)
+        self.free = free
+        self.scores = np.where(free, self.scores, 0.0)
+        expected = self.times + self.slopes @ (self._list_demands(self.scores) - before)
+        if self._is_small_move(expected):
+            self.times = expected
+        else:
+            self.times, self.noise, self.efficiency = self._simulate(self.scores)
+        self._converge(has_slopes=True)
+
+    def _is_small_move(self, times: Floats) -> bool:
+        """Return whether the linear model can be trusted for a move to these step times."""
+        return bool((abs(times / self.times - 1) < SMALL_MOVE).all())
 
     def _converge(self, has_slopes: bool = False) -> None:
         for attempt in range(MAX_ROUNDS if self.free.any() else 0):
             if attempt or not has_slopes:
                 self._measure_slopes()
             scores = self._minimise(self.all_runs)
+            expected = self._extrapolate(scores)
+            if self._is_small_move(expected):
+                self.scores = scores
+                self.times = expected
+                return
             cost = self._compute_cost(self.scores)
             for halvings in range(MAX_HALVINGS + 1):
-                times, noise = self._simulate(scores)
+                times, noise, efficiency = self._simulate(scores)
                 errors = np.log(times / self.measured) / self.noise
                 if errors @ errors + scores @ scores < cost + INSIGNIFICANT:
                     break
@@ -295,6 +311,7 @@ class _Fit:
             self.scores = scores
             self.times = times
             self.noise = noise
+            self.efficiency = efficiency
             if is_confirmed and is_weighed and not halvings:
                 return
 
@@ -357,7 +374,7 @@ class _Fit:
                 known = {p: score for p, score in self.label_scores(scores).items() if p in learnt}
                 trials[k] = self._build_plan(k, known)
         if trials:
-            results = try_plans(self.inputs, list(trials.values()), self.context, MAX_FIRINGS)
+            results = try_plans(self.inputs, list(trials.values()), self.context)
             for k, rate in zip(trials, list_throughputs(results), strict=True):
                 times[k] = float(self.runs[k].workers / rate)
         return times
@@ -370,9 +387,10 @@ class _Fit:
             plan = plan.with_params({"compute": run.work * float(compute)})
         return plan
 
-    def _simulate(self, scores: Floats) -> tuple[Floats, Floats]:
+    def _simulate(self, scores: Floats) -> tuple[Floats, Floats, Floats]:
+        """Return the step time, the noise and the efficiency of each run at some scores."""
         plans = [self._build_plan(k, self.label_scores(scores)) for k in range(len(self.runs))]
-        results = try_plans(self.inputs, plans, self.context, MAX_FIRINGS)
+        results = try_plans(self.inputs, plans, self.context)
         outcomes = []
         for plan, result in zip(plans, results, strict=True):
             if result is None:
@@ -381,10 +399,11 @@ class _Fit:
                 raise make_error(DataError, "E0842", message, help="leave out that measured run")
             outcomes.append(summarise_result(self.inputs, plan, result))
         times = np.array([outcome.step_time for outcome in outcomes])
+        efficiency = np.array([outcome.efficiency for outcome in outcomes])
         # The noise is that of the run, so the share of its computation refers to its own time.
-        shares = np.minimum(1, [o.efficiency for o in outcomes] * times / self.measured)
+        shares = np.minimum(1, efficiency * times / self.measured)
         actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
-        return times, np.array([estimate_run_error(outcome) for outcome in actual])
+        return times, np.array([estimate_run_error(outcome) for outcome in actual]), efficiency
 
     def _measure_slopes(self) -> None:
         scores = self.label_scores(self.scores)
@@ -394,9 +413,13 @@ class _Fit:
             plan = self._build_plan(k, scores)
             for prior in (prior for prior in own if prior in scores):
                 value = prior.compute_value(scores[prior])
+                cell = k, self.priors.index(prior)
+                if self.efficiency[k] and _is_well_known(prior, value):
+                    share = 1 - self.efficiency[k] if prior.is_rate else self.efficiency[k]
+                    self.slopes[cell] = share * self.times[k] / _to_demand(prior, value)
+                    continue
                 other = _choose_neighbour(prior, scores[prior])
                 work = self.runs[k].work if prior.name == "compute" else 1
-                cell = k, self.priors.index(prior)
                 trials[cell] = plan, {prior.name: work * other}
                 distances[cell] = _to_demand(prior, other) - _to_demand(prior, value)
         factors = compare_variants(self.inputs, list(trials.values()), self.context)
@@ -438,6 +461,18 @@ class _Fit:
             bounds = -MAX_SCORE, MAX_SCORE
             scores[self.free] = least_squares(list_residuals, scores[self.free], bounds=bounds).x
         return scores
+
+
+def _is_well_known(prior: Prior, value: float) -> bool:
+    """Return whether an input is the computing time or a rate, and can move only a little.
+
+    A rough slope is then enough: if a worker computes for 70 % of a step, that part of the step is
+    taken to follow ``compute``, and the other 30 % to follow the rate.
+    """
+    if prior.name != "compute" and not prior.is_rate:
+        return False
+    values = prior.compute_value(-Z), value, prior.compute_value(Z)
+    return max(values) < (1 + NARROW) * min(values)
 
 
 def _to_demand(prior: Prior, value: float) -> float:
@@ -490,8 +525,9 @@ def find_logged_run(
 
 def _has_same_values(inputs: Inputs, run: Run) -> bool:
     """Return whether a run has the parameter values of the prediction, however written."""
-    cases = (inputs, inputs.with_params(dict(run.params))) if run.params else ()
-    models = [
-        configure(replace(x, coarse=True), run.plan.mechanism, run.workers).load() for x in cases
-    ]
-    return len({tuple((p.name, float(p.value)) for p in m.parameters) for m in models}) <= 1
+    if not run.params:
+        return True
+    predicted = Plan(run.plan.mechanism, run.workers)
+    return read_values(inputs, predicted) == read_values(
+        inputs, predicted.with_params(dict(run.params))
+    )

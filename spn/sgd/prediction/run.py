@@ -6,7 +6,7 @@ import inspect
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import product, starmap
 from typing import TYPE_CHECKING, Any, Literal
@@ -269,7 +269,7 @@ def split_options(
     function: Callable[..., object], detail: str, options: dict[str, Any]
 ) -> dict[str, Any]:
     """Check the keywords of a public function, and take out those for reading traces."""
-    keywords = (x.name for kind in (Context, Simulation) for x in fields(kind))
+    keywords = *Context.list_keywords(), *Simulation.option_names()
     allowed = {*inspect.signature(function).parameters, *_READER_OPTIONS, *keywords}
     check_keywords(options, allowed - {"options"}, function.__name__)
     require(detail in ("fine", "coarse"), "detail", "fine or coarse", detail)

@@ -14,14 +14,13 @@ from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SLOW_LINK
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import Plan
-from spn.sgd.prediction.fitting import Tuning, Values, compare_variants
+from spn.sgd.prediction.fitting import NARROW, Tuning, Values, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.priors import QUEUE, Prior
 from spn.sgd.prediction.result import format_quantity
 
 WIDE = math.log(1.2)  # range of the step time from which on an input is worth measuring
-NARROW = 0.15  # relative change of an input that is not worth a simulation
 MIN_LOAD = 0.4  # of a server's link; even in lockstep it carries half of its capacity
 MAX_LOAD = 0.95  # above it, the queue changed three or more workers by under 3 % in our models
 

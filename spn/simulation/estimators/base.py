@@ -300,11 +300,7 @@ class Estimation:
             others = state.relevant().keys() - hopeless - state.unseen.keys()
             return [2.0 if any(state.excess(name) > 1 for name in others) else 1.0]
         self._check_ergodicity(sample)
-        independent = all(
-            i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or state.is_negligible(name)
-            for name, i in state.relevant().items()
-        )
-        steady = independent and sample.warmed
+        steady = self._has_forgotten_start(sample)
         is_worth_extending = sample.forgets_slowly and state.effort < LONG_RUN
         if self.until is not None:
             self.settled = steady and self.until(state.estimates())
@@ -315,6 +311,15 @@ class Estimation:
             return [2.0 if is_worth_extending else 1.0]
         min_growth = 1.2 if steady and enough else 2.0
         return state.plan_growth(min_growth)
+
+    def _has_forgotten_start(self, sample: Outcome) -> bool:
+        """Return whether the warm-up has ended, and the batches are nearly independent."""
+        state = self.assessment
+        independent = all(
+            i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or state.is_negligible(name)
+            for name, i in state.relevant().items()
+        )
+        return independent and sample.warmed
 
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Raise NotErgodicError if runs may end in different recurrent classes, which a few long runs

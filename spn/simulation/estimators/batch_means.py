@@ -236,7 +236,10 @@ class NotErgodicError(ControlFlowError):
 
 
 class Batches:
-    """Collects batch means from long runs."""
+    """Collects batch means from `runs` long runs, which start with `first_count` batches each."""
+
+    runs = STREAMS
+    first_count = BATCHES
 
     def __init__(
         self,
@@ -257,17 +260,17 @@ class Batches:
         self._barrier = barrier = find_barrier(simulator.net) if streams is None else None
         is_free = streams is None and barrier is None
         self._population = find_population(simulator.net) if is_free else None
-        self.count = BATCHES
+        self.count = self.first_count
         # In a large net, a round is about one firing per transition. Finding it now saves runs.
         if batch > FIRST_BATCH and (aligned := self._whole_rounds(batch, PILOT_ROUNDS * size)):
             batch = aligned
             self._barrier = None
             if barrier is not None and _few_rounds_suffice(simulator.net, barrier):
-                self.count = GROUPS
+                self.count = self._round_count(GROUPS)
         self.streams = (
             list(streams)
             if streams is not None
-            else [Stream(simulator, k, batch) for k in range(STREAMS)]
+            else [Stream(simulator, k, batch) for k in range(self.runs)]
         )
         check_distinct_streams([generator(simulator.seed, s.number) for s in self.streams])
         self._disagreed = 0
@@ -281,14 +284,19 @@ class Batches:
         if self._align_with_waves():
             return True
         self.count = max(self.count + 1, int(self.count * factor))
-        if self.count < BATCHES:  # grouping would drop a large part
-            self.count += -self.count % GROUPS
         while self.count >= 2 * BATCHES:
             for s in self.streams:
                 s.merge()
             self.count //= 2
+        self.count = self._round_count(self.count)
         self._align_with_rounds()
         return True
+
+    def _round_count(self, count: int) -> int:
+        """Round a number of batches up if grouping would otherwise drop a large part of them."""
+        if count < BATCHES:
+            return count + -count % GROUPS
+        return count
 
     def _align_with_waves(self) -> bool:
         """Start again with batches of whole rounds, if all runs show the same long-lasting wave."""
@@ -303,8 +311,8 @@ class Batches:
         durations = np.array([s.rows[n // 2 : n] for s in self.streams])[:, :, 0]
         if durations.var(axis=0).mean() >= durations.var() / 4:
             return False
-        self.streams = [WaveStream(self.simulator, k, batch=first.batch) for k in range(STREAMS)]
-        self.count = BATCHES
+        self.streams = [WaveStream(self.simulator, k, batch=first.batch) for k in range(self.runs)]
+        self.count = self.first_count
         return True
 
     def _align_with_rounds(self) -> None:
@@ -318,8 +326,8 @@ class Batches:
         batch = self._whole_rounds(first.batch, first.firings)
         self._barrier = None
         if batch:
-            self.streams = [Stream(self.simulator, k, batch) for k in range(STREAMS)]
-            self.count = BATCHES
+            self.streams = [Stream(self.simulator, k, batch) for k in range(self.runs)]
+            self.count = self.first_count
 
     def _whole_rounds(self, batch: int, pilot: int) -> int:
         """Round a batch up to the rounds seen in ``pilot`` firings; 0 if none or too long."""
@@ -328,7 +336,8 @@ class Batches:
         control = self.simulator.control
         length = count_round_firings(self.simulator.compiled, self._barrier, pilot)
         batch = length and length * math.ceil(batch / length)
-        return batch if STREAMS * BATCHES * batch < control.max_firings - control.firings else 0
+        is_affordable = self.runs * self.first_count * batch < control.remaining_firings()
+        return batch if is_affordable else 0
 
     def extend(self) -> None:
         """Simulate the planned batches."""
@@ -343,8 +352,6 @@ class Batches:
             return None
         runs = [np.array(s.rows[:n]) for s in self.streams]
         cut = self._cut([self._watched(run) for run in runs])
-        if self._is_spreading():
-            cut = max(cut, n // 4)
         groups = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
         if not groups:
             return None
@@ -380,7 +387,7 @@ class Batches:
         """
         net = self.simulator.net
         first = self.streams[0]
-        if self.warmup is not None or not first.drew:
+        if not first.drew:
             return False
         return first.firings < len(net.transitions) * math.pow(count_steps_across(net), 1.5)
 
@@ -399,7 +406,10 @@ class Batches:
                 if self.warmup > 0
                 else 0
             )
-        return warm_up(np.mean([run[:, 1:] / run[:, :1] for run in runs], axis=0))
+        cut = warm_up(np.mean([run[:, 1:] / run[:, :1] for run in runs], axis=0))
+        if self._is_spreading():
+            return max(cut, len(runs[0]) // 4)
+        return cut
 
     def summarise(self, warm_up: int) -> tuple[Activity, ...]:
         """Return the activity of each run after its first ``warm_up`` batches."""

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
+from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
@@ -32,6 +33,13 @@ INSTANT = Deterministic(value=Fraction(0))
 Positions = NDArray[np.intp]
 
 
+@lru_cache(maxsize=256)
+def _encode(distribution: Distribution) -> tuple[int, Floats]:
+    """Return a distribution's sampler and its table, which is long for recorded values."""
+    sampler, parameters = distribution.encoded()
+    return sampler, np.array(parameters, dtype=np.float64)
+
+
 class Streams:
     """The named random streams of one run."""
 
@@ -45,9 +53,8 @@ class Streams:
         if isinstance(distribution, Deterministic):
             values[:] = float(distribution.value)
         elif distribution.components() is None:
-            sampler, parameters = distribution.encoded()
+            sampler, table = _encode(distribution)
             state = self._states.get(name) or choice_words(self._key, name)
-            table = np.array(parameters, dtype=np.float64)
             self._states[name] = kernels.sample(sampler, table, state, values)
         else:
             parts = leaves(distribution)

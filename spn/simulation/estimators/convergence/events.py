@@ -16,7 +16,6 @@ from spn.core.net.model import initial_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
-    MIN_FIRINGS,
     MIN_RARE_EVENTS,
     MIN_RENEWALS,
     RARE,
@@ -36,17 +35,25 @@ def _sum_delays(facts: NetFacts, transitions: Set[int]) -> float:
 
 
 class EventCheck:
-    """Applies the rule to long runs, whose totals are `counters` and `duration` in seconds."""
+    """Applies the rule to long runs, whose totals are `counters` and `duration` in seconds.
+
+    A family has fired often enough after `min_firings` firings.
+    """
 
     def __init__(
-        self, facts: NetFacts, runs: Sequence[Activity], counters: Floats, duration: float
+        self,
+        facts: NetFacts,
+        runs: Sequence[Activity],
+        counters: Floats,
+        duration: float,
+        min_firings: int,
     ) -> None:
         self.facts = facts
         self.duration = duration
         self.firings = facts.pool(counters[Counter.FIRINGS])
         self.offers = facts.pool(counters[Counter.OFFERS])
         self.clocks = facts.pool(facts.active_time(counters)) / duration
-        self.required = np.maximum(MIN_FIRINGS / facts.group_counts, MIN_RENEWALS * len(runs))
+        self.required = np.maximum(min_firings / facts.group_counts, MIN_RENEWALS * len(runs))
         cancelled = facts.pool(counters[Counter.STARTS]) - self.firings - len(runs) * self.clocks
         self.is_preempted = cancelled >= self.required
         self.expected = facts.expected_firings(counters, facts.is_memoryless | ~self.is_preempted)

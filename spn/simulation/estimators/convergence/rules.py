@@ -10,7 +10,12 @@ from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.events import EventCheck, check_replicated_events
-from spn.simulation.estimators.convergence.facts import NetFacts, Problem
+from spn.simulation.estimators.convergence.facts import (
+    MIN_FIRINGS,
+    MIN_RARE_EVENTS,
+    NetFacts,
+    Problem,
+)
 from spn.simulation.estimators.convergence.start import check_diffusion, check_renewals
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
 
@@ -19,14 +24,36 @@ def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
     """Return the problems of independent long runs."""
     counters = np.sum([run.counters for run in runs], axis=0)
     duration = sum(run.duration for run in runs)
-    running = len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
     return [
-        *check_moments(facts, counters, running),
-        *EventCheck(facts, runs, counters, duration).find_problems(),
-        *check_tails(facts, counters, duration),
+        *_check_rare_draws(facts, runs, counters, duration, MIN_FIRINGS),
         *check_drift(facts, runs, counters),
         *check_renewals(facts, counters, duration, len(runs)),
         *check_diffusion(facts, runs, counters, duration),
+    ]
+
+
+def check_short_run(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
+    """Return the events and long delays that a short run has not sampled often enough.
+
+    Only the interval of the measures has to reflect an event, so fewer firings are enough than
+    in a long run.
+    """
+    counters = np.sum([run.counters for run in runs], axis=0)
+    duration = sum(run.duration for run in runs)
+    return [
+        *_check_rare_draws(facts, runs, counters, duration, MIN_RARE_EVENTS),
+        *check_renewals(facts, counters, duration, len(runs)),
+    ]
+
+
+def _check_rare_draws(
+    facts: NetFacts, runs: Sequence[Activity], counters: Floats, duration: float, min_firings: int
+) -> list[Problem]:
+    running = len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
+    return [
+        *check_moments(facts, counters, running),
+        *EventCheck(facts, runs, counters, duration, min_firings).find_problems(),
+        *check_tails(facts, counters, duration),
     ]
 
 

@@ -1,0 +1,94 @@
+"""Long-run averages from one short run, for answers whose other errors are much larger.
+
+A prediction of training throughput is uncertain by 10 % or more because of its inputs, and it
+simulates dozens of variants of a net. The full convergence rules would spend most of that time on
+errors of 1 %. A *short run* is a single trajectory whose first fifth is discarded. It ends as soon
+as it has a minimum length and its interval, by the method of batch means, meets the target.
+
+The rules for rare events and for the tails of delays still apply, because a run without the failure
+that costs a fifth of all time has a narrow interval around a wrong value. The rules that look for a
+slow drift do not apply. A net that forgets its initial marking slowly can therefore be off by a few
+percent. One run suffers less from that than four runs of the same total length (Whitt, Management
+Science 37, 1991, doi:10.1287/mnsc.37.6.645).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.averages import AverageEstimation
+from spn.simulation.estimators.base import Estimates
+from spn.simulation.estimators.batch_means import GROUPS, Batches, Outcome, Sample
+from spn.simulation.estimators.convergence.facts import Problem
+from spn.simulation.estimators.convergence.rules import check_short_run
+
+WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
+
+
+@dataclass(frozen=True, slots=True)
+class ShortRun:
+    """A value for the option ``until`` of a simulation that asks for a short run.
+
+    Attributes
+    ----------
+    rate : str
+        The name of a measure that is a number of events per second, such as training steps.
+    min_events : float
+        The fewest of these events that the run observes after its warm-up.
+    is_precise : callable
+        Receives the estimates by name, and returns whether their intervals are narrow enough.
+    """
+
+    rate: str
+    min_events: float
+    is_precise: Callable[[Estimates], bool]
+
+    def __call__(self, estimates: Estimates) -> bool:
+        """Return whether the intervals are narrow enough."""
+        return self.is_precise(estimates)
+
+
+class _SingleRun(Batches):
+    """Collects the batches of one run, and discards the first fifth of them."""
+
+    runs = 1
+    first_count = WARM_UP_BATCHES + GROUPS
+
+    def sample(self) -> Sample | None:
+        sample = super().sample()
+        if sample is None:
+            return None
+        # The length of the warm-up is fixed, so it says nothing about the net.
+        return replace(sample, forgets_slowly=False)
+
+    def _round_count(self, count: int) -> int:
+        return count + -count % self.first_count
+
+    def _cut(self, runs: Sequence[Floats]) -> int:
+        return len(runs[0]) * WARM_UP_BATCHES // self.first_count
+
+
+class ShortRunEstimation(AverageEstimation):
+    """Estimates long-run averages from a short run. Its `until` must be a :class:`ShortRun`."""
+
+    until: ShortRun
+
+    def _one_long_run(self) -> Outcome | None:
+        self.reason = "long-run averages, by batches of one short run"
+        return self._collect(_SingleRun(self.simulator, None))
+
+    def _judge(self, sample: Outcome) -> Sequence[float]:
+        rate = self.functions[self.until.rate](sample.averages())
+        events = rate * sample.exposure
+        if sample.batches and 0 < events < self.until.min_events:
+            return [max(1.05, self.until.min_events / events)]
+        return super()._judge(sample)
+
+    def _has_forgotten_start(self, sample: Outcome) -> bool:
+        return True
+
+    def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
+        for runs in sample.activity:
+            yield from check_short_run(self.facts, runs)
