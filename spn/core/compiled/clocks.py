@@ -288,7 +288,11 @@ def _refine_tick(net: Net, ticks: int) -> int:
     capacities = {link.name: link.capacity for link in net.links}
     members: dict[tuple[int, Exact], Distribution] = {}  # by identity and seconds per unit of work
     typical_factors: dict[tuple[Node, Node], list[Exact]] = {}  # Replicas have equal expressions.
-    for t in _with_discrete_work(net):
+    examples = {
+        (id(t.distribution), id(t.transfer), id(t.scale), id(t.speed)): t
+        for t in _with_discrete_work(net)
+    }
+    for t in examples.values():
         if _has_variable_timing(t):
             if (factors := typical_factors.get((t.scale, t.speed))) is None:
                 factors = typical_factors[t.scale, t.speed] = [*_typical_factors(t, marking)]

@@ -26,6 +26,7 @@ from spn.core.expr.nodes import (
     Tokens,
     Unary,
     UnaryOp,
+    cached_by_node,
     children,
 )
 
@@ -196,22 +197,27 @@ def _overflow_is_infinite(f: Callable[[float], float], x: float) -> float:
         return math.inf
 
 
+@cached_by_node
 def fold(node: Node) -> Node:
     """Replace constant subexpressions with their values, except undefined ones."""
+    return _fold_tree(node)
+
+
+def _fold_tree(node: Node) -> Node:
     match node:
         case Unary(operand=x):
-            folded: Node = replace(node, operand=fold(x))
+            folded: Node = replace(node, operand=_fold_tree(x))
         case Binary(left=a, right=b):
-            left = fold(a)
-            right = fold(b)
+            left = _fold_tree(a)
+            right = _fold_tree(b)
             folded = node if left is a and right is b else replace(node, left=left, right=right)
         case Conditional(test=c, then=a, otherwise=b):
-            test = fold(c)
+            test = _fold_tree(c)
             if isinstance(test, Number):
-                return fold(a if test.value != 0 else b)
-            folded = replace(node, test=test, then=fold(a), otherwise=fold(b))
+                return _fold_tree(a if test.value != 0 else b)
+            folded = replace(node, test=test, then=_fold_tree(a), otherwise=_fold_tree(b))
         case Call(arguments=args):
-            own = tuple(map(fold, args))
+            own = tuple(map(_fold_tree, args))
             folded = node if all(map(operator.is_, own, args)) else replace(node, arguments=own)
         case _:
             return node

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from fractions import Fraction
+from functools import wraps
 from numbers import Real
 from typing import TypeVar
 
@@ -19,6 +20,7 @@ from spn.core.source import Span
 
 Exact = Fraction | float
 T = TypeVar("T")
+MAX_CACHED_NODES = 2048  # for each function with :func:`cached_by_node`
 _USE_EQUAL = "== and != do not build a condition: use spn.equal(a, b), or ~ of it"
 
 
@@ -367,10 +369,28 @@ def walk(node: Node) -> Iterator[Node]:
         stack.extend(reversed(children(top)))
 
 
+def cached_by_node(function: Callable[[Node], T]) -> Callable[[Node], T]:
+    """Cache a function of an expression by identity, because hashing an expression is slow.
+
+    The thousands of transfers of a parameter server share a few expressions for their speeds.
+    """
+    known: dict[int, tuple[Node, T]] = {}  # Each node is kept so that no other gets its id.
+
+    @wraps(function)
+    def lookup(node: Node) -> T:
+        entry = known.get(id(node))
+        if entry is None:
+            if len(known) >= MAX_CACHED_NODES:
+                known.clear()
+            entry = known[id(node)] = node, function(node)
+        return entry[1]
+
+    return lookup
+
+
+@cached_by_node
 def places_of(node: Node) -> frozenset[str]:
     """Return the places that an expression reads."""
-    if isinstance(node, Number):
-        return frozenset()
     return frozenset(n.place for n in walk(node) if isinstance(n, Tokens))
 
 

@@ -28,6 +28,7 @@ from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.simulation.estimators.base import PRECISION, Estimates
+from spn.simulation.estimators.batch_means import GROUPS
 from spn.simulation.estimators.short_runs import ShortRun
 from spn.solvers import Simulation
 
@@ -45,6 +46,14 @@ class Effort(NamedTuple):
     steps: int  # of all workers together
     steps_per_worker: int
     precision: float
+
+    def count_steps(self, configuration: Configuration) -> int:
+        """Return the fewest steps that are measured."""
+        per_worker = self.steps_per_worker
+        if Trait.BARRIER in configuration.model.traits:
+            # Each round starts afresh, so one round is enough for each batch of the estimate.
+            per_worker = GROUPS
+        return max(self.steps, per_worker * configuration.workers)
 
 
 ROW = Effort(steps=2400, steps_per_worker=60, precision=PRECISION)
@@ -141,7 +150,7 @@ def simulate_configurations(
         variant = repr((configuration.key, effort, precision))
         point = replace(configuration.point(), variant=variant)
         if precision is None:
-            min_steps = max(effort.steps, effort.steps_per_worker * configuration.workers)
+            min_steps = effort.count_steps(configuration)
             until = ShortRun("steps", min_steps, partial(_is_precise, effort.precision))
             point = replace(point, options={"until": until})
         points.append(point)

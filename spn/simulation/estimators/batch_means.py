@@ -261,9 +261,11 @@ class Batches:
         is_free = streams is None and barrier is None
         self._population = find_population(simulator.net) if is_free else None
         self.count = self.first_count
+        self.has_whole_rounds = False  # whether each batch consists of whole rounds of a barrier
         # In a large net, a round is about one firing per transition. Finding it now saves runs.
         if batch > FIRST_BATCH and (aligned := self._whole_rounds(batch, PILOT_ROUNDS * size)):
             batch = aligned
+            self.has_whole_rounds = True
             self._barrier = None
             if barrier is not None and _few_rounds_suffice(simulator.net, barrier):
                 self.count = self._round_count(GROUPS)
@@ -326,6 +328,7 @@ class Batches:
         batch = self._whole_rounds(first.batch, first.firings)
         self._barrier = None
         if batch:
+            self.has_whole_rounds = True
             self.streams = [Stream(self.simulator, k, batch) for k in range(self.runs)]
             self.count = self.first_count
 

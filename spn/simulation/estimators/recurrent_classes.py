@@ -22,6 +22,7 @@ from spn.statespace.space import TINY_SPEED
 from spn.structural.marked_graph import is_live_marked_graph
 
 BUDGET = 20_000  # markings times transitions
+MIN_MARKINGS = 10  # A budget for fewer would be lost on any net with that many transitions.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +73,7 @@ def marking_graph(net: Net) -> MarkingGraph | None:
     """Build the graph, or return None if it is too large or contains an invalid marking."""
     size = len(net.transitions)
     # A live marked graph fires every transition before a marking repeats.
-    if size > BUDGET or (size**2 > BUDGET and is_live_marked_graph(net)):
+    if size * MIN_MARKINGS > BUDGET or (size**2 > BUDGET and is_live_marked_graph(net)):
         return None
     r = semantics.rules(net)
     try:

@@ -21,10 +21,11 @@ from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimates
 from spn.simulation.estimators.batch_means import GROUPS, Batches, Outcome, Sample
-from spn.simulation.estimators.convergence.facts import Problem
+from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.convergence.rules import check_short_run
 
 WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
+ENOUGH = 0.99  # of the events that are asked for; their number is itself an estimate
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,15 +75,17 @@ class ShortRunEstimation(AverageEstimation):
     """Estimates long-run averages from a short run. Its `until` must be a :class:`ShortRun`."""
 
     until: ShortRun
+    _run: _SingleRun | None = None
 
     def _one_long_run(self) -> Outcome | None:
         self.reason = "long-run averages, by batches of one short run"
-        return self._collect(_SingleRun(self.simulator, None))
+        self._run = _SingleRun(self.simulator, None)
+        return self._collect(self._run)
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
         rate = self.functions[self.until.rate](sample.averages())
         events = rate * sample.exposure
-        if sample.batches and 0 < events < self.until.min_events:
+        if sample.batches and 0 < events < ENOUGH * self.until.min_events:
             return [max(1.05, self.until.min_events / events)]
         return super()._judge(sample)
 
@@ -90,5 +93,18 @@ class ShortRunEstimation(AverageEstimation):
         return True
 
     def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
+        # An event needs only as many firings as it takes for the interval to reflect it.
+        min_firings = MIN_RARE_EVENTS
+        if self._run is not None and self._run.has_whole_rounds:
+            # What happens once in every round, such as the update of a server, is not rare. The
+            # counters of the firings may lack the first batches after the warm-up.
+            min_firings = min(min_firings, sample.batches * 3 // 4)
         for runs in sample.activity:
-            yield from check_short_run(self.facts, runs)
+            yield from check_short_run(self.facts, runs, min_firings)
+
+    def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
+        # The slowest of many workers has a skewed step time, which 16 batches often show as a few
+        # episodes. The interval has been widened for them, so the run need not also be longer.
+        for problem in super()._diagnose_episodes(sample):
+            if problem.severity is not Severity.INCONCLUSIVE:
+                yield problem

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, cached_property
@@ -15,12 +16,11 @@ from numpy.typing import NDArray
 from spn.core.compiled.clocks import is_positive_constant
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
-from spn.core.errors import SpnError
+from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE
 from spn.core.measure import FiringRate, Measure, TimeAverage, measure_rewards
-from spn.core.net import semantics
-from spn.core.net.model import Net, Timed, initial_marking
+from spn.core.net.model import Net, Timed
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.convergence.influence import (
@@ -149,12 +149,11 @@ class NetFacts:
         scale = 1.0
         latency = 0.0
         if transition.speed is not ONE or transition.scale is not ONE:
-            rules = semantics.rules(self.net)
-            try:
-                scale = float(semantics.scale(rules, i, self._typical_marking)) or 1.0
-                scale /= float(semantics.speed(rules, i, self._typical_marking)) or 1.0
-            except SpnError:  # That marking need not be reachable.
-                scale = 1.0
+            with suppress(UndefinedError):  # That marking need not be reachable.
+                work = float(evaluate(transition.scale, self._typical_marking)) or 1.0
+                speed = float(evaluate(transition.speed, self._typical_marking)) or 1.0
+                if 0 < work < math.inf and 0 < speed < math.inf:
+                    scale = work / speed
         if transfer := transition.transfer:
             capacities = [link.capacity for link in self.net.links if link.name in transfer.links]
             scale /= float(min(transfer.cap or math.inf, *capacities))
@@ -163,8 +162,8 @@ class NetFacts:
         return distribution.mean() * scale + latency, distribution.variance() * scale * scale
 
     @cached_property
-    def _typical_marking(self) -> tuple[int, ...]:
-        return tuple(max(1, tokens) for tokens in initial_marking(self.net))
+    def _typical_marking(self) -> dict[str, int]:
+        return {place.name: max(1, place.initial) for place in self.net.places}
 
     def pool(self, values: Floats) -> Floats:
         """Replace the value of each transition by the total of its group."""

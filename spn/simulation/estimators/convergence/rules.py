@@ -10,12 +10,7 @@ from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.events import EventCheck, check_replicated_events
-from spn.simulation.estimators.convergence.facts import (
-    MIN_FIRINGS,
-    MIN_RARE_EVENTS,
-    NetFacts,
-    Problem,
-)
+from spn.simulation.estimators.convergence.facts import MIN_FIRINGS, NetFacts, Problem
 from spn.simulation.estimators.convergence.start import check_diffusion, check_renewals
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
 
@@ -32,16 +27,12 @@ def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
     ]
 
 
-def check_short_run(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
-    """Return the events and long delays that a short run has not sampled often enough.
-
-    Only the interval of the measures has to reflect an event, so fewer firings are enough than
-    in a long run.
-    """
+def check_short_run(facts: NetFacts, runs: Sequence[Activity], min_firings: int) -> list[Problem]:
+    """Return the events and long delays that a short run has not sampled often enough."""
     counters = np.sum([run.counters for run in runs], axis=0)
     duration = sum(run.duration for run in runs)
     return [
-        *_check_rare_draws(facts, runs, counters, duration, MIN_RARE_EVENTS),
+        *_check_rare_draws(facts, runs, counters, duration, min_firings),
         *check_renewals(facts, counters, duration, len(runs)),
     ]
 
