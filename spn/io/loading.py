@@ -7,7 +7,7 @@ import re
 import stat
 import sys
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
 from fractions import Fraction
@@ -436,10 +436,10 @@ def _get_value(model: Model, name: str) -> Exact:
     return next((p.value for p in model.parameters if p.name == name), Fraction(0))
 
 
-def evaluate_parameters(
+def evaluate_settings(
     source: Source, base: Path, params: Mapping[str, Setting]
-) -> Sequence[Parameter]:
-    """Return the parameters that the model in a text would have, without building its net.
+) -> tuple[list[Parameter], list[Override]]:
+    """Return the parameters and the overrides of the model in a text, without building its net.
 
     Raises ModelError if the text or a value is invalid.
     """
@@ -449,7 +449,7 @@ def evaluate_parameters(
     instance = Instantiation(file, source.name, settings, files, files)
     if instance.errors:
         raise ModelError(*instance.errors)
-    return instance.parameters
+    return instance.parameters, list(_list_overrides(instance, settings))
 
 
 def _build_model(

@@ -144,6 +144,8 @@ class Frame:
 
 def format_index(index: Sequence[object]) -> str:
     """Return a suffix such as ``[2,3]``."""
+    if len(index) == 1:
+        return f"[{index[0]}]"
     return f"[{','.join(map(str, index))}]" if index else ""
 
 
@@ -178,6 +180,8 @@ class Evaluator:
         """Return a valid number that all replicas agree on, or a core expression."""
         try:
             value = self.evaluate(node, frame)
+            if type(value) is int and abs(value) <= MAX_INTEGER:  # Most values are indices.
+                return value
             return value if isinstance(value, Operators) else self.settle(value, node.span, frame)
         except InvalidValueError as error:
             raise self.report_invalid(error, what) from None
@@ -214,9 +218,11 @@ class Evaluator:
     def index(self, node: ast.Expr, frame: Frame) -> int | str:
         """Evaluate the index of a node."""
         value = frame.look_up(node)
+        if type(value) is int:
+            return value
         if isinstance(value, ReplicaClass):
             return value.label
-        return value if type(value) is int else self.integer(node, frame, "an index")
+        return self.integer(node, frame, "an index")
 
     def choose(self, node: ast.Expr, frame: Frame) -> ast.Expr:
         """Replace an ``if`` on constants with the branch that it takes."""

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from spn.core import resources
 from spn.core.errors import ModelError, hide_location, make_error, suggest
-from spn.core.model import FileSetting, Model, Parameter
+from spn.core.model import FileSetting, Model, Override, Parameter
 from spn.core.source import Source, Span
-from spn.io.loading import Files, Setting, evaluate_parameters, get_definition, open_source, parse
+from spn.io.loading import Files, Setting, evaluate_settings, get_definition, open_source, parse
 from spn.lang.include import resolve_includes
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
@@ -209,7 +209,13 @@ class Mechanism:
     def read_parameters(self, params: Mapping[str, Setting]) -> dict[str, Parameter]:
         """Return the parameters of the model with these values, without building its net."""
         with _hiding_library_location():
-            return {p.name: p for p in evaluate_parameters(self.full_source, self.base, params)}
+            parameters, _ = evaluate_settings(self.full_source, self.base, params)
+        return {p.name: p for p in parameters}
+
+    def read_overrides(self, params: Mapping[str, Setting]) -> list[Override]:
+        """Return the overrides of the model with these values, without building its net."""
+        _, overrides = evaluate_settings(self.full_source, self.base, params)
+        return overrides
 
     def read_default(self, name: str, **params: float) -> float:
         """Return the declared value of a parameter, which may depend on the others."""

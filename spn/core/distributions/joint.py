@@ -119,7 +119,14 @@ class SharedDraw(Column):
         parts = leaves(self.marginal)
         intervals = pairwise((0.0, *cumulative([x.prob for x in parts])))
         return tuple(
-            (x.prob, x.scale, x.shift, replace(self, marginal=x.distribution, interval=interval))
+            (
+                x.prob,
+                x.scale,
+                x.shift,
+                SharedDraw(
+                    row=self.row, column=self.column, marginal=x.distribution, interval=interval
+                ),
+            )
             for x, interval in zip(parts, intervals, strict=True)
         )
 

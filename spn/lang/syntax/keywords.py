@@ -90,7 +90,7 @@ COMBINATORS = (
 _PATH = re.compile(r"[^\W\d]\w*(?:\[[^\]`\n]*\])?(?:\.[^\W\d]\w*(?:\[[^\]`\n]*\])?)*\Z")
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=4096)
 def quoted(name: str) -> str:
     """Put a name in backquotes if it is reserved or is not an identifier or path."""
     bare = (name.isidentifier() or _PATH.match(name)) and name not in RESERVED

@@ -240,7 +240,9 @@ def _list_network_changes(
         doubled = 2 * values["bandwidth"] * min(inputs.tensor, inputs.per_node)
         text = f"double the bandwidth to {format_quantity(doubled, BANDWIDTH)}"
         yield "bandwidth", doubled, Change(text, 0)
-    if values.get("compression") == 1 and not inputs.has_half_precision:
+    # A single pipeline holds each parameter once, and so exchanges no gradients.
+    is_single_pipeline = "stages" in values and values["stages"] == values.get("workers")
+    if values.get("compression") == 1 and not (is_single_pipeline or inputs.has_half_precision):
         hook = "bf16_compress_hook" if "bucket" in values else ""
         text = "compress gradients to half their size"
         yield "compression", 0.5, Change(text, 0, "rounding error", "optimisation", hook)
@@ -271,6 +273,11 @@ def _list_doublings(
         current["accumulation"] = inputs.get_count("accumulation")
     if Trait.BUCKETS not in traits or inputs.terms.global_batch is not None:
         current.pop("accumulation", None)
+    if "microbatches" in values and "stages" in values:
+        # Twice the micro-batches halve the bubble, but make the largest net of all trials.
+        bubble = (values["stages"] - 1) / (values["microbatches"] + values["stages"] - 1)
+        if bubble / 2 < MIN_GAIN:
+            del current["microbatches"]
     for name, (cost, kind, setting) in _DOUBLED.items():
         if name in current:
             doubled = max(1, 2 * round(current[name]))

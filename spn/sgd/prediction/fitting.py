@@ -31,7 +31,7 @@ from spn.sgd.model.scenario import (
     read_values,
     try_plans,
 )
-from spn.sgd.prediction.intervals import Z, estimate_run_error, summarise_result
+from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.priors import MAX_SCORE, UNKNOWN, Prior
 from spn.sgd.prediction.result import format_quantity, format_time
@@ -212,8 +212,8 @@ def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
 class _Fit:
     """The step times of n runs as a linear function of the demands of k inputs.
 
-    `times` are those of the net at `scores`, and a worker computes for the share `efficiency` of
-    them. `slopes` has shape (n, k), and `noise` holds the standard deviation of each run's log step
+    `times` are those of the net at `scores`, and `outcomes` describe its last simulation of each
+    run. `slopes` has shape (n, k), and `noise` holds the standard deviation of each run's log step
     time. An input that is not `free` has its stated value
     at a score of 0.
     """
@@ -236,7 +236,7 @@ class _Fit:
         self.scores = np.zeros(len(self.priors))
         self.free = np.ones(len(self.priors), dtype=bool)
         self.slopes = np.zeros((len(runs), len(self.priors)))
-        self.times, self.noise, self.efficiency = self._simulate(self.scores)
+        self.times, self.noise, self.outcomes = self._simulate(self.scores)
 
     def label_scores(self, scores: Floats) -> dict[Prior, float]:
         """Return the scores of the inputs that do not have their stated values."""
@@ -258,13 +258,13 @@ class _Fit:
             is_strained = is_too_fast or self.scores.max() > IMPLAUSIBLE
             can_saturate = prior.is_rate or prior.deviation == GUESS_ERROR
             if is_strained and can_saturate and self.scores[k] < IMPLAUSIBLE:
-                best = self.scores, self.times, self.noise, self.efficiency, self.slopes.copy()
+                best = self.scores, self.times, self.noise, self.outcomes, self.slopes.copy()
                 cost = self._compute_cost(self.scores)
                 self.scores = np.where(np.arange(len(self.priors)) == k, RESTART, self.scores)
-                self.times, self.noise, self.efficiency = self._simulate(self.scores)
+                self.times, self.noise, self.outcomes = self._simulate(self.scores)
                 self._converge()
                 if self._compute_cost(self.scores) > cost:
-                    self.scores, self.times, self.noise, self.efficiency, self.slopes = best
+                    self.scores, self.times, self.noise, self.outcomes, self.slopes = best
 
     def release_unaffected(self) -> None:
         """Return the inputs of which the runs say nothing to their stated values, and fit the rest."""
@@ -280,7 +280,7 @@ class _Fit:
         if self._is_small_move(expected):
             self.times = expected
         else:
-            self.times, self.noise, self.efficiency = self._simulate(self.scores)
+            self.times, self.noise, self.outcomes = self._simulate(self.scores)
         self._converge(has_slopes=True)
 
     def _is_small_move(self, times: Floats) -> bool:
@@ -299,7 +299,7 @@ class _Fit:
                 return
             cost = self._compute_cost(self.scores)
             for halvings in range(MAX_HALVINGS + 1):
-                times, noise, efficiency = self._simulate(scores)
+                times, noise, outcomes = self._simulate(scores)
                 errors = np.log(times / self.measured) / self.noise
                 if errors @ errors + scores @ scores < cost + INSIGNIFICANT:
                     break
@@ -311,7 +311,7 @@ class _Fit:
             self.scores = scores
             self.times = times
             self.noise = noise
-            self.efficiency = efficiency
+            self.outcomes = outcomes
             if is_confirmed and is_weighed and not halvings:
                 return
 
@@ -387,8 +387,8 @@ class _Fit:
             plan = plan.with_params({"compute": run.work * float(compute)})
         return plan
 
-    def _simulate(self, scores: Floats) -> tuple[Floats, Floats, Floats]:
-        """Return the step time, the noise and the efficiency of each run at some scores."""
+    def _simulate(self, scores: Floats) -> tuple[Floats, Floats, list[Outcome]]:
+        """Return the step time, the noise and the outcome of each run at some scores."""
         plans = [self._build_plan(k, self.label_scores(scores)) for k in range(len(self.runs))]
         results = try_plans(self.inputs, plans, self.context)
         outcomes = []
@@ -403,7 +403,7 @@ class _Fit:
         # The noise is that of the run, so the share of its computation refers to its own time.
         shares = np.minimum(1, efficiency * times / self.measured)
         actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
-        return times, np.array([estimate_run_error(outcome) for outcome in actual]), efficiency
+        return times, np.array([estimate_run_error(outcome) for outcome in actual]), outcomes
 
     def _measure_slopes(self) -> None:
         scores = self.label_scores(self.scores)
@@ -414,9 +414,8 @@ class _Fit:
             for prior in (prior for prior in own if prior in scores):
                 value = prior.compute_value(scores[prior])
                 cell = k, self.priors.index(prior)
-                if self.efficiency[k] and _is_well_known(prior, value):
-                    share = 1 - self.efficiency[k] if prior.is_rate else self.efficiency[k]
-                    self.slopes[cell] = share * self.times[k] / _to_demand(prior, value)
+                if (slope := _estimate_slope(prior, value, self.outcomes[k])) is not None:
+                    self.slopes[cell] = slope
                     continue
                 other = _choose_neighbour(prior, scores[prior])
                 work = self.runs[k].work if prior.name == "compute" else 1
@@ -463,16 +462,25 @@ class _Fit:
         return scores
 
 
-def _is_well_known(prior: Prior, value: float) -> bool:
-    """Return whether an input is the computing time or a rate, and can move only a little.
+def _estimate_slope(prior: Prior, value: float, outcome: Outcome) -> float | None:
+    """Return the slope of a run's step time in the demand of an input, if it needs no simulation.
 
-    A rough slope is then enough: if a worker computes for 70 % of a step, that part of the step is
-    taken to follow ``compute``, and the other 30 % to follow the rate.
+    A rough slope is enough for a computing time or a rate that can move only a little. If a worker
+    computes for 70 % of a step, that part is taken to follow ``compute``, and the other 30 % to
+    follow the rate.
     """
-    if prior.name != "compute" and not prior.is_rate:
-        return False
-    values = prior.compute_value(-Z), value, prior.compute_value(Z)
-    return max(values) < (1 + NARROW) * min(values)
+    if prior.name == "update":
+        return outcome.update_slope
+    plausible = prior.compute_value(-Z), value, prior.compute_value(Z)
+    if max(plausible) > (1 + NARROW) * min(plausible) or not outcome.efficiency:
+        return None
+    if prior.name == "compute":
+        share = outcome.efficiency
+    elif prior.is_rate:
+        share = 1 - outcome.efficiency
+    else:
+        return None
+    return share * outcome.step_time / _to_demand(prior, value)
 
 
 def _to_demand(prior: Prior, value: float) -> float:

@@ -55,6 +55,9 @@ class Outcome:
         Workers that wait for each other, and the steps after which they do.
     is_contended : bool
         Whether unsynchronised workers use the link in both directions.
+    update_slope : float or None
+        The seconds by which a step grows for each second of ``update``, if that is known without a
+        simulation. The 4 stages of a pipeline each apply a quarter of it at the end of a step.
     """
 
     step_time: float
@@ -63,6 +66,7 @@ class Outcome:
     synchronised: int
     period: int
     is_contended: bool
+    update_slope: float | None = None
 
 
 def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
@@ -74,6 +78,9 @@ def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
     replicas = workers // inputs.tensor // int(values.get("stages", 1))
     traits = mechanism.traits
     never_waits = Trait.ASYNCHRONOUS in traits and Trait.SLACK not in traits
+    update_slope = None
+    if Trait.PIPELINE in traits and mechanism.is_standard:
+        update_slope = 1 / values["stages"]
     return Outcome(
         step_time=step_time,
         efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
@@ -81,6 +88,7 @@ def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
         synchronised=1 if never_waits else replicas,
         period=plan.configure(inputs).period,
         is_contended="downlink" in result.measures and Trait.BARRIER not in traits and workers > 1,
+        update_slope=update_slope,
     )
 
 

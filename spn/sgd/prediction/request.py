@@ -34,6 +34,7 @@ from spn.sgd.model.configuration import (
     is_traced_bucket,
 )
 from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
+from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.model.settings import convert_value, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
 from spn.sgd.prediction.measured import Run
@@ -393,7 +394,7 @@ def _warn_unused(
         name: str, mechanism: Mechanism, workers: int, params: Mapping[str, Setting]
     ) -> Iterator[Override]:
         configuration = configure(inputs.with_only(params), mechanism, workers)
-        for override in configuration.load().overrides:
+        for override in configuration.model.read_overrides(configuration.params):
             if override.name != name:
                 continue
             if override.has_effect is False:  # Other values may have been computed from it.
@@ -464,11 +465,11 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator
         return
     for mechanism in mechanisms:
         with suppress(ModelError):  # The table reports an invalid configuration.
-            model = configure(replace(inputs, coarse=True), mechanism, inputs.tensor).load()
+            parameters = list_parameters(inputs, [Plan(mechanism, inputs.tensor)])
             yield from [
                 f"{mechanism} has {p.value} workers in a node, but measurements are used for the "
                 f"links within nodes only if you give -p per_node={p.value}"
-                for p in model.parameters
+                for p in parameters.values()
                 if p.name == "per_node" and p.value > 1
             ]
 

@@ -43,7 +43,7 @@ def measure_effects(
         for plan in _select_sizes(prior, plans):
             for values in tuning.extremes[prior]:
                 changes = _list_changes(tuning, prior, values)
-                if _is_narrow(tuning, changes):
+                if _is_narrow(tuning, changes, outcomes[plan]):
                     shifts[prior, plan].append(_estimate_shift(tuning, changes, outcomes[plan]))
                 else:
                     trials.append((prior, plan, changes))
@@ -106,16 +106,26 @@ def _list_changes(tuning: Tuning, prior: Prior, values: Values) -> Values:
     return changes
 
 
-def _is_narrow(tuning: Tuning, changes: Values) -> bool:
-    return all(math.isclose(x, tuning.values[name], rel_tol=NARROW) for name, x in changes.items())
+def _is_narrow(tuning: Tuning, changes: Values, outcome: Outcome) -> bool:
+    """Return whether :func:`_estimate_shift` can take the place of a simulation."""
+    return all(
+        math.isclose(x, tuning.values[name], rel_tol=NARROW)
+        for name, x in changes.items()
+        if name != "update" or outcome.update_slope is None
+    )
 
 
 def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
     """Weigh small changes by the parts of a step in which a worker computes and does not."""
-    ratios = {name: math.log(x / tuning.values[name]) for name, x in changes.items()}
+    ratios = {
+        name: math.log(x / tuning.values[name]) for name, x in changes.items() if name != "update"
+    }
     # Which of several links is the slowest is unknown, so the largest change counts.
     rates = [ratios[p.name] for p in tuning.extremes if p.is_rate and p.name in ratios]
     shift = outcome.efficiency * ratios.get("compute", 0.0)
+    if "update" in changes and outcome.update_slope is not None:
+        added = outcome.update_slope * (changes["update"] - tuning.values["update"])
+        shift += math.log1p(added / outcome.step_time)
     return shift - (1 - outcome.efficiency) * max(rates, key=abs, default=0.0)
 
 

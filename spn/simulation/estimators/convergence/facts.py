@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
@@ -102,12 +102,10 @@ class NetFacts:
         self.net = net
         self.precision = precision
         self.negligible = precision / 10
-        self.graph = InfluenceGraph(net)
         self.terms = {m.name: measure_rewards(m.body, net) for m in measures}
         self._measured = {
             name: frozenset(measured_elements(terms, net)) for name, terms in self.terms.items()
         }
-        self._cone = cache(self.graph.cone)  # Several measures often read the same elements.
         self.timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
         self.is_memoryless = np.zeros(len(net.transitions), dtype=np.bool_)
         self.is_memoryless[[i for i, t in self.timed.items() if memoryless_rate(t)]] = True
@@ -123,6 +121,15 @@ class NetFacts:
         self.group_counts = np.bincount(self.families[first])[self.families]  # in the family
         moments = np.reshape([self._compute_moments(i) for i in first.tolist()], (-1, 2))
         self.mean_delays, self.variances = moments[self.groups].T
+
+    @cached_property
+    def graph(self) -> InfluenceGraph:
+        """The dependencies between the nodes. The max-plus recursion seldom needs them."""
+        return InfluenceGraph(self.net)
+
+    @cached_property
+    def _cone(self) -> Callable[[frozenset[Element]], set[Element]]:
+        return cache(self.graph.cone)  # Several measures often read the same elements.
 
     def distribution(self, i: int) -> Distribution:
         """Return the distribution of a timed transition, regardless of correlations."""
@@ -195,13 +202,15 @@ class NetFacts:
     @cached_property
     def queue_lengths(self) -> frozenset[str]:
         """The measures that average the tokens in an open queue, as a mean response time does."""
-        queues = self.graph.reach(self.graph.sources)
-        names = set()
+        averaged: dict[str, set[str]] = {}  # the places of each measure that has any
         for name, terms in self.terms.items():
             forms = (linear_form(x.value) for x in terms if isinstance(x, TimeAverage | FiringRate))
-            if queues and any(form and not queues.isdisjoint(form[0]) for form in forms):
-                names.add(name)
-        return frozenset(names)
+            if places := {place for form in forms if form for place in form[0]}:
+                averaged[name] = places
+        if not averaged:
+            return frozenset()
+        queues = self.graph.reach(self.graph.sources)
+        return frozenset(name for name, places in averaged.items() if not queues.isdisjoint(places))
 
     def depends_on_draws(self, transition: str) -> bool:
         """Return whether a random delay or a conflict can affect when a transition fires."""
