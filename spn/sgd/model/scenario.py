@@ -120,7 +120,9 @@ def evaluate(inputs: Inputs, plans: Sequence[Plan], context: Context) -> ResultT
     return simulate_configurations([plan.configure(inputs) for plan in plans], ROW, context)
 
 
-def try_plans(inputs: Inputs, plans: Sequence[Plan], context: Context) -> list[Result | None]:
+def try_plans(
+    inputs: Inputs, plans: Sequence[Plan], context: Context, max_firings: int = MAX_TRIAL_FIRINGS
+) -> list[Result | None]:
     """Simulate the plans as trials, unless their results are known. An invalid plan gives None."""
     try:
         configurations = [plan.configure(inputs) for plan in plans]
@@ -128,7 +130,7 @@ def try_plans(inputs: Inputs, plans: Sequence[Plan], context: Context) -> list[R
         return [None for _ in plans]
     missing = {x.key: x for x in configurations if x.key not in context.solved}
     if missing:
-        limited = replace(context, options={"max_firings": MAX_TRIAL_FIRINGS, **context.options})
+        limited = replace(context, options={"max_firings": max_firings, **context.options})
         with suppress(ModelError):  # All of them are invalid.
             if simulate_configurations(list(missing.values()), TRIAL, limited).interrupted:
                 raise make_error(RunInterruptedError, "E0690", "interrupted")

@@ -22,7 +22,14 @@ from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import Configuration, find_own_means
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, list_throughputs, local_time, parameter_values, try_plans
+from spn.sgd.model.scenario import (
+    MAX_TRIAL_FIRINGS,
+    Plan,
+    list_throughputs,
+    local_time,
+    parameter_values,
+    try_plans,
+)
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
 from spn.sgd.prediction.intervals import list_own_times
 from spn.sgd.prediction.result import Breakdown, Prediction
@@ -55,7 +62,10 @@ def explain_prediction(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
     last = {plan.mechanism: plan for plan in results}.values()
-    simulate = partial(try_plans, inputs, context=context)
+    # If rare events made a row long, its variants need a comparable length.
+    longest_row = max(result.details.get("firings", 0) for result in results.values())
+    max_firings = max(MAX_TRIAL_FIRINGS, longest_row)
+    simulate = partial(try_plans, inputs, context=context, max_firings=max_firings)
     cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
     try:
         with budget.limit(None):  # turns the deadline into an error here

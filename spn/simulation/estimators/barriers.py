@@ -32,8 +32,13 @@ def find_barrier(net: Net) -> int | None:
     return taken.index(max(taken)) if max(taken, default=0) >= MIN_BARRIER else None
 
 
-def count_round_firings(compiled: CompiledNet, barrier: int, firings: int) -> int:
-    """Return the firings in each round of a barrier, or 0 unless only its duration varies."""
+def count_round_firings(
+    compiled: CompiledNet, barrier: int, firings: int, *, must_vary: bool
+) -> int:
+    """Return the firings in each round of a barrier, or 0 if the rounds differ in that.
+
+    With `must_vary`, the result is also 0 if all rounds take equally long.
+    """
     engine = CompiledTrajectory(compiled, np.random.default_rng(0))
     engine.run(0, math.inf)
     engine.take_log()
@@ -42,8 +47,11 @@ def count_round_firings(compiled: CompiledNet, barrier: int, firings: int) -> in
     ends = np.flatnonzero(log["transition"] == barrier)
     lengths = np.diff(ends)
     durations = np.diff(log["time"][ends])
-    regular = len(lengths) > 1 and np.ptp(lengths) == 0
-    return int(lengths[0]) if regular and np.ptp(durations) > 1000 * math.ulp(engine.time) else 0
+    if len(lengths) < 2 or np.ptp(lengths):
+        return 0
+    if must_vary and np.ptp(durations) <= 1000 * math.ulp(engine.time):
+        return 0
+    return int(lengths[0])
 
 
 def find_population(net: Net) -> tuple[int, int] | None:

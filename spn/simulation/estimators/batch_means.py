@@ -240,6 +240,8 @@ class Batches:
 
     runs = STREAMS
     first_count = BATCHES
+    # Batches of rounds that are all alike have no variance, from which a slow change could show.
+    aligns_equal_rounds = False
 
     def __init__(
         self,
@@ -337,7 +339,9 @@ class Batches:
         if self._barrier is None:
             return 0
         control = self.simulator.control
-        length = count_round_firings(self.simulator.compiled, self._barrier, pilot)
+        length = count_round_firings(
+            self.simulator.compiled, self._barrier, pilot, must_vary=not self.aligns_equal_rounds
+        )
         batch = length and length * math.ceil(batch / length)
         is_affordable = self.runs * self.first_count * batch < control.remaining_firings()
         return batch if is_affordable else 0

@@ -5,11 +5,12 @@ simulates dozens of variants of a net. The full convergence rules would spend mo
 errors of 1 %. A *short run* is a single trajectory whose first fifth is discarded. It ends as soon
 as it has a minimum length and its interval, by the method of batch means, meets the target.
 
-The rules for rare events and for the tails of delays still apply, because a run without the failure
-that costs a fifth of all time has a narrow interval around a wrong value. The rules that look for a
-slow drift do not apply. A net that forgets its initial marking slowly can therefore be off by a few
-percent. One run suffers less from that than four runs of the same total length (Whitt, Management
-Science 37, 1991, doi:10.1287/mnsc.37.6.645).
+A run that misses a failure, a long delay or a periodic pause has a narrow interval around a wrong
+value. So the rules for rare events, for the tails of delays and for token counts that rise or fall
+steadily still apply. The tests for correlated batches and for token counts that wander do not. A net
+that forgets its initial marking slowly can therefore be off by a few percent. One run suffers less
+from that than four runs of the same total length (Whitt, Management Science 37, 1991,
+doi:10.1287/mnsc.37.6.645).
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ class _SingleRun(Batches):
 
     runs = 1
     first_count = WARM_UP_BATCHES + GROUPS
+    aligns_equal_rounds = True  # Among so few rounds, a part of one would be a large error.
 
     def sample(self) -> Sample | None:
         sample = super().sample()

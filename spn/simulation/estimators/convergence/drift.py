@@ -23,8 +23,14 @@ from spn.structural.bounds import bounds
 MAX_TOKEN_CORRELATION = 0.65
 
 
-def check_drift(facts: NetFacts, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
-    """Report token counts that move like a trend or a random walk (von Neumann's ratio)."""
+def check_drift(
+    facts: NetFacts, runs: Sequence[Activity], counters: Floats, *, only_trends: bool = False
+) -> Iterator[Problem]:
+    """Report token counts that move like a trend or a random walk (von Neumann's ratio).
+
+    With `only_trends`, a count must rise or fall throughout a run, as the steps since the last
+    checkpoint do.
+    """
     # One run at a time, since these arrays are the peak of the memory for a large net.
     statistics = np.stack([_describe_steps(run.tokens) for run in runs], axis=1)
     variance, squared_step, least_step, largest_step, fewest = statistics
@@ -34,7 +40,10 @@ def check_drift(facts: NetFacts, runs: Sequence[Activity], counters: Floats) -> 
         return
     is_growing = least_step.max(axis=0) > 0
     is_shrinking = largest_step.min(axis=0) < 0
-    is_drifting = is_correlated & (is_growing | is_shrinking | _find_new_extremes(facts, runs))
+    is_moving = is_growing | is_shrinking
+    if not only_trends:
+        is_moving |= _find_new_extremes(facts, runs)
+    is_drifting = is_correlated & is_moving
     is_saturated = fewest.min(axis=0) > list(facts.graph.saturation.values())
     # A trend may end when some place runs empty or reaches a threshold.
     may_end = (is_shrinking | (is_growing & ~is_saturated)).any()

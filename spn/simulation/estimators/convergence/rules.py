@@ -28,11 +28,12 @@ def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
 
 
 def check_short_run(facts: NetFacts, runs: Sequence[Activity], min_firings: int) -> list[Problem]:
-    """Return the events and long delays that a short run has not sampled often enough."""
+    """Return the problems of a short run that can make it miss a part of the net's behaviour."""
     counters = np.sum([run.counters for run in runs], axis=0)
     duration = sum(run.duration for run in runs)
     return [
         *_check_rare_draws(facts, runs, counters, duration, min_firings),
+        *check_drift(facts, runs, counters, only_trends=True),
         *check_renewals(facts, counters, duration, len(runs)),
     ]
 
