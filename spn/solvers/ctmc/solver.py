@@ -34,7 +34,7 @@ from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, linear_in, state_space
 from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
-from spn.solvers.markov.stationary import SHORT_ELIMINATION, STIFF_SPARSE
+from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE
 from spn.statespace import Limits
 from spn.statespace.space import LARGE, Floats
 from spn.statespace.states import states
@@ -256,7 +256,7 @@ class _Solution:
             self.solvers.append(self.steady_state.method)
 
     def _solve_steady_state(self, explored: Explored) -> LongRun:
-        """Set the long-run averages, by elimination if iteration cannot resolve a tiny one."""
+        """Set the long-run averages, with a second method if the first cannot resolve a tiny one."""
         space = explored.space
         options = self.options
         rewards = explored.rewards
@@ -270,9 +270,7 @@ class _Solution:
             and space.n <= STIFF_SPARSE
             and any(bounds[p] > abs(v) * 10**-DIGITS for p, v in self.values.items())
         ):
-            retry = long_run(
-                space.rates, space.initial, options.tolerance, solver=SHORT_ELIMINATION
-            )
+            retry = long_run(space.rates, space.initial, options.tolerance, solver=RELATIVE)
             if retry.converged:
                 self.values = averages(rewards, self.long_run, retry.pi, explored.alike)
                 return retry

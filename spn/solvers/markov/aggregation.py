@@ -16,51 +16,55 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
+from spn.solvers.markov.balance import NEGLIGIBLE
 from spn.solvers.markov.jumps import Solution
+from spn.solvers.markov.reduction import MAX_FILL, plan_elimination
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 MAX_ROUNDS = 60
 GOAL = 0.1  # target error as a fraction of the tolerance
 ROUNDING = 2.3e-16
-MAX_GROUP_SIZE = 5_000  # largest group that is factorised, in states
 
 
 StationarySolver = Callable[[Rates], Floats]
 
 
 def solve_aggregation(
-    rates: Rates,
-    tolerance: float,
-    label: Ints,
-    solve: StationarySolver,
-    start: Floats | None = None,
+    blocks: BlockSystem, tolerance: float, solve: StationarySolver, start: Floats | None = None
 ) -> Solution:
-    """Compute the stationary distribution, given the group `label` of each state.
+    """Compute the stationary distribution.
 
     `solve` handles the aggregated chain. The error is estimated from the rate of convergence.
-    Raises RuntimeError or MemoryError if the blocks cannot be factorised.
     """
-    members = _BlockSystem(rates, label)
+    rates = blocks.rates
+    label = blocks.label
     pi = np.full(rates.n, 1.0 / rates.n) if start is None else start
+    pi = regroup(rates, pi, label, solve)
     last = math.inf
+    last_relative = math.inf
     error = math.inf
     rounds = 0
     while rounds < MAX_ROUNDS:
         budget.spend_arithmetic(100 * len(rates.values))
         rounds += 1
-        updated = members.solve(regroup(rates, pi, label, solve))
-        change = float(np.abs(updated - pi).sum())
+        # A round ends with aggregation. A group that is rarely left has nearly singular equations,
+        # which makes its weight inaccurate but not its conditional distribution.
+        updated = regroup(rates, blocks.solve(pi), label, solve)
+        changes = np.abs(updated - pi)
+        change = float(changes.sum())
         pi = updated
-        if change == 0 or (last < math.inf and change >= last and error <= tolerance):
-            break
-        if change < last < math.inf:
+        if change == 0:
+            error = 4 * ROUNDING
+        elif change < last < math.inf:
             error = max(change * change / (last - change), 4 * ROUNDING)
-        if error <= GOAL * tolerance:
+        is_accurate = error <= GOAL * tolerance or (change >= last and error <= tolerance)
+        # Improbable groups settle later than the total, and their flows must balance too.
+        relative = float((changes / (pi + NEGLIGIBLE)).max())
+        if is_accurate and not tolerance < relative < last_relative:
             break
         last = change
-    # End with aggregation. A group that is rarely left has nearly singular equations, which makes
-    # its weight inaccurate but not its conditional distribution.
-    return Solution(regroup(rates, pi, label, solve), error, f"{rounds} rounds")
+        last_relative = relative
+    return Solution(pi, error, f"{rounds} rounds")
 
 
 def regroup(rates: Rates, pi: Floats, label: Ints, solve: StationarySolver) -> Floats:
@@ -77,31 +81,48 @@ def regroup(rates: Rates, pi: Floats, label: Ints, solve: StationarySolver) -> F
     return np.asarray(solve(coupling)[label] * share)
 
 
-class _BlockSystem:
-    """The factorised balance equations within groups, with external inflow as input."""
+class BlockSystem:
+    """The factorised balance equations within groups, with external inflow as input.
+
+    `label` gives the group of each state. Raises RuntimeError or MemoryError if the blocks cannot be
+    factorised.
+    """
 
     def __init__(self, rates: Rates, label: Ints) -> None:
         from scipy.sparse import csc_array
         from scipy.sparse.linalg import splu
 
+        self.rates = rates
+        self.label = label
         n = rates.n
         sources = rates.sources()
         self.exits = rates.exits()
         inside = label[sources] == label[rates.columns]
         jumps = rates.values / self.exits[sources]
-        rows = np.concatenate([rates.columns[inside], np.arange(n)])
-        columns = np.concatenate([sources[inside], np.arange(n)])
+        plan = plan_elimination(
+            compressed(n, sources[inside], rates.columns[inside], rates.values[inside])
+        )
+        if plan.start[-1] > MAX_FILL:
+            raise MemoryError("the factors of the groups are too large")
+        budget.spend_arithmetic(plan.work)  # in advance, because SuperLU cannot be interrupted
+        self.order = plan.order
+        position = np.argsort(plan.order)
+        rows = np.concatenate([position[rates.columns[inside]], np.arange(n)])
+        columns = np.concatenate([position[sources[inside]], np.arange(n)])
         own = csc_array(
             (np.concatenate([-jumps[inside], np.ones(n)]), (rows, columns)), shape=(n, n)
         )
         self.factors: Any = splu(
-            own, permc_spec="MMD_AT_PLUS_A", diag_pivot_thresh=0.0, options={"SymmetricMode": True}
+            own, permc_spec="NATURAL", diag_pivot_thresh=0.0, options={"SymmetricMode": True}
         )
         self.between: Any = csc_array(
             (jumps[~inside], (rates.columns[~inside], sources[~inside])), shape=(n, n)
         )
 
     def solve(self, pi: Floats) -> Floats:
-        flow: Floats = self.factors.solve(self.between @ (pi * self.exits))
+        """Return the distribution that balances the flows into the groups under `pi`."""
+        inflow = self.between @ (pi * self.exits)
+        flow = np.empty(len(pi))
+        flow[self.order] = self.factors.solve(inflow[self.order])
         unnormalised = np.maximum(flow, 0.0) / self.exits
         return np.asarray(unnormalised / unnormalised.sum(), dtype=np.float64)

@@ -36,10 +36,11 @@ def aggregate_imbalance(rates: Rates, pi: Floats) -> float:
     return max((_border(rates, pi, label) for label in aggregates(rates)), default=0.0)
 
 
-def aggregates(rates: Rates) -> list[Ints]:
+def aggregates(rates: Rates, *, directed: bool = True) -> list[Ints]:
     """Return non-trivial partitions of the states as label arrays, finest first.
 
-    Each consists of the strongly connected components under the rates above a threshold.
+    Each consists of the strongly connected components under the rates above a threshold. Unless
+    `directed`, they are the weakly connected components, between which all rates are slow.
     """
     if rates.n < 2 or len(rates.values) == 0:
         return []
@@ -49,7 +50,11 @@ def aggregates(rates: Rates) -> list[Ints]:
     partitions: dict[int, Ints] = {}
     for threshold in np.arange(high, low, -DECADES)[1:][-LEVELS:]:
         fast = rates.values >= 10.0**threshold
-        fast_rates = compressed(rates.n, sources[fast], rates.columns[fast], rates.values[fast])
+        rows = sources[fast]
+        columns = rates.columns[fast]
+        if not directed:
+            rows, columns = np.r_[rows, columns], np.r_[columns, rows]
+        fast_rates = compressed(rates.n, rows, columns, np.ones(len(rows)))
         count, label = strong_components(fast_rates.indptr, fast_rates.columns)
         if 1 < count < rates.n:
             partitions.setdefault(count, label)

@@ -19,6 +19,7 @@ import numpy as np
 from spn import kernels
 from spn.core import budget
 from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
+from spn.solvers.markov.sor import symmetric_sweeps
 from spn.statespace.space import Floats, Ints
 
 SWEEPS = 5  # initial symmetric Gauss-Seidel sweeps
@@ -66,14 +67,6 @@ def shadow_vectors(
     """Draw two random vectors of +1 and -1 as int8."""
     bits = np.unpackbits(np.frombuffer(rng.bytes((2 * n + 7) // 8), dtype=np.uint8), count=2 * n)
     return (2 * bits.astype(np.int8) - 1).reshape(2, n)
-
-
-def symmetric_sweeps(jumps: JumpChain, flow: Floats, count: int) -> None:
-    """Apply symmetric Gauss-Seidel in place. One direction alone can fail on a ring."""
-    for _ in range(count):
-        for backward in (False, True):
-            kernels.sweep(*jumps.rows, flow, 1.0, backward)
-        flow /= flow.sum()
 
 
 def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -> Solution:
@@ -135,7 +128,7 @@ def refine(
     for _ in range(STAGES):
         budget.spend_arithmetic(20 * len(x))
         y[:] = 0.0
-        products += operator.solve(
+        stage_products = operator.solve(
             r,
             y,
             shadow_vectors(len(x), rng),
@@ -144,6 +137,8 @@ def refine(
             MAX_PRODUCTS,
             budget.spend_kernel_interval,
         )
+        budget.spend_kernel_remainder(stage_products * (len(x) + len(sys.jumps.values)))
+        products += stage_products
         operator.upper_solve(y)
         updated = x + y
         if centre is not None:

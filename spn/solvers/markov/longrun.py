@@ -10,9 +10,9 @@ import numpy as np
 
 from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
-    ELIMINATIONS,
     QUICK,
-    SHORT_ELIMINATION,
+    RELATIVE,
+    RELATIVELY_ACCURATE,
     TOLERANCE,
     Stationary,
     fits_in_memory,
@@ -52,7 +52,7 @@ class LongRun:
     @property
     def absolute_error(self) -> float:
         """The error of any probability, however small; 0 if all have a small relative error."""
-        relative = ELIMINATIONS.union([ABSORBED.method]).issuperset(self.method.split(", "))
+        relative = RELATIVELY_ACCURATE.union([ABSORBED.method]).issuperset(self.method.split(", "))
         return 0.0 if relative else self.error
 
 
@@ -207,13 +207,13 @@ def solve_with_restart(
             solution = retry
             restart_rate = slower
             weight = float(retry.pi[ends].sum())
-    if solution.method not in ELIMINATIONS and not solution.error <= tolerance * weight:
-        retry = stationary(chain(restart_rate), tolerance, solver=SHORT_ELIMINATION)
+    if solution.method not in RELATIVELY_ACCURATE and not solution.error <= tolerance * weight:
+        retry = stationary(chain(restart_rate), tolerance, solver=RELATIVE)
         if retry.converged:
             solution = retry
             weight = float(retry.pi[ends].sum())
     error = solution.error / weight if weight > 0 else math.inf
-    accurate = solution.method in ELIMINATIONS or error <= tolerance
+    accurate = solution.method in RELATIVELY_ACCURATE or error <= tolerance
     return replace(solution, error=error, converged=solution.converged and accurate), restart_rate
 
 

@@ -36,16 +36,16 @@ class EliminationPlan:
     work: float
 
 
-def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
-    """Compute the stationary distribution. Raise MemoryError if work or fill is too large."""
-    p = plan_elimination(rates)
-    if p.work > max_work or p.start[-1] > MAX_FILL:
-        raise MemoryError(f"state reduction would take {p.work:.1e} multiplications")
+def solve_sparse_gth(p: EliminationPlan) -> Floats:
+    """Compute the stationary distribution. Raise MemoryError if the factors are too large."""
+    if p.start[-1] > MAX_FILL:
+        raise MemoryError(f"state reduction would store {p.start[-1]:.1e} entries")
+    n = len(p.order)
     fill = int(p.start[-1])
     later = np.empty(fill, dtype=np.int64)
     lower = np.empty(fill)
     upper = np.empty(fill)
-    reduced = np.zeros(rates.n)
+    reduced = np.zeros(n)
     if not kernels.reduce_states(
         p.indptr,
         p.columns,
@@ -59,7 +59,8 @@ def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
         budget.spend_kernel_interval,
     ):
         raise ZeroDivisionError("a rate of the reduced chain underflows")
-    pi = np.empty(rates.n)
+    budget.spend_kernel_remainder(p.work)
+    pi = np.empty(n)
     pi[p.order] = reduced / reduced.sum()
     return pi
 

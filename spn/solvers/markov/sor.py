@@ -1,4 +1,4 @@
-"""Stationary distributions in little memory: SOR and the damped power method.
+"""Stationary distributions in little memory: SOR, Gauss-Seidel and the damped power method.
 
 A small step does not imply convergence. A step of 1e-10 that shrinks by 0.1 % per iteration leaves
 an error of 1e-7, and sweeps can cycle on periodic chains. The error is therefore estimated from
@@ -31,6 +31,10 @@ DAMPING = 1.05
 GOAL = 0.1  # target error as a fraction of the tolerance
 ROUNDING = 2e-15  # smaller steps are rounding errors, which do not shrink
 MEMORY = 8  # blocks of history
+SHORT_BLOCK = 5  # symmetric Gauss-Seidel sweeps between convergence checks
+MAX_SHORT_BLOCKS = 60
+RELATIVE_GOAL = 1e-12  # relative difference of each flow at which Gauss-Seidel stops
+UNDERFLOW = 1e-280  # smaller flows have no relative accuracy
 
 
 class ErrorEstimator:
@@ -164,6 +168,52 @@ class _Relaxation:
         self.trials += 1
         self.next_trial = 1 if self.shrink > STUCK else self.pause
         self.pause += 1
+
+
+def solve_gauss_seidel(jumps: JumpChain) -> Solution | None:
+    """Compute every probability to a small relative error, or return None if that would be slow.
+
+    This suits availability models, in which every state soon leads back to the one without
+    failures. A sweep only adds positive flows, so even the tiniest flow converges to all its digits.
+
+    Two runs start from different vectors, and must agree in every state. If the chain has a regime
+    that it rarely leaves, however improbable, each run keeps its own weight for that regime.
+    """
+    flows = np.ones((2, jumps.n))
+    flows[1] = np.random.default_rng(0).uniform(0.5, 1.5, jumps.n)
+    last_step = math.inf
+    for block in range(1, MAX_SHORT_BLOCKS + 1):
+        before = flows[0].copy()
+        for flow in flows:
+            symmetric_sweeps(jumps, flow, SHORT_BLOCK)
+        relative_step = _compare_flows(flows[0], before)
+        error = max(relative_step, _compare_flows(flows[0], flows[1]))
+        if error <= RELATIVE_GOAL:
+            work = f"{2 * SHORT_BLOCK * block} sweeps from each of two starts"
+            return Solution(flow_to_probabilities(jumps, flows[0]), max(error, ROUNDING), work)
+        step = float(np.abs(flows[0] - before).sum())
+        # The steps begin to shrink only after the flow has drained from the improbable states.
+        is_draining = block < MEMORY or relative_step > 1
+        if not is_draining and step > RELATIVE_GOAL:
+            contraction = min(step / max(last_step, ROUNDING), 1.0)
+            if step * contraction ** (MAX_SHORT_BLOCKS - block) > RELATIVE_GOAL:
+                break
+        last_step = step
+    return None
+
+
+def _compare_flows(first: Floats, second: Floats) -> float:
+    """Return the largest relative difference between corresponding entries."""
+    return float((np.abs(first - second) / (first + UNDERFLOW)).max())
+
+
+def symmetric_sweeps(jumps: JumpChain, flow: Floats, count: int) -> None:
+    """Apply symmetric Gauss-Seidel in place. One direction alone can fail on a ring."""
+    for _ in range(count):
+        budget.spend_arithmetic(4 * len(jumps.values))
+        for backward in (False, True):
+            kernels.sweep(*jumps.rows, flow, 1.0, backward)
+        flow /= flow.sum()
 
 
 def solve_power(

@@ -1,21 +1,29 @@
-"""Stationary distributions of irreducible chains: algorithm selection and accuracy checks."""
+"""Stationary distributions of irreducible chains: algorithm selection and accuracy checks.
+
+Elimination always succeeds, and its cost can be computed in advance. An iteration is often a hundred
+times faster, but may never converge. Iterations therefore come before a long elimination, each with
+an allowance of work in proportion to the cost of that elimination.
+"""
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.errors import LimitExceededError, make_error
-from spn.solvers.markov.aggregation import MAX_GROUP_SIZE, solve_aggregation
+from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
 from spn.solvers.markov.jumps import JumpChain, Solution, build_jump_chain, depth, undirected_depth
+from spn.solvers.markov.reduction import EliminationPlan, plan_elimination, solve_sparse_gth
+from spn.solvers.markov.sor import solve_gauss_seidel, solve_power, solve_sor
 from spn.statespace.space import Floats, Ints, Rates, available_memory
 
 TOLERANCE = 1e-10
@@ -32,13 +40,17 @@ MEDIUM_WORK = 4e10
 DEEP = 1.2
 PLANE = 2_000_000  # largest such chain for which an elimination order is computed
 LONG_WORK = 2e11  # multiplications of a last-resort elimination, a few minutes
+ITERATION_SHARE = 0.25  # of the work of an elimination, for each iteration that comes before it
+MAX_GROUP_SIZE = 5_000  # states of a group that aggregation factorises; SPARSE if the chain is thin
 BAND_WORK = 2e9  # multiplications of a banded elimination
 SHARE = 0.8  # of the available memory that a method may take
 ROUNDING = 2.3e-16
 AGREEMENT = 100  # tolerances by which the results from two starting vectors may differ
 
 METHODS = ("gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power")
-SHORT_ELIMINATION = "short sparse-gth"  # for tiny probabilities; gives up after SHORT_WORK
+RELATIVE = (
+    "relative"  # a choice like "auto", among the fast methods that resolve tiny probabilities
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,11 +85,12 @@ class Stationary:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A method to try: its name, the reason for it, and the call."""
+    """A method to try: its name, the reason for it, the call, and the work that it may spend."""
 
     name: str
     reason: str
-    run: Callable[[], Solution]
+    run: Callable[[], Solution | None]
+    allowance: float = math.inf
 
 
 def stationary(
@@ -114,10 +127,16 @@ def stationary(
     _check_rates(rates)
     best: Stationary | None = None
     tried: list[str] = []
-    for step in _steps(rates, tolerance, solver, jumps):
-        solution = _attempt(step.run)
+    postponed: list[Step] = []
+    for step in itertools.chain(_steps(rates, tolerance, solver, jumps), postponed):
+        try:
+            solution = _attempt(step)
+        except budget.WorkLimitError:
+            tried.append(f"{step.name}: used up its allowance of work")
+            postponed.append(replace(step, allowance=math.inf))
+            continue
         if solution is None:
-            tried.append(f"{step.name}: too large, or broke down")
+            tried.append(f"{step.name}: too large or too slow, or broke down")
             continue
         candidate = _assess(rates, solution, step, tolerance, jumps)
         tried.append(f"{step.name}: residual {candidate.residual:.1e}, error {candidate.error:.1e}")
@@ -198,11 +217,16 @@ SPARSE_GTH = "sparse GTH"
 AGGREGATION = "aggregation-disaggregation"
 IDR = "IDR(2)"
 SOR = "SOR"
+GAUSS_SEIDEL = "Gauss-Seidel"
 POWER = "damped power"
 ELIMINATIONS = frozenset({GTH, SPARSE_GTH})  # Their error is a pessimistic bound.
+RELATIVELY_ACCURATE = ELIMINATIONS | {GAUSS_SEIDEL}  # Even tiny probabilities have all digits.
 
 
 def _steps(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Iterator[Step]:
+    if solver == RELATIVE:
+        yield from _relative_steps(rates, jumps)
+        return
     if solver != "auto":
         yield _requested_step(rates, tolerance, solver, jumps)
         return
@@ -224,49 +248,99 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
     iterate = partial(_iterate, rates, tolerance)
     exits = rates.exits() if jumps is None else jumps.exits
     stiff = exits.max() > STIFF * exits.min()
-    groups = _groups(rates) if stiff and n > SPARSE else None
-    if groups is not None:
-        yield _aggregation_step(rates, tolerance, groups)
-    eliminated, work = _elimination(rates, stiff, jumps)
-    if eliminated:
-        yield Step(
-            SPARSE_GTH,
-            f"{_count(n)}, {eliminated}: eliminated without subtraction",
-            lambda: _sparse_gth(rates, work),
-        )
-    if fits_in_memory(rates, 12):
-        j = jumps or build_jump_chain(rates)
-        has_memory = fits_in_memory(rates, 0, vectors=12)
-        if has_memory:
-            yield Step(IDR, f"{_count(n)}: too many to eliminate", partial(iterate, IDR, j))
-        if work < MEDIUM_WORK and len(rates.values) <= THIN * n:
-            yield Step(
-                SPARSE_GTH,
-                f"{_count(n)}, and iteration did not converge",
-                lambda: _sparse_gth(rates, MEDIUM_WORK),
-            )
-        reason = f"{IDR} fell short" if has_memory else f"no memory for the vectors of {IDR}"
-        yield Step(SOR, f"{_count(n)}: {reason}", partial(iterate, SOR, j))
+    if jumps is None and fits_in_memory(rates, 12):
+        jumps = build_jump_chain(rates)
+    elimination = _Elimination(rates)
+    reason, work = _find_reason_to_eliminate(rates, stiff, jumps)
+
+    # A trial of Gauss-Seidel costs less than the search for an elimination order or for groups.
+    sweeps_first = n > QUICK and (stiff or (_is_thin(rates) and n <= SPARSE))
+    has_memory = fits_in_memory(rates, 0, vectors=12)
+    if jumps is not None and has_memory and sweeps_first:
+        yield _gauss_seidel_step(jumps)
+    if stiff and n > SPARSE:
+        yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
+    if reason:
+        yield elimination.build_step(f"{reason}: eliminated without subtraction", work)
+    if stiff and n <= SPARSE:
+        yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
+
+    if jumps is None:
+        reason = "no memory for a second copy of the rates"
+        yield Step(POWER, f"{_count(n)}: {reason}", partial(iterate, POWER, None))
     else:
-        yield Step(
-            POWER,
-            f"{_count(n)}: no memory for a second copy of the rates",
-            partial(iterate, POWER, None),
-        )
-    yield Step(
-        SPARSE_GTH, f"{_count(n)}, and iteration failed", lambda: _sparse_gth(rates, LONG_WORK)
+        reason = f"no memory for the vectors of {IDR}"
+        if has_memory:
+            run = partial(iterate, IDR, jumps)
+            yield Step(
+                IDR, f"{_count(n)}: too many to eliminate", run, elimination.find_allowance()
+            )
+            reason = f"{IDR} fell short"
+            if not sweeps_first:
+                yield _gauss_seidel_step(jumps)
+        if _is_thin(rates) and not elimination.is_planned:
+            yield elimination.build_step("and iteration did not converge", SHORT_WORK)
+        run = partial(iterate, SOR, jumps)
+        yield Step(SOR, f"{_count(n)}: {reason}", run, elimination.find_allowance())
+    if not stiff:
+        yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
+    yield elimination.build_step("and iteration failed", LONG_WORK)
+
+
+def _relative_steps(rates: Rates, jumps: JumpChain | None) -> Iterator[Step]:
+    """Yield the methods that may resolve tiny probabilities within a few seconds."""
+    if rates.n > QUICK:
+        jumps = jumps or build_jump_chain(rates)
+        yield _gauss_seidel_step(jumps)
+        # With many rates per state, it takes long even to find an order. Elimination then treats a
+        # level of a breadth-first search like a dense matrix, whose cost is the cube of its size.
+        if not _is_thin(rates) and (rates.n / depth(jumps)) ** 3 > SHORT_WORK:
+            return
+    if rates.n <= STIFF_SPARSE or _is_thin(rates):
+        yield _Elimination(rates).build_step("with tiny probabilities", SHORT_WORK)
+
+
+def _gauss_seidel_step(jumps: JumpChain) -> Step:
+    return Step(
+        GAUSS_SEIDEL, f"{_count(jumps.n)} that mix fast", partial(solve_gauss_seidel, jumps)
     )
-    if groups is None and (groups := _groups(rates)) is not None:
-        yield _aggregation_step(rates, tolerance, groups)
+
+
+class _Elimination:
+    """Sparse GTH for one chain. The first attempt finds the order, and with it the cost."""
+
+    def __init__(self, rates: Rates) -> None:
+        self.rates = rates
+        self.is_planned = False
+
+    @cached_property
+    def plan(self) -> EliminationPlan:
+        plan = plan_elimination(self.rates)
+        self.is_planned = True
+        return plan
+
+    def solve(self, max_work: float) -> Solution | None:
+        """Return the solution, or None if it would exceed `max_work` or an enclosing allowance."""
+        if self.plan.work > min(max_work, budget.remaining_work() * budget.OPERATIONS_PER_UNIT):
+            return None
+        return _with_rounding_bound(self.rates.n, solve_sparse_gth(self.plan))
+
+    def build_step(self, reason: str, max_work: float) -> Step:
+        return Step(SPARSE_GTH, f"{_count(self.rates.n)}, {reason}", partial(self.solve, max_work))
+
+    def find_allowance(self) -> float:
+        """Return the work that an iteration may spend; infinite if elimination is no alternative."""
+        if not self.is_planned or self.plan.work > LONG_WORK:
+            return math.inf
+        return ITERATION_SHARE * self.plan.work / budget.OPERATIONS_PER_UNIT
 
 
 def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Step:
     """Return the algorithm requested by name."""
-    table: dict[str, tuple[str, Callable[[], Solution]]] = {
+    table: dict[str, tuple[str, Callable[[], Solution | None]]] = {
         "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
         "lu": (LU, lambda: solve_lu(rates)),
-        "sparse-gth": (SPARSE_GTH, lambda: _sparse_gth(rates, math.inf)),
-        SHORT_ELIMINATION: (SPARSE_GTH, lambda: _sparse_gth(rates, SHORT_WORK)),
+        "sparse-gth": (SPARSE_GTH, lambda: _Elimination(rates).solve(math.inf)),
     }
     for key, name in {"aggregation": AGGREGATION, "idr": IDR, "sor": SOR, "power": POWER}.items():
         table[key] = name, partial(_iterate, rates, tolerance, name, jumps)
@@ -284,13 +358,12 @@ def _iterate(
     tolerance would hide that, so iterations aim at least for the default.
     """
     from spn.solvers.markov.krylov import solve_idr
-    from spn.solvers.markov.sor import solve_power, solve_sor
 
     target = min(tolerance, TOLERANCE)
     if method == AGGREGATION:
         if groups is None and (groups := _groups(rates)) is None:
             raise ZeroDivisionError("no grouping of the states by their rates")
-        solve = partial(solve_aggregation, rates, target, groups, _solve_aggregated)
+        solve = partial(solve_aggregation, BlockSystem(rates, groups), target, _solve_aggregated)
     elif method == POWER:
         solve = partial(solve_power, rates, rates.exits(), target)
     else:
@@ -305,9 +378,13 @@ def _iterate(
     return first if agrees else replace(first, error=math.inf)
 
 
-def _aggregation_step(rates: Rates, tolerance: float, groups: Ints) -> Step:
-    reason = f"{_count(rates.n)} in {int(groups.max()) + 1:,} weakly coupled groups"
-    return Step(AGGREGATION, reason, partial(_iterate, rates, tolerance, AGGREGATION, None, groups))
+def _aggregation_steps(rates: Rates, tolerance: float, allowance: float) -> Iterator[Step]:
+    """Yield aggregation if the states fall into suitable groups."""
+    groups = _groups(rates)
+    if groups is not None:
+        reason = f"{_count(rates.n)} in {int(groups.max()) + 1:,} weakly coupled groups"
+        run = partial(_iterate, rates, tolerance, AGGREGATION, None, groups)
+        yield Step(AGGREGATION, reason, run, allowance)
 
 
 def _solve_aggregated(rates: Rates) -> Floats:
@@ -316,23 +393,27 @@ def _solve_aggregated(rates: Rates) -> Floats:
 
 def _groups(rates: Rates) -> Ints | None:
     """Return the coarsest partition whose groups are small enough to factorise, if any."""
-    fitting = [label for label in aggregates(rates) if np.bincount(label).max() <= MAX_GROUP_SIZE]
-    return fitting[-1] if fitting else None
+    # While a server is down, its queue only grows. Each of these states is then a strongly
+    # connected component of its own, but together they form one weakly connected component.
+    partitions = [*aggregates(rates), *aggregates(rates, directed=False)]
+    largest = SPARSE if _is_thin(rates) else MAX_GROUP_SIZE
+    fitting = [label for label in partitions if np.bincount(label).max() <= largest]
+    return min(fitting, key=np.max, default=None)
+
+
+def _is_thin(rates: Rates) -> bool:
+    return len(rates.values) <= THIN * rates.n
 
 
 def _with_rounding_bound(n: int, pi: Floats) -> Solution:
     return Solution(pi, 2.0 * n * ROUNDING)
 
 
-def _sparse_gth(rates: Rates, max_work: float) -> Solution:
-    from spn.solvers.markov.reduction import solve_sparse_gth
-
-    return _with_rounding_bound(rates.n, solve_sparse_gth(rates, max_work))
-
-
-def _elimination(rates: Rates, stiff: bool, jumps: JumpChain | None) -> tuple[str, float]:
+def _find_reason_to_eliminate(
+    rates: Rates, stiff: bool, jumps: JumpChain | None
+) -> tuple[str, float]:
     """Return the reason to try elimination first ("" if none) and its work limit."""
-    thin = len(rates.values) <= THIN * rates.n
+    thin = _is_thin(rates)
     if thin and rates.n <= (STIFF_SPARSE if stiff else SPARSE):
         return "rates far apart" if stiff else "few rates each", SHORT_WORK
     jumps = jumps or build_jump_chain(rates)
@@ -373,11 +454,14 @@ def _count(n: int) -> str:
     return f"{n:,} states"
 
 
-def _attempt(run: Callable[[], Solution]) -> Solution | None:
-    """Run an algorithm. Return None if it runs out of memory or breaks down."""
+def _attempt(step: Step) -> Solution | None:
+    """Run an algorithm. Return None if it gives up, runs out of memory or breaks down.
+
+    Raises WorkLimitError if it uses up its allowance.
+    """
     budget.check()
     try:
-        with np.errstate(all="ignore"):
-            return run()
+        with np.errstate(all="ignore"), budget.allow(step.allowance):
+            return step.run()
     except (MemoryError, RuntimeError, ZeroDivisionError):
         return None

@@ -142,7 +142,7 @@ def test_the_reason_is_stated() -> None:
     assert "27,405 states: too many to eliminate" in solution.reason
     assert np.abs(solution.pi - product_form(states, SPEEDS)).sum() < 1e-10
     stiff, _ = failing_workers(210, 1e-9, 1e-7)
-    assert stationary(stiff).reason == "22,366 states in 211 weakly coupled groups: 2 rounds"
+    assert stationary(stiff).reason == "22,366 states in 211 weakly coupled groups: 4 rounds"
 
 
 def test_short_memory_takes_sweeps_then_the_power_method(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,8 @@ def test_short_memory_takes_sweeps_then_the_power_method(monkeypatch: pytest.Mon
     expected = product_form(states, SPEEDS)
     # room for the transposed chain, not for the vectors of IDR
     between = 12.0 * len(rates.values) + 40.0 * rates.n
-    monkeypatch.setitem(chosen.__globals__, "_elimination", lambda *_: ("", 1e99))
+    monkeypatch.setitem(chosen.__globals__, "THIN", 0)
+    monkeypatch.setitem(chosen.__globals__, "_find_reason_to_eliminate", lambda *_: ("", 0.0))
     for memory, method in ((between / 0.8, "SOR"), (1e5, "damped power")):
         monkeypatch.setitem(chosen.__globals__, "available_memory", lambda memory=memory: memory)
         solution = stationary(rates)

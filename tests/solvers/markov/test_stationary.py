@@ -15,7 +15,7 @@ from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
 from spn.solvers.markov.jumps import build_jump_chain
 from spn.solvers.markov.krylov import solve_idr
-from spn.solvers.markov.reduction import solve_sparse_gth
+from spn.solvers.markov.reduction import plan_elimination, solve_sparse_gth
 from spn.solvers.markov.sor import solve_sor
 from spn.solvers.markov.stationary import DENSE, QUICK, SPARSE, residual_of
 from spn.statespace import explore
@@ -27,7 +27,7 @@ TOLERANCE = 1e-10
 METHODS = {
     "GTH": gth,
     "sparse LU": lambda r: solve_lu(r).pi,
-    "sparse GTH": lambda r: solve_sparse_gth(r, 1e12),
+    "sparse GTH": lambda r: solve_sparse_gth(plan_elimination(r)),
     "IDR": lambda r: solve_idr(build_jump_chain(r), TOLERANCE).pi,
     "SOR": lambda r: solve_sor(build_jump_chain(r), TOLERANCE).pi,
 }
