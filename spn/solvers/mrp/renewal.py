@@ -29,7 +29,6 @@ from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.solvers.markov.jumps import Int32s
-from spn.solvers.markov.transient import TAIL
 from spn.solvers.mrp.jump_counts import JumpCounts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
@@ -40,7 +39,7 @@ from spn.statespace.vanishing import reduce_loop
 
 _Entries = tuple[Ints, Ints, Floats]  # rows, columns, values
 
-DENSE = 200  # states of a subordinated chain up to which its matrix is dense
+DENSE = 200  # states of a subordinated chain up to which its matrix may be squared
 STEADY_TOLERANCE = 1e-14  # stop once the remaining products change the distribution less
 STIFF_JUMPS = 20_000.0  # mean jump count above which small chains use squaring
 MAX_STEPS = 1e11  # multiplications per start state
@@ -244,8 +243,6 @@ class _Subordinated:
             return start, start * self.clock.mean()
         if self.stiff:
             return start @ self._averaged.done, start @ self._averaged.spent
-        if len(self.running) <= DENSE:
-            return self._by_matrix(start)
         ends = np.zeros_like(start)
         work = np.zeros_like(start)
         for i, x in enumerate(start):
@@ -275,37 +272,6 @@ class _Subordinated:
             else None
         )
         return self.counts.exactly[:end], beyond[:end]
-
-    @cached_property
-    def _matrix(self) -> Floats:
-        matrix = np.zeros((len(self.running), len(self.running)))
-        np.add.at(matrix, (self.moves.rows, self.moves.columns), self.moves.values / self.q)
-        matrix[np.diag_indices_from(matrix)] += self.stay
-        return matrix
-
-    def _by_matrix(self, x: Floats) -> tuple[Floats, Floats]:
-        exactly, beyond = self._weights(x)
-        ends = np.zeros_like(x)
-        work = np.zeros_like(x)
-        size = float(np.abs(x).sum(axis=1).max(initial=0.0))
-        last = len(exactly) - 1
-        for k in range(last + 1):
-            budget.spend_arithmetic(x.size * x.shape[1] / 4)
-            ends += exactly[k] * x
-            work += beyond[k] * x
-            y = x @ self._matrix
-            left = float(exactly[k + 1 :].sum()) if k % 16 == 15 else math.inf
-            if left < math.inf and k < last:
-                later = float(beyond[k + 1 :].sum())
-                if float(np.abs(y - x).sum(axis=1).max(initial=0.0)) * (
-                    last - k
-                ) <= STEADY_TOLERANCE * size and np.allclose(
-                    x, y, rtol=1e-6 / (last - k), atol=TAIL
-                ):
-                    return ends + left * y, (work + later * y) / self.q
-            x = y
-        self._cut_off()
-        return ends, work / self.q
 
     def _cut_off(self) -> None:
         """Record the truncation error of a chain that has not reached steady state."""

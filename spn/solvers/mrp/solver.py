@@ -328,6 +328,8 @@ class _Solution:
             self.errors[q] = _estimate_error(
                 self.others.values[q], _horizon(process, reward, q, times, solution.coarse)
             )
+            bound = queries.bound_error(process.flowing[reward], solution.absolute_error)
+            self.others.bounds[q] = bound * float(q.end) if q.total else bound
 
     def _moments(
         self,
@@ -347,7 +349,7 @@ class _Solution:
             ) from None
         self.others.residual = max(self.others.residual, solution.error)
         self.others.converged = self.others.converged and solution.error <= ACCURACY
-        self.others.methods.append("collocation")
+        self.others.methods.append(solution.method)
         return solution
 
     def _passages(self, condition: Node, group: Sequence[Passage]) -> None:
@@ -367,6 +369,7 @@ class _Solution:
                     float(x[k].at[target].sum()) for x in (solution.fine, solution.coarse)
                 )
                 self.errors[q] = _estimate_error(results.values[q], coarse)
+                results.bounds[q] = solution.absolute_error
         steady_state = None
         if len(within) < len(group):
             mean = mean_passage(

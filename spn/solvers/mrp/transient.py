@@ -15,12 +15,16 @@ They are solved panel by panel at Gauss points. Integration by parts avoids dens
 of starts are tracked separately, and panels end at the resulting jumps and kinks. For constant
 delays this is the method of steps (R. Bellman and K. L. Cooke, Differential-Difference Equations,
 1963, ch. 3).
+
+A *schedule* needs no panels. Its clocks are constant, and start only at time 0 or when another one
+expires. Between two expiries the process is then an ordinary Markov chain.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import pairwise
@@ -31,11 +35,18 @@ from spn.core import budget
 from spn.core.errors import NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import exact
 from spn.solvers.markov.collocation import Rule, rule
-from spn.solvers.markov.transient import StiffnessError, poisson
+from spn.solvers.markov.transient import (
+    MANY_STEPS,
+    SQUARED,
+    UNDERFLOW,
+    Propagator,
+    StiffnessError,
+    poisson,
+)
 from spn.solvers.mrp.firing_time import HALVINGS, FiringTime, firing_time
-from spn.solvers.mrp.renewal import Clock
+from spn.solvers.mrp.renewal import Clock, concatenate_moves
 from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
-from spn.statespace.space import Bools, Floats
+from spn.statespace.space import Bools, Floats, compressed
 
 # Gauss points of a panel, and of the same panels solved again for an estimate of the error
 FINE = 12
@@ -45,6 +56,9 @@ MAX_STATES = 600  # states: the matrices are dense
 MAX_WORK = 3e11  # multiplications of all panels
 PANEL_WORK = 1e7  # charged per panel however few the states, for the interpreter
 ITERATIONS = 30.0  # of a panel, about
+ITERATION_WORK = 80  # of the interpreter, for each of them
+DENSE = 100  # states up to which dense products are faster than sparse ones
+BLAS_SPEEDUP = 10  # of a multiplication in a dense matrix product, over that in a sparse one
 STEP = 1.0  # largest rate times the length of a panel
 SETTLED = 1e-16
 RISING = 1e-6  # relative growth of a probability that calls for more iterations
@@ -53,6 +67,8 @@ MAX_REFINEMENTS = 3  # times the panels are halved at most,
 MAX_PANELS = 1_000  # and panels up to which they are
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
 MAX_BREAKPOINTS = 600  # ends of panels that jumps and kinks ask for
+SCHEDULE_WORK = 10 * budget.WORK_PER_SECOND  # about the cost of a simulation
+PERIOD_WORK = 200  # of the interpreter, for each period of a schedule
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,11 +88,16 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshots:
-    """A fine and a coarse solution, and their largest difference as the error."""
+    """A fine and a coarse solution, and their largest difference as the error.
+
+    `absolute_error` is an error of any probability that the difference does not show.
+    """
 
     fine: list[Snapshot]
     coarse: list[Snapshot]
     error: float
+    method: str = "collocation"
+    absolute_error: float = 0.0
 
 
 def solve_transient(
@@ -88,6 +109,10 @@ def solve_transient(
     many panels are needed.
     """
     firing_times = [_firing_time(p, k, clock) for k, clock in enumerate(clocks)]
+    if durations := _find_schedule(p, firing_times):
+        with suppress(budget.WorkLimitError), budget.allow(SCHEDULE_WORK):
+            if followed := _follow_schedule(p, durations, times):
+                return followed
     if p.n > MAX_STATES:
         raise unsupported_transient(f"the net has {p.n:,} markings, more than {MAX_STATES}")
     best: Snapshots | None = None
@@ -147,6 +172,75 @@ def _firing_time(p: Regenerative, k: int, clock: Clock) -> FiringTime | None:
     if any(x <= 0 for x, _ in firing.atoms):
         raise unsupported_transient("a clock may expire at once")
     return firing
+
+
+# --- schedules ------------------------------------------------------------------------------------
+
+
+def _find_schedule(
+    p: Regenerative, firing_times: Sequence[FiringTime | None]
+) -> dict[int, Fraction]:
+    """Return the duration of each clock that is ever active, or nothing if this is no schedule."""
+    if np.any(p.owner[p.events.columns] != NO_CLOCK):
+        return {}
+    atoms = {k: firing.atoms for k, firing in enumerate(firing_times) if firing is not None}
+    if not all(len(pairs) == 1 and pairs[0][1] == 1 for pairs in atoms.values()):
+        return {}
+    return {k: pairs[0][0] for k, pairs in atoms.items()}
+
+
+def _follow_schedule(
+    p: Regenerative, durations: dict[int, Fraction], times: Sequence[Fraction]
+) -> Snapshots | None:
+    """Advance from one expiry to the next. Return None if there are too many to be affordable."""
+    moves = concatenate_moves(p.kept, p.events)
+    propagator = Propagator(compressed(p.n, moves.rows, moves.columns, moves.values))
+    longest = max(durations.values())
+    period_work = float(PERIOD_WORK)
+    if p.n > SQUARED:
+        products = min(propagator.q * float(longest), MANY_STEPS)
+        period_work += products * (p.n + len(moves.rows)) / budget.OPERATIONS_PER_UNIT
+    if times[-1] // longest * period_work > SCHEDULE_WORK:
+        return None
+
+    # The distribution is split into cohorts by the time at which their clock expires.
+    has_clock = p.owner != NO_CLOCK
+    cohorts: dict[Fraction | float, Floats] = {}
+
+    def start_clocks(entering: Floats, now: Fraction) -> None:
+        for k in np.unique(p.owner[entering > UNDERFLOW]).tolist():
+            due = math.inf if k == NO_CLOCK else now + durations[k]
+            cohorts[due] = cohorts.get(due, 0.0) + np.where(p.owner == k, entering, 0.0)
+
+    now = Fraction(0)
+    start_clocks(p.initial, now)
+    spent, counted, jump, no_flow = np.zeros((4, p.n))
+    absolute_error = 0.0
+    snapshots = []
+    for time in times:
+        while now < time:
+            then = Fraction(min(time, *cohorts))
+            for due, cohort in cohorts.items():
+                budget.spend(PERIOD_WORK + p.n / 20)
+                mass = cohort.sum()
+                after, during = propagator.advance(cohort / mass, float(then - now))
+                cohorts[due] = mass * after
+                spent = spent + mass * during
+            absolute_error += propagator.error
+            now = then
+            ending = cohorts.pop(now, no_flow)
+            jump = np.where(has_clock, ending, 0.0)  # The rest has lost its clock meanwhile.
+            counted = counted + jump
+            start_clocks(ending - jump + p.completion.push(jump), now)
+        at = np.sum(list(cohorts.values()), axis=0)
+        snapshots.append(Snapshot(at=at, expiries=no_flow, jump=jump, spent=spent, counted=counted))
+    return Snapshots(
+        fine=snapshots,
+        coarse=snapshots,
+        error=absolute_error + abs(1 - float(snapshots[-1].at.sum())),
+        method=propagator.method(),
+        absolute_error=absolute_error,
+    )
 
 
 # --- panels ---------------------------------------------------------------------------------------
@@ -249,6 +343,34 @@ class _State:
     jumps: dict[int, Floats] = field(default_factory=dict)
 
 
+class _Moves:
+    """The motion of running clocks within a panel of length `h`, under their subgenerator T.
+
+    `over` is exp(T h), and θ stands for a Gauss point.
+    """
+
+    def __init__(self, killed: Floats, h: float, points: Floats) -> None:
+        matrices = _short_exponentials(killed, np.r_[1.0, points, -points] * h)
+        self.over = matrices[0]
+        self._forwards, self._backwards = np.split(matrices[1:], 2)
+
+    def to_points(self, block: Floats) -> Floats:
+        """Move each row from the start of the panel to its Gauss point, by exp(T θ h)."""
+        return _multiply_each(block, self._forwards)
+
+    def to_start(self, block: Floats) -> Floats:
+        """Move each row from its Gauss point back to the start of the panel, by exp(-T θ h)."""
+        return _multiply_each(block, self._backwards)
+
+
+def _multiply_each(block: Floats, matrices: Floats) -> Floats:
+    """Multiply each row by its own matrix."""
+    if not block.any():
+        return np.zeros_like(block)
+    budget.spend_arithmetic(matrices.size)
+    return np.asarray(np.matmul(block[:, None, :], matrices)[:, 0, :])
+
+
 class _Integrator:
     """Time stepping on one grid. Blocks have one row per Gauss point."""
 
@@ -266,14 +388,15 @@ class _Integrator:
         internal = dense(p.kept)
         events = dense(p.events)
         exits = np.diag(p.kept.sums() + p.events.sums())
-        self.generator = internal + events - exits
+        expired = dense(p.completion)
         self.killed = internal - exits
-        self.expired = dense(p.completion)
-        self.events_into = events * active
-        self.expired_into = self.expired * active
+        self.generator = _as_operator(internal + events - exits)
+        self.expired = _as_operator(expired)
+        self.events_into = _as_operator(events * active)
+        self.expired_into = _as_operator(expired * active)
         self.active = active
         self._weights: dict[tuple[int, float, float, float], Floats] = {}
-        self._moved: dict[float, tuple[Floats, Floats, Floats]] = {}
+        self._moved: dict[float, _Moves] = {}
         self._survive: dict[tuple[int, Fraction], Floats] = {}
 
     def run(self, times: Sequence[Fraction]) -> list[Snapshot]:
@@ -290,7 +413,7 @@ class _Integrator:
         ):
             budget.spend(500 + now.y.size)
             jump = self._jump(now, k)
-            _, outside, over = self._moves(h)
+            over = self._moves(h).over
             slope, expiries, starts, at = self._panel(now, past, begins, t, h)
             while (
                 len(snapshots) < len(requested) and abs(requested[len(snapshots)] - t) <= 1e-12 * t
@@ -299,10 +422,11 @@ class _Integrator:
             now.counted = now.counted + h * self.rule.weights @ expiries
             now.spent = now.spent + h * self.rule.weights @ at
             now.y = now.y + h * self.rule.weights @ slope
-            past = (
-                np.concatenate([past, np.matmul(starts[:, None, :], outside)[None, :, 0, :]]) @ over
-            )
-            begins = np.concatenate([begins, [[t, h]]])
+            if starts.any():
+                past = np.concatenate([past, self._moves(h).to_start(starts)[None]])
+                begins = np.concatenate([begins, [[t, h]]])
+            budget.spend_arithmetic((nodes * len(past) / BLAS_SPEEDUP + len(now.started)) * n**2)
+            past = (past.reshape(-1, n) @ over).reshape(past.shape)
             young = t + h - begins.sum(axis=1) <= self.memory
             past = past[young]
             begins = begins[young]
@@ -337,44 +461,41 @@ class _Integrator:
     def _jump(self, now: _State, k: int) -> Floats:
         jump = now.jumps.pop(k, np.zeros(self.p.n))
         if jump.any():
-            now.y = now.y + jump @ self.expired - jump
+            now.y = now.y + self.expired(jump) - jump
             now.counted = now.counted + jump
-            self._begin(now, k, jump @ self.expired_into)
+            self._begin(now, k, self.expired_into(jump))
         return jump
 
-    def _moves(self, h: float) -> tuple[Floats, Floats, Floats]:
-        """Return exp(T θ h) and exp(-T θ h) at the Gauss points θ, and exp(T h)."""
+    def _moves(self, h: float) -> _Moves:
         key = _round_length(h)
         if key not in self._moved:
-            points = self.rule.points.tolist()
-            inside = np.array([exponential(self.killed, theta * h) for theta in points])
-            outside = np.array([_series(-self.killed * (theta * h)) for theta in points])
-            self._moved[key] = inside, outside, exponential(self.killed, h)
+            self._moved[key] = _Moves(self.killed, h, self.rule.points)
         return self._moved[key]
 
     def _panel(
         self, now: _State, past: Floats, begins: Floats, t: float, h: float
     ) -> tuple[Floats, Floats, Floats, Floats]:
         """Compute y', expiries, starts and y at the Gauss points by Picard iteration."""
-        inside, outside, _ = self._moves(h)
+        moves = self._moves(h)
         history = self._history(now, past, begins, t, h)
         own = [(mask, self._weight(c, 0.0, h, h)) for c, (mask, _) in enumerate(self.clocks)]
         at = np.repeat(now.y[None, :], len(history), axis=0)
-        expiries = np.matmul(history[:, None, :], inside)[:, 0, :]
+        expiries = moves.to_points(history)
         slope = np.zeros_like(at)
         # Each iteration adds one jump, so tiny probabilities appear after the large ones have settled.
         peak = np.abs(now.y)
         enough = 0
         for k in range(PICARD):
-            starts = at @ self.events_into + expiries @ self.expired_into
-            early = np.matmul(starts[:, None, :], outside)[:, 0, :]
+            budget.spend(ITERATION_WORK + 10 * len(self.clocks) + at.size / 20)
+            starts = self.events_into(at) + self.expired_into(expiries)
+            early = moves.to_start(starts)
             due = history.copy()
             for mask, weight in own:
                 due[:, mask] += weight @ early[:, mask]
             before = slope
             flow = expiries
-            expiries = np.matmul(due[:, None, :], inside)[:, 0, :]
-            slope = at @ self.generator + expiries @ self.expired - expiries
+            expiries = moves.to_points(due)
+            slope = self.generator(at) + self.expired(expiries) - expiries
             at = now.y + h * self.rule.integrals @ slope
             change = max(float(np.abs(slope - before).max()), float(np.abs(expiries - flow).max()))
             if (np.abs(at[-1]) > (1 + RISING) * peak).any():
@@ -385,7 +506,7 @@ class _Integrator:
                 1 / h, float(np.abs(slope).max()), float(np.abs(expiries).max())
             ):
                 break
-        return slope, expiries, at @ self.events_into + expiries @ self.expired_into, at
+        return slope, expiries, self.events_into(at) + self.expired_into(expiries), at
 
     def _history(self, now: _State, past: Floats, begins: Floats, t: float, h: float) -> Floats:
         """Return the expiries due to earlier starts, by state at the start of the panel."""
@@ -461,31 +582,58 @@ def dense(moves: Triplets) -> Floats:
     return matrix
 
 
+def _as_operator(matrix: Floats) -> Callable[[Floats], Floats]:
+    """Return the function that multiplies rows by a matrix, in sparse form if that is faster."""
+    n = len(matrix)
+    if n <= DENSE or np.count_nonzero(matrix) * BLAS_SPEEDUP > n**2:
+
+        def multiply(rows: Floats) -> Floats:
+            budget.spend(rows.size * n / BLAS_SPEEDUP / budget.OPERATIONS_PER_UNIT)
+            return rows @ matrix
+
+        return multiply
+    from scipy.sparse import csr_array
+
+    transposed = csr_array(matrix.T)
+
+    def multiply_sparse(rows: Floats) -> Floats:
+        budget.spend_arithmetic(rows.size * (1 + transposed.nnz / n))
+        return np.asarray(transposed @ rows.T).T
+
+    return multiply_sparse
+
+
 def exponential(killed: Floats, time: float) -> Floats:
     """Compute exp(T time) for a subgenerator T by uniformisation and squaring."""
     q = float(-killed.diagonal().min(initial=0.0))
-    n = len(killed)
-    if q == 0:
-        return np.eye(n)
-    doublings = max(0, math.ceil(math.log2(q * time)))
-    first, weights = poisson(q * math.ldexp(time, -doublings))
-    move = np.maximum(np.eye(n) + killed / q, 0.0)
-    power = np.linalg.matrix_power(move, first)
-    total = np.zeros((n, n))
-    for w in weights.tolist():
-        total += w * power
-        power = power @ move
+    doublings = max(0, math.ceil(math.log2(q * time))) if q else 0
+    (total,) = _short_exponentials(killed, np.array([math.ldexp(time, -doublings)]))
     for _ in range(doublings):
+        budget.spend_arithmetic(len(total) ** 3 / BLAS_SPEEDUP)
         total = total @ total
-    return total
+    return np.asarray(total)
 
 
-def _series(matrix: Floats) -> Floats:
-    """Compute the exponential of a matrix of small norm by its Taylor series."""
-    term = total = np.eye(len(matrix))
-    for k in range(1, 40):
-        term = term @ matrix / k
-        total = total + term
-        if float(np.abs(term).max(initial=0.0)) < 1e-18:
-            break
-    return total
+def _short_exponentials(killed: Floats, times: Floats) -> Floats:
+    """Return exp(T t) for each time t of either sign, with shape (times, n, n).
+
+    With the largest exit rate q and P = I + T / q, it is the sum of exp(-q t) (q t)^k / k! P^k, so
+    all times share the powers of P. |q t| must be at most about 1.
+    """
+    n = len(killed)
+    q = float(-killed.diagonal().min(initial=0.0))
+    if q == 0:
+        return np.tile(np.eye(n), (len(times), 1, 1))
+    first, longest = poisson(q * float(np.abs(times).max()))
+    terms = first + len(longest)
+    factors = np.c_[np.exp(-q * times), np.outer(q * times, 1 / np.arange(1, terms))]
+    weights = np.cumprod(factors, axis=1)
+    move = _as_operator(np.maximum(np.eye(n) + killed / q, 0.0))
+    totals = np.empty((len(times), n, n))
+    for start in range(0, n, DENSE):  # All powers of all rows would not fit in the cache.
+        powers = [np.eye(min(DENSE, n - start), n, start)]
+        for _ in range(terms - 1):
+            powers.append(move(powers[-1]))
+        budget.spend_arithmetic(terms * powers[0].size * (2 + len(times) / BLAS_SPEEDUP))
+        totals[:, start : start + DENSE] = np.tensordot(weights, np.array(powers), axes=1)
+    return totals
