@@ -19,6 +19,7 @@ from fractions import Fraction
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Empirical, Scaled
 from spn.core.distributions.joint import Column, SharedDraw, columns_of
@@ -57,6 +58,7 @@ from spn.core.net.model import (
 )
 
 ZERO = as_node(0)
+EDIT_WORK = 10  # for each node of the net, whenever a rule applies
 
 
 class _NotFusableError(Exception):
@@ -307,6 +309,7 @@ def _edit(
     model: Model, changed: Iterable[Transition], removed: Sequence[str], places: Sequence[str]
 ) -> Model:
     """Replace and remove transitions, and remove `places` with their arcs."""
+    budget.spend(EDIT_WORK * (len(model.net.places) + len(model.net.transitions)))
     transitions = {t.name: t for t in (*model.net.transitions, *changed) if t.name not in removed}
     for name, t in transitions.items():
         arcs = tuple(a for a in t.arcs if a.place not in places)

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
+from spn.core import budget
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
@@ -47,6 +48,7 @@ from spn.core.net.model import (
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.symmetry.counts import Folder, NotFoldableError, combine
 from spn.structural.symmetry.fusion import (
+    EDIT_WORK,
     fuse_series,
     is_persistent,
     map_measures,
@@ -56,10 +58,18 @@ from spn.structural.symmetry.groups import Group, Part
 from spn.structural.symmetry.windows import number_rounds
 
 LARGE_NET = 2000  # nodes; the solvers find the symmetries of a smaller Markovian net themselves
+# The allowance for counting replicas is in proportion to its alternative, the written-out net.
+UNFOLDED_NODE_WORK = 300  # to write out, check and compile one node
+MIN_ALLOWANCE = 2 * budget.WORK_PER_SECOND  # Counting may also lead to an exact method.
+COUNTING_WORK = 20  # for each node of the net, whenever one class is counted
+FUSIONS_PER_CLASS = 3  # in the workers of the library
 
 
 def reduce_replicas(folded: Model) -> Model | None:
-    """Return a model without replicas that has the same long-run measures, or None."""
+    """Return a model without replicas that has the same long-run measures, or None.
+
+    The result is also None if counting the replicas costs more than writing them out.
+    """
     timed = timed_transitions(folded.net)
     used = (a for m in folded.measures for a in atoms(m.body))
     if not all(isinstance(a, Average | Throughput | Utilisation) for a in used):
@@ -71,13 +81,27 @@ def reduce_replicas(folded: Model) -> Model | None:
     if is_constant and is_large(folded.net) and is_marked_graph(folded.net):
         with suppress(NotFoldableError):  # All members of a class fire at the same times.
             return replace(average_over_replicas(model), net=replace(model.net, folding=None))
+    allowance = max(MIN_ALLOWANCE, UNFOLDED_NODE_WORK * sum(count_nodes(folded.net)))
+    if _estimate_work(folded.net) > allowance:
+        return None
     try:
-        model = fuse_series(count_replicas(model))
-    except NotFoldableError:
+        with budget.allow(allowance):
+            model = fuse_series(count_replicas(model))
+    except (NotFoldableError, budget.WorkLimitError):
         return None
     # In a tie, each replica would count once, but a transition with many tokens counts once in all.
     has_ties = all(t.distribution.atoms() for t in timed) and not is_persistent(model.net)
     return None if has_ties or correlated_rows(model.net) else model
+
+
+def _estimate_work(folded: Net) -> float:
+    """Estimate the work of counting and fusing, which rewrite the whole net for each class.
+
+    With 128 sites of 2 workers each, that takes ten times as long as writing out all workers.
+    """
+    assert folded.folding is not None
+    nodes = len(folded.places) + len(folded.transitions)
+    return len(folded.folding.classes) * nodes * (COUNTING_WORK + FUSIONS_PER_CLASS * EDIT_WORK)
 
 
 def is_large(net: Net) -> bool:
@@ -127,6 +151,7 @@ def count_replicas(model: Model) -> Model:
     for replicas in model.net.folding.classes:
         counter = _ClassCounter(model.net, replicas)
         net = counter.result(()).net
+        budget.spend(COUNTING_WORK * (len(net.places) + len(net.transitions)))
         transitions = tuple(map(counter.finish, net.transitions))
         properties = tuple(
             replace(p, conditions=tuple(map(counter.counts, p.conditions)))
