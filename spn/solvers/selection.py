@@ -42,7 +42,7 @@ from spn.solvers.options import (
 )
 from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
-from spn.solvers.state_limit import state_limit
+from spn.solvers.state_limit import limit_chain_solver
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model
@@ -458,9 +458,8 @@ def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solv
     """Apply the caller's options to a candidate. They override the limits of ``auto``."""
     if isinstance(solver, _ComponentStep):
         return _ComponentStep(chain_options=_select_options(options, CHAIN_OPTIONS))
-    if isinstance(solver, CTMCSolver):
-        limit = state_limit(model.net, budget.granted() / 2, _phase_combinations(model.net))
-        solver = replace(solver, max_states=limit)
+    if isinstance(solver, CTMCSolver) and "max_states" not in options:
+        solver = limit_chain_solver(model.net, _phase_combinations(model.net))
     return replace(solver, **_select_options(options, solver.option_names()))
 
 

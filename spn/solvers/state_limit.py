@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
+from spn.core import budget
 from spn.core.net.check import MAX_COUNT
 from spn.core.net.model import Net
+from spn.solvers.ctmc.solver import CTMCSolver
 from spn.statespace.space import Limits
 from spn.structural.bounds import bounds
 
@@ -16,6 +19,29 @@ DEFAULT_SECONDS = 60.0
 MIN_STATES = 50_000  # cheaper than starting the simulator
 OVERESTIMATE = 10  # factor by which `estimate_markings` may exceed the limit of a promising net
 SPECULATIVE_DIVISOR = 3  # a net that is not expected to fit gets this much less time
+EXPLORATION_SHARE = 0.5  # of that time; the rest is for the solution
+MIN_EXPLORATION_SECONDS = 2.0
+
+
+class SpeculativeCTMCSolver(CTMCSolver):
+    """The CTMC method for a net that is not expected to fit, with a limit on its exploration.
+
+    A limit on the states is not enough, because a state of a net with hundreds of replicas takes a
+    hundred times as long as ``STATES_PER_SECOND`` assumes.
+    """
+
+    def limits(self) -> Limits:
+        """Return the limits for state-space exploration."""
+        seconds = EXPLORATION_SHARE * _or_default(budget.granted() / 2) / SPECULATIVE_DIVISOR
+        work = max(MIN_EXPLORATION_SECONDS, seconds) * budget.WORK_PER_SECOND
+        return replace(super().limits(), work=work)
+
+
+def limit_chain_solver(net: Net, phases: float) -> CTMCSolver:
+    """Return the CTMC method with the limits for a net that has `phases` states per marking."""
+    seconds = budget.granted() / 2
+    solver_type = CTMCSolver if _may_fit(net, seconds, phases) else SpeculativeCTMCSolver
+    return solver_type(max_states=state_limit(net, seconds, phases))
 
 
 def state_limit(net: Net, seconds: float | None = None, phases: float = 1) -> int:
@@ -33,12 +59,19 @@ def state_limit(net: Net, seconds: float | None = None, phases: float = 1) -> in
     phases : float
         Estimated number of states per marking.
     """
-    states = STATES_PER_SECOND * (
-        seconds if seconds is not None and math.isfinite(seconds) else DEFAULT_SECONDS
-    )
-    if phases > OVERESTIMATE * states / estimate_markings(net):
+    states = STATES_PER_SECOND * _or_default(seconds)
+    if not _may_fit(net, seconds, phases):
         states /= SPECULATIVE_DIVISOR
     return int(max(MIN_STATES, min(states, Limits().memory / BYTES_PER_STATE)))
+
+
+def _or_default(seconds: float | None) -> float:
+    return seconds if seconds is not None and math.isfinite(seconds) else DEFAULT_SECONDS
+
+
+def _may_fit(net: Net, seconds: float | None, phases: float) -> bool:
+    states = STATES_PER_SECOND * _or_default(seconds)
+    return phases <= OVERESTIMATE * states / estimate_markings(net)
 
 
 def estimate_markings(net: Net) -> float:

@@ -18,7 +18,7 @@ from spn import kernels
 from spn.core import budget
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.dependency import MAX_TOKENS
-from spn.core.errors import NotApplicableError, SpnError, make_error
+from spn.core.errors import LimitExceededError, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import has_power
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, timed_transitions
@@ -80,6 +80,7 @@ class Search:
         self.fields = fields([])
         self._tight = False
         self._spent = 0
+        self._canonical_work = 0
         has_cascades = eliminate and len(self.rules.timed) < len(self.net.transitions)
         self._firings_per_work = CASCADES_PER_WORK if has_cascades else FIRINGS_PER_WORK
         self._repack([max(MIN_FIELD, compiled.tokens)] * len(self.net.places))
@@ -169,16 +170,34 @@ class Search:
         try:
             if self.watch.due(self.count, memory):
                 self.watch.look(self, memory, self.arcs)
+                self._check_work()
         except (DisconnectedPathError, SpnError) as error:
             growth = not isinstance(error, SpnError) or error.diagnostics[0].code == "E0600"
             if self.canonical and growth:
                 raise CoveredError from None
             raise
 
+    def _check_work(self) -> None:
+        """Give up as soon as the states found so far cannot all be expanded within the limit.
+
+        With hundreds of replicas, each state leads to hundreds of new ones, so this shows early.
+        """
+        expanded = max(1, self.kernel.progress()["expanded"])
+        work_per_state = (self._spent + self._canonical_work) / expanded
+        if work_per_state * self.count > self.watch.limits.work:
+            raise make_error(
+                LimitExceededError,
+                "E0602",
+                f"the state space takes too long to explore: {self.count:,} markings found so far",
+                help="set max_states, make the model smaller, or simulate it",
+            )
+
     def _canonicalise(self, count: int) -> bool:
         """Replace the successors by their representatives, or widen the fields for a retry."""
         assert self.canonical is not None
-        budget.spend(100 + count * len(self.net.places) // 30)
+        work = count * len(self.net.places) // 30
+        self._canonical_work += work
+        budget.spend(100 + work)
         words = self.arrays["successor_markings"][:count]
         rows = self.canonical(Markings(words, self.fields)[:])
         if (rows > self.fields.most).any():

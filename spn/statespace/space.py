@@ -49,12 +49,14 @@ class Limits:
 
     ``states`` counts stored markings, including any vanishing ones. ``memory`` is in bytes and
     defaults to 70 % of what is available. ``bounded`` asserts that the net is bounded and skips the
-    unboundedness checks, which dominate the time for small nets.
+    unboundedness checks, which dominate the time for small nets. ``work`` is in the units of
+    :mod:`spn.core.budget`; a search gives up as soon as it can foresee that it needs more.
     """
 
     states: int = 20_000_000
     memory: float = field(default_factory=lambda: SHARE_OF_MEMORY * available_memory())
     bounded: bool = False
+    work: float = math.inf
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core import budget
 from spn.core.net.model import Net, place_index
 from spn.structural.symmetry.groups import Group
 
 Ints = NDArray[np.int64]
 
 MAX_KEY = 2**62
+BLOCK_BYTES = 2**22  # of the rotations that are copied for comparison at a time
 
 
 def canonical(net: Net, groups: Sequence[Group]) -> Callable[[Ints], Ints]:
@@ -60,17 +60,15 @@ def _ranks(blocks: Ints) -> Ints:
 def _least_rotation(rank: Ints, step: int) -> Ints:
     """Return each row's member order for its smallest rotation by a multiple of ``step``."""
     n = rank.shape[1]
-    base = np.arange(n)
-    best = np.broadcast_to(base, rank.shape).copy()
-    least = rank.copy()
-    for shift in range(step, n, step):
-        budget.check()
-        order = (base + shift) % n
-        rotated = rank[:, order]
-        differs = rotated != least
-        first = np.argmax(differs, axis=1)
-        rows = np.arange(len(rank))
-        smaller = differs[rows, first] & (rotated[rows, first] < least[rows, first])
-        least[smaller] = rotated[smaller]
-        best[smaller] = order
-    return best
+    # As strings of big-endian bytes, the rotations of a row compare in one call of memcmp each.
+    digit = np.min_scalar_type(rank.max()).newbyteorder(">")
+    doubled = np.ascontiguousarray(np.hstack([rank, rank]), dtype=digit)
+    rotations: NDArray[np.bytes_] = np.ndarray(
+        (len(rank), len(range(0, n, step))),
+        dtype=f"S{n * digit.itemsize}",
+        buffer=doubled,
+        strides=(doubled.strides[0], step * digit.itemsize),
+    )
+    blocks = np.array_split(rotations, 1 + rotations.nbytes // BLOCK_BYTES)
+    shifts = step * np.concatenate([block.argmin(axis=1) for block in blocks])
+    return np.asarray((np.arange(n) + shifts[:, None]) % n)
