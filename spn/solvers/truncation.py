@@ -208,9 +208,13 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     history: list[Result] = []
     accepted = None
     failure = UNSETTLED
+    work = math.inf
     with suppress(NotApplicableError, LimitExceededError), budget.allow(MAX_WORK):
         while limit <= MAX_LIMIT:
+            previous_work = work
+            available = budget.remaining_work()
             result = solver.solve(_truncate(model, limit))
+            work = max(1.0, available - budget.remaining_work())
             if not result.converged:
                 break
             states = result.details["states"]
@@ -227,12 +231,17 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
             if error <= min(accuracy, solver.tolerance) and not may_collapse:
                 break
             is_cheap = next_states <= CHEAP_SHARE * MAX_STATES[solver.name]
+            # The work can grow much faster than the states, as with dense transient matrices.
+            next_work = work * min(work / previous_work, growth**2)
             is_promising = _is_boundary_fading(history)
             if next_states * growth > solver.max_states and BOUNDARY in result.measures:
                 # One doubling is left, and it roughly squares the probability of a geometric tail.
                 is_promising &= result[BOUNDARY] < math.sqrt(accuracy) * result[POPULATION]
             is_worthwhile = is_cheap or (accepted is None and is_promising)
-            if next_states > solver.max_states or not is_worthwhile:
+            is_affordable = (
+                next_states <= solver.max_states and next_work <= budget.remaining_work()
+            )
+            if not (is_affordable and is_worthwhile):
                 break
             limit *= 2
     return accepted or failure

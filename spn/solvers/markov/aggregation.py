@@ -17,11 +17,13 @@ import numpy as np
 
 from spn.core import budget
 from spn.solvers.markov.balance import NEGLIGIBLE
+from spn.solvers.markov.direct import SUPERLU_SPEEDUP
 from spn.solvers.markov.jumps import Solution
-from spn.solvers.markov.reduction import MAX_FILL, plan_elimination
+from spn.solvers.markov.reduction import plan_affordable_elimination
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 MAX_ROUNDS = 60
+MAX_WORK = 2e11  # multiplications of the factorisation of all groups
 GOAL = 0.1  # target error as a fraction of the tolerance
 ROUNDING = 2.3e-16
 
@@ -99,12 +101,12 @@ class BlockSystem:
         self.exits = rates.exits()
         inside = label[sources] == label[rates.columns]
         jumps = rates.values / self.exits[sources]
-        plan = plan_elimination(
-            compressed(n, sources[inside], rates.columns[inside], rates.values[inside])
-        )
-        if plan.start[-1] > MAX_FILL:
+        internal = compressed(n, sources[inside], rates.columns[inside], rates.values[inside])
+        plan = plan_affordable_elimination(internal, MAX_WORK)
+        if plan is None:
             raise MemoryError("the factors of the groups are too large")
-        budget.spend_arithmetic(plan.work)  # in advance, because SuperLU cannot be interrupted
+        # SuperLU cannot be interrupted, so it is charged in advance.
+        budget.spend_arithmetic(plan.work / SUPERLU_SPEEDUP)
         self.order = plan.order
         position = np.argsort(plan.order)
         rows = np.concatenate([position[rates.columns[inside]], np.arange(n)])

@@ -11,6 +11,7 @@ from spn.solvers.markov.jumps import Solution
 from spn.statespace.space import Floats, Rates
 
 REFINEMENTS = 4
+SUPERLU_SPEEDUP = 4  # of a multiplication in a large factorisation, over one in a sparse kernel
 ROUNDING = 2.3e-16
 MAX_JUMPS = 1e11  # expected until the pinned state; more make the system numerically singular
 

@@ -18,7 +18,7 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.solvers.markov.reduction import EliminationPlan, plan_elimination
+from spn.solvers.markov.reduction import EliminationPlan, plan_affordable_elimination
 from spn.statespace.space import Floats, Ints, Rates
 
 POLES = (1.0 / 7.0, 1.0 / 11.0)  # g as fractions of h
@@ -44,12 +44,15 @@ class KrylovStep:
     error: float
 
 
-def elimination_order(rates: Rates) -> EliminationPlan:
-    """Plan the factorisation for :func:`advance`. Raise KrylovError if it is too costly."""
+def elimination_order(rates: Rates, alternative: float = math.inf) -> EliminationPlan:
+    """Plan the factorisation for :func:`advance`. Raise KrylovError if it is too costly.
+
+    `alternative` counts the multiplications of another method, which the factorisations must beat.
+    """
     if rates.n > MAX_STATES:
         raise KrylovError("too many states to look for an order")
-    order = plan_elimination(rates)
-    if order.start[-1] > MAX_FILL or order.work > MAX_WORK:
+    order = plan_affordable_elimination(rates, min(MAX_WORK, alternative / len(POLES)))
+    if order is None or order.start[-1] > MAX_FILL:
         raise KrylovError("the factors are too large")
     return order
 

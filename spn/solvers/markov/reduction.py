@@ -6,6 +6,7 @@ counted first.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,9 +14,11 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.statespace.space import Floats, Ints, Rates
+from spn.statespace.space import Floats, Ints, Rates, compressed
 
 MAX_FILL = 1.5e8  # stored entries, 24 bytes each
+TRIAL_DIVISORS = (64, 16, 4, 2)  # The first n / 64 states are planned first, and so on.
+MIN_TRIAL = 1_000  # states
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +66,34 @@ def solve_sparse_gth(p: EliminationPlan) -> Floats:
     pi = np.empty(n)
     pi[p.order] = reduced / reduced.sum()
     return pi
+
+
+def plan_affordable_elimination(rates: Rates, max_work: float) -> EliminationPlan | None:
+    """Return the plan, or None if the elimination takes more than `max_work` multiplications.
+
+    For a chain of many dimensions, even the search for an order takes minutes. Growing parts of the
+    chain are therefore planned first. The work per state rises with the size, so if a quarter of
+    the states needs over a quarter of `max_work`, the whole chain is hopeless.
+    """
+    sources = rates.sources()
+    work = math.inf
+    for divisor in TRIAL_DIVISORS:
+        size = rates.n // divisor
+        if size < MIN_TRIAL:
+            continue
+        inside = (sources < size) & (rates.columns < size)
+        part = compressed(size, sources[inside], rates.columns[inside], rates.values[inside])
+        previous = work
+        work = plan_elimination(part).work
+        growth = float(divisor)
+        if divisor == 2:  # The last doubling is likely to raise the work as the previous one did.
+            growth = float(np.clip(work / max(previous, 1.0), 2, 2**3))
+        if work * growth > max_work:
+            return None
+        if work * divisor**4 < max_work:  # No chain tested has grown that fast.
+            break
+    plan = plan_elimination(rates)
+    return plan if plan.work <= max_work and plan.start[-1] <= MAX_FILL else None
 
 
 def plan_elimination(rates: Rates) -> EliminationPlan:

@@ -11,7 +11,7 @@ import itertools
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import partial
 
 import numpy as np
 
@@ -22,7 +22,12 @@ from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalanc
 from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
 from spn.solvers.markov.jumps import JumpChain, Solution, build_jump_chain, depth, undirected_depth
-from spn.solvers.markov.reduction import EliminationPlan, plan_elimination, solve_sparse_gth
+from spn.solvers.markov.reduction import (
+    EliminationPlan,
+    plan_affordable_elimination,
+    plan_elimination,
+    solve_sparse_gth,
+)
 from spn.solvers.markov.sor import solve_gauss_seidel, solve_power, solve_sor
 from spn.statespace.space import Floats, Ints, Rates, available_memory
 
@@ -30,7 +35,8 @@ TOLERANCE = 1e-10
 DENSE = 500  # states up to which dense elimination without subtraction is used
 QUICK = 3_000  # states up to which sparse LU is tried first
 SPARSE = 20_000  # states up to which sparse elimination without subtraction comes before iteration
-STIFF = 1e6  # ratio of exit rates from which iteration is not tried first
+STIFF = 1e6  # ratio of exit rates from which IDR(2) is not tried first
+RARE = 1e3  # ratio of rates from which Gauss-Seidel is tried first
 STIFF_SPARSE = 200_000  # states up to which a stiff chain is eliminated first
 THIN = 8  # rates per state up to which a fill-reducing order is found fast
 SHORT_WORK = 3e9  # multiplications of an elimination that comes first, some seconds
@@ -250,11 +256,13 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
     stiff = exits.max() > STIFF * exits.min()
     if jumps is None and fits_in_memory(rates, 12):
         jumps = build_jump_chain(rates)
-    elimination = _Elimination(rates)
+    elimination = _Elimination(rates, LONG_WORK)
     reason, work = _find_reason_to_eliminate(rates, stiff, jumps)
 
     # A trial of Gauss-Seidel costs less than the search for an elimination order or for groups.
-    sweeps_first = n > QUICK and (stiff or (_is_thin(rates) and n <= SPARSE))
+    # With rare events, IDR(2) often fails to balance the improbable states.
+    has_rare_events = rates.values.max() > RARE * rates.values.min()
+    sweeps_first = n > QUICK and (stiff or has_rare_events or (_is_thin(rates) and n <= SPARSE))
     has_memory = fits_in_memory(rates, 0, vectors=12)
     if jumps is not None and has_memory and sweeps_first:
         yield _gauss_seidel_step(jumps)
@@ -290,14 +298,8 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
 def _relative_steps(rates: Rates, jumps: JumpChain | None) -> Iterator[Step]:
     """Yield the methods that may resolve tiny probabilities within a few seconds."""
     if rates.n > QUICK:
-        jumps = jumps or build_jump_chain(rates)
-        yield _gauss_seidel_step(jumps)
-        # With many rates per state, it takes long even to find an order. Elimination then treats a
-        # level of a breadth-first search like a dense matrix, whose cost is the cube of its size.
-        if not _is_thin(rates) and (rates.n / depth(jumps)) ** 3 > SHORT_WORK:
-            return
-    if rates.n <= STIFF_SPARSE or _is_thin(rates):
-        yield _Elimination(rates).build_step("with tiny probabilities", SHORT_WORK)
+        yield _gauss_seidel_step(jumps or build_jump_chain(rates))
+    yield _Elimination(rates, SHORT_WORK).build_step("with tiny probabilities", SHORT_WORK)
 
 
 def _gauss_seidel_step(jumps: JumpChain) -> Step:
@@ -307,21 +309,24 @@ def _gauss_seidel_step(jumps: JumpChain) -> Step:
 
 
 class _Elimination:
-    """Sparse GTH for one chain. The first attempt finds the order, and with it the cost."""
+    """Sparse GTH for one chain. The first attempt finds the order, and with it the cost.
 
-    def __init__(self, rates: Rates) -> None:
+    `plan` remains None if the elimination takes more than `limit` multiplications.
+    """
+
+    def __init__(self, rates: Rates, limit: float) -> None:
         self.rates = rates
+        self.limit = limit
         self.is_planned = False
-
-    @cached_property
-    def plan(self) -> EliminationPlan:
-        plan = plan_elimination(self.rates)
-        self.is_planned = True
-        return plan
+        self.plan: EliminationPlan | None = None
 
     def solve(self, max_work: float) -> Solution | None:
         """Return the solution, or None if it would exceed `max_work` or an enclosing allowance."""
-        if self.plan.work > min(max_work, budget.remaining_work() * budget.OPERATIONS_PER_UNIT):
+        if not self.is_planned:
+            self.is_planned = True
+            self.plan = plan_affordable_elimination(self.rates, self.limit)
+        allowed = budget.remaining_work() * budget.OPERATIONS_PER_UNIT
+        if self.plan is None or self.plan.work > min(max_work, allowed):
             return None
         return _with_rounding_bound(self.rates.n, solve_sparse_gth(self.plan))
 
@@ -330,7 +335,7 @@ class _Elimination:
 
     def find_allowance(self) -> float:
         """Return the work that an iteration may spend; infinite if elimination is no alternative."""
-        if not self.is_planned or self.plan.work > LONG_WORK:
+        if self.plan is None:
             return math.inf
         return ITERATION_SHARE * self.plan.work / budget.OPERATIONS_PER_UNIT
 
@@ -340,7 +345,10 @@ def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChai
     table: dict[str, tuple[str, Callable[[], Solution | None]]] = {
         "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
         "lu": (LU, lambda: solve_lu(rates)),
-        "sparse-gth": (SPARSE_GTH, lambda: _Elimination(rates).solve(math.inf)),
+        "sparse-gth": (
+            SPARSE_GTH,
+            lambda: _with_rounding_bound(rates.n, solve_sparse_gth(plan_elimination(rates))),
+        ),
     }
     for key, name in {"aggregation": AGGREGATION, "idr": IDR, "sor": SOR, "power": POWER}.items():
         table[key] = name, partial(_iterate, rates, tolerance, name, jumps)

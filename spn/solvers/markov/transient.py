@@ -117,6 +117,7 @@ class Propagator:
         self._moves: tuple[Ints, Int32s, Floats] | None = None
         self._matrix: Any = None
         self._order: EliminationPlan | None = None
+        self._declined = 0.0  # the cost of the last step that was cheaper than a factorisation
         self._powers: list[Floats] = []
         self._converged = False
         self._work = 0.0
@@ -145,7 +146,7 @@ class Propagator:
         if n <= SQUARED or (self._work if mean > MANY_STEPS else work) <= QUICK_WORK:
             return self._record("uniformisation", mean, self._products(p, mean))
         try:
-            return self._record("rational Krylov", mean, self._rational(p, time))
+            return self._record("rational Krylov", mean, self._rational(p, time, work))
         except KrylovError:
             if work > MAX_WORK and n <= 2 * SQUARED:
                 return self._record("squared uniformisation", mean, self._squares(p, time))
@@ -159,9 +160,13 @@ class Propagator:
         self.used[name] = max(self.used.get(name, 0.0), mean)
         return solution
 
-    def _rational(self, p: Floats, time: float) -> tuple[Floats, Floats]:
+    def _rational(self, p: Floats, time: float, alternative: float) -> tuple[Floats, Floats]:
+        """Advance in a Krylov space, unless that costs more multiplications than `alternative`."""
         if self._order is None:
-            self._order = elimination_order(self.rates)
+            if alternative <= 2 * self._declined:
+                raise KrylovError("the factors are too large")
+            self._declined = alternative
+            self._order = elimination_order(self.rates, alternative)
         try:
             spent = np.zeros_like(p)
             step = advance(self._order, p, time)

@@ -3,6 +3,9 @@
 The entry frequencies satisfy x = x P on a closed set, and x = b + x P on a transient one. The
 preconditioner is the process with exponential clocks of equal means and generator G: solve t (-G) =
 r for the sojourn times t, then add the entries during t to r.
+
+These equations are solved by sparse LU. If the factors are costly and the process mixes fast, as in
+availability models, an iteration is tried first.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,19 +21,26 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.errors import LimitExceededError, SpnError, make_error
-from spn.solvers.markov.direct import flow_matrix, is_singular
-from spn.solvers.markov.reduction import plan_elimination
+from spn.solvers.markov.direct import SUPERLU_SPEEDUP, flow_matrix, is_singular
+from spn.solvers.markov.jumps import build_jump_chain
+from spn.solvers.markov.krylov import build_system, refine_with_fallback
+from spn.solvers.markov.reduction import plan_affordable_elimination
+from spn.solvers.markov.sor import solve_gauss_seidel
+from spn.solvers.markov.stationary import ITERATION_SHARE, QUICK
 from spn.solvers.mrp.renewal import Renewal
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 MAX_VECTORS = 120  # of the Krylov space
 STAGES = 4
 REDUCED = 1e-9  # of the residual in a stage
-MANY = 20_000  # above this many states, the cost of factorising is checked first
+MANY = 20_000  # above this many states, the limits on the factorisation apply
 MAX_FACTORS = 1_000_000  # largest chain to factorise
 # Limits on the multiplications and the entries of the factorisation.
 MAX_WORK = 3e10
 MAX_FILL = 8e7
+CHEAP_WORK = 3e8  # a factorisation that costs less, about 0.3 s, needs no alternative
+TYPICAL_PRODUCTS = 20  # with the embedded chain, for one solution
+INNER_TOLERANCE = 1e-6  # relative error of an iteration that serves as the preconditioner
 UNLIKELY = 1e4  # pin another state if its flow is this much larger
 FLOOR = 1e-15
 
@@ -55,7 +66,29 @@ def solve_matrix_free(
     r: Renewal, chain: Rates, states: Ints, entering: Floats | None, tolerance: float
 ) -> EmbeddedSolution:
     """Solve on `states`, which are closed if `entering` is None and otherwise transient."""
-    return _System(r, chain, states, entering).solve(tolerance)
+    system = _System(r, chain, states, entering)
+    n = system.chain.n
+    if n > QUICK:
+        plan = plan_affordable_elimination(system.chain, MAX_WORK) if n <= MAX_FACTORS else None
+        work = (MAX_WORK if plan is None else plan.work) / SUPERLU_SPEEDUP
+        # Both ways need the products with the embedded chain, so they are granted in addition.
+        products = TYPICAL_PRODUCTS * r.work
+        if entering is None and work > CHEAP_WORK and products <= MAX_WORK:
+            allowance = (ITERATION_SHARE * work + 2 * products) / budget.OPERATIONS_PER_UNIT
+            with suppress(budget.WorkLimitError, _IterationError), budget.allow(allowance):
+                system.prepare_iteration()
+                solution = system.solve(tolerance)
+                if max(solution.residual, solution.error) <= tolerance:
+                    return solution
+        if n > MANY and (plan is None or plan.start[-1] > MAX_FILL):
+            raise _size_error(n)
+        budget.spend_arithmetic(work)  # in advance, because SuperLU cannot be interrupted
+    system.factorise()
+    return system.solve(tolerance)
+
+
+class _IterationError(Exception):
+    """An iteration does not solve the equations of the process with exponential clocks."""
 
 
 class _System:
@@ -77,12 +110,36 @@ class _System:
         self.chain = compressed(len(states) + hub, rows, columns, chain.values[inside])
         self.exits = self.chain.exits()
         self.typical = np.zeros(0)
-        self.times_of = self._solver(len(states) if hub else None)
+        self.is_singular = False
+        self.times_of: Apply
 
-    def _solver(self, hub: int | None) -> Apply:
-        """Return a function that solves t (-G) = r by sparse LU."""
-        if self.chain.n > MANY and not self._fits():
-            raise _size_error(self.chain.n)
+    def prepare_iteration(self) -> None:
+        """Solve t (-G) = r by IDR(2) from now on. The states must be closed."""
+        jumps = build_jump_chain(self.chain)
+        # Success also shows that the chain has no rarely left regime, which an iteration would miss.
+        stationary = solve_gauss_seidel(jumps)
+        if stationary is None:
+            raise _IterationError
+        self.typical = stationary.pi
+        typical_flow = stationary.pi * self.exits
+        pinned = int(np.argmax(typical_flow))
+        equations = build_system(jumps)
+
+        def solve(right: Floats) -> Floats:
+            b = right[self.states]
+            b[pinned] -= b.sum()
+            if not b.any():
+                return np.zeros(self.r.n)
+            flow, error, _ = refine_with_fallback(equations, b, b, INNER_TOLERANCE)
+            if not error <= INNER_TOLERANCE:
+                raise _IterationError
+            return self._spread(flow - flow[pinned] / typical_flow[pinned] * typical_flow)
+
+        self.times_of = solve
+
+    def factorise(self) -> None:
+        """Solve t (-G) = r by sparse LU from now on."""
+        hub = None if self.right is None else len(self.states)
         pinned = 0 if hub is None else hub
         lu, flow = self._factors(pinned)
         best = int(np.argmax(flow))
@@ -100,11 +157,7 @@ class _System:
             b[pinned] = 0.0
             return self._spread(lu.solve(b))
 
-        return solve
-
-    def _fits(self) -> bool:
-        p = plan_elimination(self.chain)
-        return bool(self.chain.n <= MAX_FACTORS and p.work <= MAX_WORK and p.start[-1] <= MAX_FILL)
+        self.times_of = solve
 
     def _factors(self, pinned: int) -> tuple[Any, Floats]:
         """Return the LU factors with one state pinned, and the flows relative to that state."""

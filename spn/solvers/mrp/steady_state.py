@@ -289,7 +289,7 @@ def _solve_implicit(r: Renewal, tolerance: float) -> SteadyState:
         cut=r.cut,
         converged=bool(residual <= tolerance and error <= tolerance and r.cut <= tolerance),
         method=f"embedded chain applied {products} times, GMRES preconditioned by exponential "
-        "clocks (sparse LU)",
+        "clocks",
         embedded=len(_starts(r)) + int(r.free.sum()),
     )
 
