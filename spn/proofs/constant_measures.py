@@ -19,6 +19,7 @@ from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import Average, Throughput, atoms
 from spn.core.model import Model, Property, get_folded
 from spn.core.net.enabling import whenever_enabled
+from spn.core.net.model import Net, cached_by_net
 from spn.proofs import Z3_LOCK
 from spn.proofs.replicas import has_many_replicas
 from spn.structural.incidence import incidence
@@ -115,9 +116,25 @@ def _constant_value(model: Model, expression: Node, transition: str) -> Fraction
     return None
 
 
+@cached_by_net
+def _get_attempts(net: Net) -> dict[Property, bool]:
+    """Return the record of which properties of a net could be proved in folded form."""
+    return {}
+
+
 def _prove_folded(model: Model, p: Property) -> bool:
+    """Try a proof only once, although both method selection and the simulator ask for it."""
     if not has_many_replicas(model.net):
         return False
+    attempts = _get_attempts(model.net)
+    key = p.folded or p
+    if key not in attempts:
+        with budget.uncounted():
+            attempts[key] = _attempt_folded_proof(model, p)
+    return attempts[key]
+
+
+def _attempt_folded_proof(model: Model, p: Property) -> bool:
     from spn.proofs.prover import create_provers
 
     with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
