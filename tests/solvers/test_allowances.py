@@ -76,7 +76,7 @@ def test_gauss_seidel_rejects_a_rarely_left_regime(back: float) -> None:
 
 
 def test_queues_that_stop_during_a_rare_failure_are_aggregated() -> None:
-    text = """units none  place free = 34, a, b, c, up = 1, down  measure x = P(#down == 1)
+    text = """units none  place free = 40, a, b, c, up = 1, down  measure x = P(#down == 1)
         timed arrive : free -> a ~ exp(rate = 150) servers 1
         timed first : a, ?up -> b ~ exp(rate = 160) servers 1
         timed second : b -> c ~ exp(rate = 170) servers 1
