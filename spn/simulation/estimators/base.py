@@ -314,7 +314,12 @@ class Estimation:
         if self.settled:
             return [2.0 if is_worth_extending else 1.0]
         min_growth = 1.2 if steady and enough else 2.0
-        return state.plan_growth(min_growth)
+        factors = state.plan_growth(min_growth)
+        if sample.forgets_slowly and state.effort >= LONG_RUN:
+            # The interval includes a bias of the warm-up, which a doubling may remove altogether.
+            # Without this limit, round robin with 256 workers often runs twice as long as needed.
+            return [min(factor, 2.0) for factor in factors]
+        return factors
 
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Raise NotErgodicError if runs may end in different recurrent classes, which a few long runs
