@@ -6,6 +6,7 @@ counted first.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,9 +14,11 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.statespace.space import Floats, Ints, Rates
+from spn.statespace.space import Floats, Ints, Rates, compressed
 
 MAX_FILL = 1.5e8  # stored entries, 24 bytes each
+TRIAL_DIVISORS = (64, 16, 4, 2)  # The first n / 64 states are planned first, and so on.
+MIN_TRIAL = 1_000  # states
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,16 +39,16 @@ class EliminationPlan:
     work: float
 
 
-def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
-    """Compute the stationary distribution. Raise MemoryError if work or fill is too large."""
-    p = plan_elimination(rates)
-    if p.work > max_work or p.start[-1] > MAX_FILL:
-        raise MemoryError(f"state reduction would take {p.work:.1e} multiplications")
+def solve_sparse_gth(p: EliminationPlan) -> Floats:
+    """Compute the stationary distribution. Raise MemoryError if the factors are too large."""
+    if p.start[-1] > MAX_FILL:
+        raise MemoryError(f"state reduction would store {p.start[-1]:.1e} entries")
+    n = len(p.order)
     fill = int(p.start[-1])
     later = np.empty(fill, dtype=np.int64)
     lower = np.empty(fill)
     upper = np.empty(fill)
-    reduced = np.zeros(rates.n)
+    reduced = np.zeros(n)
     if not kernels.reduce_states(
         p.indptr,
         p.columns,
@@ -59,9 +62,38 @@ def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
         budget.spend_kernel_interval,
     ):
         raise ZeroDivisionError("a rate of the reduced chain underflows")
-    pi = np.empty(rates.n)
+    budget.spend_kernel_remainder(p.work)
+    pi = np.empty(n)
     pi[p.order] = reduced / reduced.sum()
     return pi
+
+
+def plan_affordable_elimination(rates: Rates, max_work: float) -> EliminationPlan | None:
+    """Return the plan, or None if the elimination takes more than `max_work` multiplications.
+
+    For a chain of many dimensions, even the search for an order takes minutes. Growing parts of the
+    chain are therefore planned first. The work per state rises with the size, so if a quarter of
+    the states needs over a quarter of `max_work`, the whole chain is hopeless.
+    """
+    sources = rates.sources()
+    work = math.inf
+    for divisor in TRIAL_DIVISORS:
+        size = rates.n // divisor
+        if size < MIN_TRIAL:
+            continue
+        inside = (sources < size) & (rates.columns < size)
+        part = compressed(size, sources[inside], rates.columns[inside], rates.values[inside])
+        previous = work
+        work = plan_elimination(part).work
+        growth = float(divisor)
+        if divisor == 2:  # The last doubling is likely to raise the work as the previous one did.
+            growth = float(np.clip(work / max(previous, 1.0), 2, 2**3))
+        if work * growth > max_work:
+            return None
+        if work * divisor**4 < max_work:  # No chain tested has grown that fast.
+            break
+    plan = plan_elimination(rates)
+    return plan if plan.work <= max_work and plan.start[-1] <= MAX_FILL else None
 
 
 def plan_elimination(rates: Rates) -> EliminationPlan:
