@@ -1,5 +1,6 @@
 """Predictions from measured runs. The true times come from the formula of a ring."""
 
+import pandas as pd
 import pytest
 
 import spn
@@ -128,6 +129,13 @@ def test_small_buckets_on_a_slow_link(traces, options):
     files = sorted((DATA / "traces/torch_gloo").glob(traces))
     prediction = spn.predict(files, workers=6, **options, **QUICK)
     assert prediction["steps"][0] == pytest.approx(12.99, rel=0.05)
+
+
+def test_a_run_with_other_passes_gives_the_time_of_a_pass():
+    job = {name: value for name, value in JOB.items() if name != "compute"}
+    run = pd.DataFrame([{"workers": 1, "accumulation": 8, "step_time": 8 * 0.3}])
+    prediction = spn.predict(workers=1, params=job | {"accumulation": 2}, measured=run, **QUICK)
+    assert prediction["step_time"][0] == pytest.approx(2 * 0.3, rel=0.01)
 
 
 def test_runs_of_another_tensor_degree_are_rejected(tmp_path):

@@ -28,6 +28,7 @@ from spn.sgd.model.scenario import (
     evaluate,
     list_parameters,
     list_throughputs,
+    local_time,
     read_values,
     try_plans,
 )
@@ -233,10 +234,23 @@ class _Fit:
         self.priors = list(dict.fromkeys(prior for own in self.own for prior in own))
         self.measured = np.array([run.step_time for run in runs])
         self.all_runs = np.ones(len(runs))
-        self.scores = np.zeros(len(self.priors))
+        self.scores = np.array([self._choose_start(prior) for prior in self.priors])
         self.free = np.ones(len(self.priors), dtype=bool)
         self.slopes = np.zeros((len(runs), len(self.priors)))
         self.times, self.noise, self.outcomes = self._simulate(self.scores)
+
+    def _choose_start(self, prior: Prior) -> float:
+        """Return the score from which the search begins. A good one saves a round of slopes.
+
+        The prior of an unknown ``compute`` lies near the time of a step. But with 4 passes in a
+        step, one pass takes a quarter of that, and 3 pipeline stages share three times as much.
+        """
+        if prior.name != "compute" or prior.deviation != UNKNOWN:
+            return 0.0
+        shortest = min(self.runs, key=lambda run: run.step_time)
+        values = read_values(self.inputs, shortest.plan)
+        passes = shortest.work * local_time(values | {"compute": 1.0, "update": 0.0})
+        return -math.log(passes) / prior.deviation
 
     def label_scores(self, scores: Floats) -> dict[Prior, float]:
         """Return the scores of the inputs that do not have their stated values."""

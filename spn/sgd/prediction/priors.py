@@ -17,7 +17,7 @@ from spn.sgd.job.workload import find_contention
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import DEFAULT_BANDWIDTH
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, list_parameters, local_time
+from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.measured import Run
 
@@ -111,7 +111,7 @@ def list_priors(
             priors[prior.name] = prior
     priors = {name: p for name, p in priors.items() if not {name, ALL} & inputs.exact}
     for name in unknown:
-        priors[name] = _describe_unknown(name, parameters, shortest)
+        priors[name] = _describe_unknown(name, parameters.get(name), shortest)
     per_node = inputs.per_node
     if per_node == 1 and "per_node" in parameters:
         per_node = int(parameters["per_node"].value)
@@ -217,17 +217,12 @@ def _describe_others(
         yield describe_share("update", work, empirical.OVERHEAD, empirical.OVERHEAD_DEVIATION)
 
 
-def _describe_unknown(name: str, parameters: Mapping[str, Parameter], step_time: float) -> Prior:
+def _describe_unknown(name: str, p: Parameter | None, step_time: float) -> Prior:
     """Return a prior that spans orders of magnitude, given the shortest measured step."""
-    p = parameters.get(name)
     if p is None or p.kind == "count" or p.word:
         message = f"{name} cannot be fitted: it is not a continuous parameter of the measured runs"
         raise make_error(ModelError, "E0212", message)
-    # A good first guess saves a round of the fit. With 3 pipeline stages, for example, a worker
-    # computes for a third of `compute` in each step.
-    values = {other: float(parameter.value) for other, parameter in parameters.items()}
-    passes = local_time(values | {"compute": 1.0, "update": 0.0})
-    guess = {"compute": 0.8 * step_time / passes, "update": 0.02 * step_time}.get(name)
+    guess = {"compute": 0.8 * step_time, "update": 0.02 * step_time}.get(name)
     if name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
         guess = 0.1 * step_time * DEFAULT_BANDWIDTH
     guess = guess or float(p.value) or 1e-2 * step_time
