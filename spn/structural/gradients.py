@@ -73,7 +73,7 @@ class Gradients:
         self.owners = net.folding.owners if net.folding else {}
         self._reads = set(roles.read)
         self._updates = {*roles.update, *roles.local_update}
-        self._initial = {p.name: p.initial for p in net.places}
+        self._initial = {p.name: as_node(p.initial) for p in net.places}
         self._limited = {p.name for p in net.places if p.capacity is not None}
         self._timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
         self._choices: dict[str, dict[str, str]] = {}
@@ -166,7 +166,8 @@ class Gradients:
         return self._choices[t].get(_get_worker(end), self._choices[t][""])
 
     def _rank_input(self, place: str) -> tuple[bool, bool, bool]:
-        return self._initial[place] != 0, place not in self.owners, len(self._producers[place]) > 1
+        is_marked = self._initial[place] != ZERO
+        return is_marked, place not in self.owners, len(self._producers[place]) > 1
 
     def _check(self, route: Route) -> None:
         takers = self.list_takers(route)
@@ -410,7 +411,7 @@ class Gradients:
 
     def _count_initial(self, *routes: Route) -> Node:
         initial = (self._initial[place] for route in routes for place in route.places)
-        return fold(add_all(as_node(count) for count in initial if count != 0))
+        return fold(add_all(count for count in initial if count != ZERO))
 
     def is_single(self, route: Route) -> bool:
         """Return whether a route lies on a cycle with one token, and so has at most one gradient."""
@@ -545,7 +546,7 @@ class Gradients:
     def _have_equal_tokens(self, first: list[str], second: list[str]) -> bool:
         """Return whether two sets of places start empty, and every firing changes both alike."""
         for place in (*first, *second):
-            if self._initial[place] != 0:
+            if self._initial[place] != ZERO:
                 return False
             for t in (*self._producers[place], *self._consumers[place]):
                 if place in self.owners and self.owners.get(t) != self.owners[place]:
