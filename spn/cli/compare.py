@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
@@ -9,10 +10,11 @@ from typer import Argument
 
 from spn.cli.command import AnalysisCommand, Checkpoint, Method, flag, option
 from spn.cli.inputs import model_file, parse_assignments, parse_values
-from spn.cli.terminal import status
+from spn.cli.terminal import echo, print_blocks, status
 from spn.core import budget
 from spn.core.errors import ModelError, make_error
 from spn.core.result_table import MODEL, ResultTable
+from spn.core.table import Table
 
 
 @dataclass(kw_only=True)
@@ -85,6 +87,15 @@ class Compare(AnalysisCommand):
         lossy = self.values("lossy")
         # Workers read a file again for each point, which a pipe does not allow.
         sources = [load(p, **lossy) if lossy or p == STDIN or p.is_fifo() else p for p in paths]
+        shown: list[str | Table] = []
+
+        def print_measures(table: ResultTable) -> None:
+            shown.extend(table.measure_blocks())
+            print_blocks(shown)
+            echo()
+            sys.stdout.flush()
+            status.set("checking guarantees")
+
         table = compare(
             sources,
             grid,
@@ -93,6 +104,7 @@ class Compare(AnalysisCommand):
             params=params,
             difference=self.difference,
             progress=status.on_points,
+            preview=None if self.json else print_measures,
             **options,
         )
         models = []
@@ -100,7 +112,8 @@ class Compare(AnalysisCommand):
             with budget.suspended():
                 points, _ = grid_points(sources, grid, params, is_shared=not table.x)
                 models = [replace(m, name=n) for n, m in first_models(points).items()]
-        return self.present(table, models, _to_json(table))
+        remaining = (block for block in table.blocks(self.verbose) if block not in shown)
+        return self.present(table, models, _to_json(table), remaining)
 
 
 def _to_json(table: ResultTable) -> dict[str, Any]:

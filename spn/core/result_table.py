@@ -314,11 +314,15 @@ class ResultTable(Tabular):
             more = f"; {len(rows) - 2} more" if len(rows) > 2 else ""
             yield message if len(rows) == len(self.rows) else f"{message} ({where}{more})"
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
-        """Yield the conclusions, table and caveats; if `verbose`, also each point's method."""
+    def measure_blocks(self) -> Iterator[str | Table]:
+        """Yield the conclusions and the table, with which :meth:`blocks` begins."""
         yield from self.summary
         if self.rows:
             yield self.to_table()
+
+    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+        """Yield the conclusions, table and caveats; if `verbose`, also each point's method."""
+        yield from self.measure_blocks()
         yield from self.appendix
         yield from map(label_note, self.warnings())
         for row in self.rows:

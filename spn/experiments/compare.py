@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import Any
@@ -13,7 +13,7 @@ from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
 from spn.core.keywords import convert_mapping
 from spn.core.model import Model, describe_layers
-from spn.core.result_table import MODEL, ResultTable
+from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.ranking import add_best, select_best
@@ -89,10 +89,15 @@ def run_comparison(
     *,
     measure: str | None,
     params: Mapping[str, Setting] | None,
-    conclude: Callable[[ResultTable, list[Point]], ResultTable],
+    conclude: Callable[[ResultTable, list[Point], Sequence[Row]], ResultTable],
+    preview: Callable[[ResultTable], None] | None = None,
     **options: Any,
 ) -> ResultTable:
-    """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
+    """Do the work of :func:`spn.compare`.
+
+    `conclude` adds what is specific to a field. It receives the table, the points, and their rows
+    without input uncertainty. Since that can take long, `preview` receives the table before.
+    """
     started = time.perf_counter()
     models = name_models(models)
     describe_call = partial(
@@ -139,20 +144,27 @@ def run_comparison(
                 table = table.annotate(*derived.describe_leaders(table, over, sign))
             if over:
                 table = derived.describe_curves(table, over)
-            if not table.interrupted:
-                table = conclude(table, points)
+            solved = table.rows
             if analyses.uncertainty is not None:
                 table = add_input_uncertainty(
                     table, points, method, context, analyses.uncertainty, derive
                 )
                 caveats.append("these conclusions ignore the input uncertainty shown in the table")
+            if preview is not None:
+                preview(_add_caveats(table, caveats))
+            if not table.interrupted:
+                table = conclude(table, points, solved)
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
-    table = table.annotate(*(f"Note that {caveat}." for caveat in caveats))
+    table = _add_caveats(table, caveats)
     table = replace(
         table, appendix=(*table.appendix, *describe_layers(loaded)), call=describe_call(table)
     )
     return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
+
+
+def _add_caveats(table: ResultTable, caveats: Iterable[str]) -> ResultTable:
+    return table.annotate(*(f"Note that {caveat}." for caveat in caveats))
 
 
 def first_models(points: list[Point]) -> dict[str, Model]:

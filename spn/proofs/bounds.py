@@ -74,15 +74,16 @@ def may_repeat(
     # The places that no recurring transition changes must suit all of these transitions at once.
     recurring = [(t, term) for t, term in fires if solver.is_satisfiable(term, *avoided)]
     changed = {place for t, _ in recurring for place in list_effects(t)}
+    conditions = [(prover.may_fire(t), term) for t, term in recurring]
+    if all(find_places(condition) <= changed for condition, _ in conditions):
+        return True
     formula.is_coarse = False
     base = Marking(formula)
     formula.assume(
         *(base.truth(x) for x in prover.invariants if changed.isdisjoint(find_places(x)))
     )
-    for t, term in recurring:
-        formula.assume_for_some(
-            z3.Implies(term, Variation(base, changed).truth(prover.may_fire(t)))
-        )
+    for condition, term in conditions:
+        formula.assume_for_some(z3.Implies(term, Variation(base, changed).truth(condition)))
     return formula.create_solver().is_satisfiable(*avoided)
 
 

@@ -122,7 +122,9 @@ class Prover:
         self.net = self.family.net
         self._may_guess = not self._is_from_file or len(self.net.places) <= MAX_GUESSED
         self._is_strengthened = False
-        self._proofs: dict[Node, list[str] | None] = {}
+        self._proofs: dict[Node, list[str]] = {}
+        # For each search without a proof, the number of invariants that were known at its end.
+        self._failures: dict[tuple[Node, bool], int] = {}
 
     @cached_property
     def enabled(self) -> dict[str, Node]:
@@ -208,11 +210,19 @@ class Prover:
 
     def prove(self, condition: Node, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a condition follows, or None if no proof is found."""
-        if self._proofs.get(condition) is None:  # `progress` often comes down to `deadlock_free`.
-            text = format_formula(condition) if RECORD.get() else ""
-            with explain(f"In every reachable marking: {text}"):
-                self._proofs[condition] = self._search_proof(condition, is_quick=is_quick)
-        return self._proofs[condition]
+        if condition in self._proofs:  # `progress` often comes down to `deadlock_free`.
+            return self._proofs[condition]
+        failure = self._failures.get((condition, is_quick))
+        if failure is not None and failure == len(self.invariants):
+            return None
+        text = format_formula(condition) if RECORD.get() else ""
+        with explain(f"In every reachable marking: {text}"):
+            proof = self._search_proof(condition, is_quick=is_quick)
+        if proof is None:
+            self._failures[condition, is_quick] = len(self.invariants)
+        else:
+            self._proofs[condition] = proof
+        return proof
 
     def _search_proof(self, condition: Node, *, is_quick: bool) -> list[str] | None:
         totals = (False, True) if self.family.replicated else (False,)
@@ -488,7 +498,8 @@ class Prover:
             checked = len(switches)
             for claims, fires in steps:
                 _remove_violated(solver, claims, switches, fires)
-        self.invariants += switches
+        known = set(self.invariants)
+        self.invariants += (guess for guess in switches if guess not in known)
 
 
 def _remove_violated(

@@ -64,6 +64,9 @@ WORK = 30_000_000  # for all properties of a model
 # If properties accompany measures: for the first proof of each, and for all searches after that.
 BRIEF_PROOF_WORK = 3_000_000
 BRIEF_SEARCH_WORK = 3_000_000
+# In a large net every stage is slow, so all of them then share one allowance instead.
+BRIEF_LARGE_WORK = 5_000_000
+BRIEF_LARGE_SHARE = 0.5
 UNFOLDING_WORK = 400  # per node
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
@@ -124,18 +127,30 @@ class ProofSearch(Exploration):
         self._skip: Sequence[Check] = ()
 
     def decide(
-        self, properties: Sequence[Property], *, skip: Sequence[Check] = (), is_brief: bool = False
+        self,
+        properties: Sequence[Property],
+        *,
+        skip: Sequence[Check] = (),
+        is_brief: bool = False,
+        share: float | None = None,
     ) -> list[Verdict]:
         """Return the verdict on every property, in order.
 
-        The stages whose checks are in `skip` are left out. If `is_brief`, they get less work. An
-        error in a marking of the untimed graph is raised if it leaves a property undecided.
+        The stages whose checks are in `skip` are left out. If `is_brief`, they get less work. With
+        a `share`, each stage may use that part of the remaining work for each property, instead of
+        its own share. This suits a small allowance, which is of no use if it is divided finely.
+
+        An error in a marking of the untimed graph is raised if it leaves a property undecided.
         """
         self._verdicts = dict.fromkeys(range(len(properties)), Verdict(holds=None))
         self._out_of_work = set()
         self.is_finished = False
         stages = [x for x in STAGES if x.check not in skip]
         most = scale_work(BRIEF_PROOF_WORK) if is_brief else math.inf
+        work = WORK
+        if is_brief and is_large(self.net):
+            work = BRIEF_LARGE_WORK
+            share = BRIEF_LARGE_SHARE
         self._properties = properties
         self._skip = skip
         pending = dict(enumerate(properties))
@@ -144,12 +159,12 @@ class ProofSearch(Exploration):
                 self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {missing[0]}`")
                 del pending[i]
         try:
-            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)), ExitStack() as stack:
+            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(work)), ExitStack() as stack:
                 for stage in stages:
                     if is_brief and stage.check is check_siphons:
                         stack.enter_context(budget.allow(scale_work(BRIEF_SEARCH_WORK)))
                     if pending and stage.applies(self):
-                        self._run(stage, pending, most)
+                        self._run(stage, pending, most, share)
         except budget.WorkLimitError:
             self._out_of_work.update(pending)
         except budget.TimeLimitError:
@@ -169,7 +184,7 @@ class ProofSearch(Exploration):
             return stage.check not in (check_schedule, ProofSearch.check_races)
         return True
 
-    def _run(self, stage: Stage, pending: Pending, most: float) -> None:
+    def _run(self, stage: Stage, pending: Pending, most: float, share: float | None) -> None:
         """Record the findings of a stage, and remove the properties that it decides."""
         suited = {i: p for i, p in pending.items() if self._is_suited(stage, p)}
         groups = [{i: p} for i, p in suited.items()] if stage.is_separate else [suited]
@@ -178,9 +193,12 @@ class ProofSearch(Exploration):
             if pending.keys().isdisjoint(group):
                 continue
             budget.check()
-            available = max(0, budget.remaining_work() - reserved)
-            # The first property also pays for the invariants that all of them use.
-            work = min(most, stage.max_work, available / min(2, len(groups) - k))
+            if share is None:
+                # The first property also pays for the invariants that all of them use.
+                available = max(0, budget.remaining_work() - reserved) / min(2, len(groups) - k)
+            else:
+                available = share * budget.remaining_work()
+            work = min(most, stage.max_work, available)
             try:
                 with budget.allow(work):
                     for i, verdict in stage.check(self, group):

@@ -2,6 +2,10 @@
 
 Each cell reports a property such as ``max_staleness(lag)``. This module only chooses the properties
 to try, and words the verdicts. docs/reference/mechanisms.md defines the columns.
+
+A cell is decided in a *scope*: for all sizes, for the model's own size, or for a small one. An
+*attempt* asks the question of one cell in one scope. All attempts share one allowance of counted
+work, and are made in the order of ``_ROUNDS``, so that the cheap ones of all models come first.
 """
 
 from __future__ import annotations
@@ -9,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from functools import cache, cached_property, partial
 
 from spn.core import budget
@@ -39,15 +44,33 @@ from spn.solvers.verdicts import (
     describe_work_limit,
     scale_work,
 )
+from spn.statespace.properties import check_graph
 from spn.structural.gradients import Gradients
 
 UNDECIDED = "undecided"
 NOT_DECLARED = "not declared"
 NOT_APPLICABLE = "does not apply"
-WORK = 6_000_000  # for one cell in one scope
+SOME_DELAYS = "not for all delays"
+CAN_CONTINUE = "can continue"
+SURVIVED = "stopped workers survived"
+WORK = 24_000_000  # for all cells of up to MODELS_PER_ALLOWANCE models; more get it in proportion
+MODELS_PER_ALLOWANCE = 8
+ATTEMPT_SHARE = 0.5  # of the work and the time that are left
+MAX_ATTEMPT_WORK = 6_000_000
+MAX_QUICK_WORK = 2_500_000  # The longest quick proof in the library takes half of it.
+QUICK_STAGE_SHARE = 0.9  # of a quick attempt, in which usually only one stage needs much work
 MAX_SYMBOLS = 3
 SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
 MAX_TRIED = 8  # the largest limit that is found by trying one number after another
+# Quick attempts leave out the stages that can take any amount of work.
+_LONG_CHECKS = (
+    ProofSearch.check_stops,
+    ProofSearch.check_ages,
+    check_graph,
+    *TIMED_CHECKS,
+    ProofSearch.prove_thoroughly,
+    ProofSearch.prove_unfolded,
+)
 _ALL = pair_text("all ", "all~")
 _TIMED_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
@@ -58,22 +81,36 @@ LEGEND = (
 
 @dataclass(frozen=True)
 class Finding:
-    """The text of a cell, with its assumptions or the reason for a missing verdict."""
+    """The text of a cell, with its footnotes or the reason for a missing verdict."""
 
     text: str
     notes: tuple[str, ...] = ()
     is_refutation: bool = False
     condition: Node | None = None  # on the parameters, under which the text is true
+    obstacle: str = ""  # why it is undecided
+    limit: str = ""  # the limit that ended the search, and how to raise it
+    is_final: bool = False  # whether more work cannot decide it either
+
+    @property
+    def is_decided(self) -> bool:
+        """Whether there is a verdict."""
+        return self.text != UNDECIDED
+
+
+_NOT_ATTEMPTED = Finding(UNDECIDED, limit="the search was interrupted")
 
 
 class _Scope:
-    """Answers questions about a model for all values of the parameters `names`."""
+    """Answers questions by a proof search, without its stages `skip`."""
 
-    def __init__(self, model: Model, names: Sequence[str] = (), skip: Sequence[Check] = ()) -> None:
-        self.model = model
-        self.names = names
-        self.search = ProofSearch(model, names)
+    def __init__(
+        self, search: ProofSearch, skip: Sequence[Check] = (), share: float | None = None
+    ) -> None:
+        self.search = search
+        self.model = search.model
+        self.names = search.names
         self._skip = (ProofSearch.check_sizes, *skip)
+        self._share = share
         self._decide = cache(self._run_search)
 
     def _run_search(self, claim: str, *counts: Node, is_trial: bool = False) -> Verdict:
@@ -84,7 +121,7 @@ class _Scope:
         return self._decide_property(Property(name=claim, claim=claim, conditions=counts), *skip)
 
     def _decide_property(self, p: Property, *skip: Check) -> Verdict:
-        (verdict,) = self.search.decide([p], skip=[*self._skip, *skip])
+        (verdict,) = self.search.decide([p], skip=[*self._skip, *skip], share=self._share)
         return verdict
 
     def _show(self, formula: Node) -> Node:
@@ -183,8 +220,11 @@ def _list_assumptions(verdict: Verdict) -> tuple[str, ...]:
 
 
 def _describe_undecided(verdict: Verdict) -> Finding:
-    reason = verdict.reason if verdict.holds is None else "it may depend on the delays"
-    return Finding(UNDECIDED, (f"Undecided: {reason or 'no proof was found'}",))
+    if verdict.holds is not None:
+        return Finding(UNDECIDED, obstacle="it may depend on the delays")
+    limit = {"work": describe_work_limit(), "time": NO_TIME, None: ""}[verdict.limit]
+    obstacle = verdict.reason.removesuffix(limit).removesuffix("; ")
+    return Finding(UNDECIDED, obstacle=obstacle, limit=limit)
 
 
 def _describe_verdict(verdict: Verdict) -> Finding:
@@ -195,7 +235,7 @@ def _describe_verdict(verdict: Verdict) -> Finding:
         is_general = verdict.untimed and not verdict.claim.startswith(_TIMED_CLAIMS)
         return Finding("yes" if is_general else "with these delays", _list_assumptions(verdict))
     if verdict.untimed is False:
-        return Finding("not for all delays", is_refutation=True)
+        return Finding(SOME_DELAYS, is_refutation=True)
     return _describe_undecided(verdict)
 
 
@@ -203,30 +243,25 @@ Question = Callable[[_Scope], Finding]
 # The heading of each column, with the claim that it reports.
 _COLUMNS: dict[str, tuple[str, Question]] = {
     "deadlock-free": ("deadlock_free", lambda scope: scope.check_claim("deadlock_free")),
-    "can continue": ("progress", lambda scope: scope.check_claim("progress")),
+    CAN_CONTINUE: ("progress", lambda scope: scope.check_claim("progress")),
     "max staleness": ("max_staleness", _Scope.limit_staleness),
-    "stopped workers survived": ("survives", _Scope.count_survived),
+    SURVIVED: ("survives", _Scope.count_survived),
 }
 
 
-def _ask(question: Question, get_scope: Callable[[], _Scope]) -> Finding:
-    try:
-        with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
-            budget.check()
-            return question(get_scope())
-    except budget.WorkLimitError:
-        reason = describe_work_limit()
-    except budget.TimeLimitError:
-        reason = NO_TIME
-    except UnsupportedError as error:
-        reason = str(error)
-    except (ModelError, SemanticsError) as error:
-        reason = error.diagnostics[0].message
-    return _describe_undecided(Verdict(holds=None, reason=reason))
+class _Extent(Enum):
+    """The parameter values that a scope covers. A number in its place stands for that size."""
+
+    WIDEST = auto()  # all sizes and, if possible, all values of the mechanism's own counts
+    ALL_SIZES = auto()
+    OWN = auto()
+
+
+Attempts = list[tuple[str, _Extent | int]]  # each with the heading of its cell
 
 
 class _Row:
-    """The guarantees of one model. They are first decided for its own values, which is easiest."""
+    """The guarantees of one model, and what the attempts so far have found."""
 
     def __init__(self, model: Model) -> None:
         self.model = model
@@ -237,28 +272,140 @@ class _Row:
         self._questions = _COLUMNS | {
             p.name: (p.claim, partial(_Scope.check_property, p=p)) for p in self.properties
         }
-        self._get_scope = cache(partial(_Scope, model))
-        self._get_size = cache(
-            lambda n: _Scope(model.with_params(**{self.size: n}), skip=SMT_CHECKS)
-        )
-        self._own = {
-            heading: _ask(question, self._get_scope)
-            for heading, (claim, question) in self._questions.items()
+        # By heading and scope. A cell whose roles are missing needs no attempt, and is left out.
+        self._findings: dict[str, dict[_Extent | int, Finding]] = {
+            heading: {}
+            for heading, (claim, _) in self._questions.items()
             if not self._describe_missing_roles(claim)
         }
-        self._adopt_declared_limits()
+        self._get_search = cache(self._create_search)
+        self._get_scope = cache(self._create_scope)
+        self._has_further_symbols = False  # whether the widest scope has others than the size
+        self.spent = 0.0
 
-    def _adopt_declared_limits(self) -> None:
-        """Fill an undecided column with a limit that the file claims, if that was proved."""
-        for heading, (claim, _) in _COLUMNS.items():
-            for p in self.properties:
-                if p.claim != claim or p.name not in self._own:
-                    continue
-                proved = self._own[p.name]
-                if proved.text == "yes" and self._own[heading].text == UNDECIDED:
+    def _create_search(self, extent: _Extent | int) -> ProofSearch:
+        if isinstance(extent, int):
+            return ProofSearch(self.model.with_params(**{self.size: extent}))
+        if extent is _Extent.OWN:
+            return ProofSearch(self.model)
+        if extent is _Extent.WIDEST and (counts := _list_own_counts(self.model)):
+            search = ProofSearch(self.model, (self.size, *counts)[:MAX_SYMBOLS])
+            if search.provers or search.circuits:
+                self._has_further_symbols = True
+                return search
+        return ProofSearch(self.model, (self.size,))
+
+    def _create_scope(self, extent: _Extent | int, is_quick: bool) -> _Scope:
+        search = self._get_search(extent)
+        if isinstance(extent, int):
+            return _Scope(search, SMT_CHECKS)
+        if is_quick:
+            return _Scope(search, _LONG_CHECKS, QUICK_STAGE_SHARE)
+        return _Scope(search)
+
+    def ask(self, heading: str, extent: _Extent | int, work: float, *, is_quick: bool) -> None:
+        """Make one attempt with at most this much work, and record what it finds."""
+        _, question = self._questions[heading]
+        most = MAX_ATTEMPT_WORK
+        if is_quick and not isinstance(extent, int):
+            most = MAX_QUICK_WORK
+        work = max(0, min(work, scale_work(most)))
+        try:
+            with Z3_LOCK, budget.share(ATTEMPT_SHARE), budget.allow(work):
+                available = budget.remaining_work()
+                try:
+                    budget.check()
+                    finding = question(self._get_scope(extent, is_quick))
+                finally:
+                    self.spent += available - budget.remaining_work()
+        except budget.WorkLimitError:
+            finding = Finding(UNDECIDED, limit=describe_work_limit())
+        except budget.TimeLimitError:
+            finding = Finding(UNDECIDED, limit=NO_TIME)
+        except UnsupportedError as error:
+            finding = Finding(UNDECIDED, obstacle=str(error), is_final=True)
+        except (ModelError, SemanticsError) as error:
+            finding = Finding(UNDECIDED, obstacle=error.diagnostics[0].message, is_final=True)
+        earlier = self._findings[heading].get(extent)
+        if earlier and not finding.is_decided:
+            if earlier.is_decided:
+                return
+            finding = replace(finding, obstacle=finding.obstacle or earlier.obstacle)
+        self._findings[heading][extent] = finding
+
+    # --- which attempts are still needed
+
+    def list_widest_attempts(self) -> Attempts:
+        """List the cells that may hold for other sizes, in the widest scope."""
+        return [(heading, _Extent.WIDEST) for heading in self._list_open_cells()]
+
+    def list_small_attempts(self) -> Attempts:
+        """List the cells that may hold for other sizes, at each small size."""
+        sizes = [n for n in SMALL_SIZES if n != get_size(self.model)]
+        return [(heading, n) for heading in self._list_open_cells() for n in sizes]
+
+    def list_own_attempts(self) -> Attempts:
+        """List the cells that are not yet settled for the model's own values."""
+        attempts: Attempts = []
+        # A declared limit comes first, since it need not be guessed and can fill a column.
+        for heading in sorted(self._findings, key=lambda heading: heading in _COLUMNS):
+            own = self._findings[heading].get(_Extent.OWN, _NOT_ATTEMPTED)
+            if (
+                self._needs_own(heading)
+                and own.text in (UNDECIDED, SOME_DELAYS)
+                and not own.is_final
+            ):
+                attempts.append((heading, _Extent.OWN))
+        return attempts
+
+    def list_general_attempts(self) -> Attempts:
+        """List the scopes for all sizes in which more work can decide a cell."""
+        attempts: Attempts = []
+        for heading in self._list_open_cells():
+            if self._has_further_symbols and not self._findings[heading][_Extent.WIDEST].limit:
+                attempts.append((heading, _Extent.ALL_SIZES))
+            else:
+                attempts.append((heading, _Extent.WIDEST))
+        return attempts
+
+    def _list_open_cells(self) -> list[str]:
+        return [
+            heading
+            for heading in self._findings
+            if self.size
+            and not self._get_general(heading)
+            and not self._get_own(heading).is_refutation
+        ]
+
+    def _needs_own(self, heading: str) -> bool:
+        """Return whether the verdict for the model's own values can still change a cell."""
+        if not self._get_general(heading):
+            return True
+        # "0" stopped workers are also proved for a model that cannot continue without any.
+        return heading == SURVIVED and not self._get_general(CAN_CONTINUE)
+
+    def _get_general(self, heading: str) -> Finding | None:
+        """Return the verdict for all sizes, if there is one."""
+        findings = self._findings.get(heading, {})
+        general = (findings.get(extent) for extent in (_Extent.WIDEST, _Extent.ALL_SIZES))
+        return next((x for x in general if x and x.is_decided), None)
+
+    def _get_own(self, heading: str) -> Finding:
+        """Return the verdict for the own values, or else a proved limit that the file claims."""
+        own = self._findings[heading].get(_Extent.OWN, _NOT_ATTEMPTED)
+        if own.is_decided or heading not in _COLUMNS:
+            return own
+        claim, _ = _COLUMNS[heading]
+        for p in self.properties:
+            if p.claim == claim:
+                proved = self._get_general(p.name) or self._get_own(p.name)
+                if proved.text == "yes":
                     sign = "≥ " if claim == "survives" else "≤ "
                     limit = fold((p.folded or p).conditions[0])
-                    self._own[heading] = replace(proved, text=typeset(sign, limit))
+                    return replace(proved, text=typeset(sign, limit))
+        return own
+
+    # --- the cells
 
     def _describe_missing_roles(self, claim: str) -> Finding | None:
         roles = (self.model.net.folded or self.model.net).roles
@@ -270,62 +417,61 @@ class _Row:
             return Finding(NOT_DECLARED, (f"Needs the {noun} {join_names(missing)}",))
         return None
 
-    def complete(self) -> dict[str, Finding]:
+    def describe_cells(self) -> dict[str, Finding]:
         """Return each cell in the widest scope in which it is decided."""
         return {
-            heading: self._describe_missing_roles(claim)
-            or self._widen(question, self._own[heading])
-            for heading, (claim, question) in self._questions.items()
+            heading: self._describe_missing_roles(claim) or self._describe_cell(heading)
+            for heading, (claim, _) in self._questions.items()
         }
 
-    def _widen(self, question: Question, own: Finding) -> Finding:
+    def _describe_cell(self, heading: str) -> Finding:
+        own = self._get_own(heading)
         if not self.size:
-            return (
-                own if own.text in (UNDECIDED, NOT_APPLICABLE) else _add_scope(own, "these values")
-            )
+            if not own.is_decided:
+                return _explain_undecided(own.obstacle, own.limit)
+            return own if own.text == NOT_APPLICABLE else _add_scope(own, "these values")
         size = get_size(self.model)
         symbol = get_size_symbol(self.model)
-        findings = {size: own}
-        if not own.is_refutation:
-            general = _ask(question, self._get_widest_scope)
-            if general.text == UNDECIDED:
-                general = _ask(question, lambda: self._get_scope((self.size,)))
+        if own.is_refutation:
+            return _add_scope(own, symbol, f" = {size}")
+        if general := self._get_general(heading):
             if isinstance(general.condition, Binary) and general.condition.left == symbol:
                 return _add_scope(general, _ALL, general.condition)
             if general.condition is not None:
                 return _add_scope(general, _ALL, symbol, ", if ", general.condition)
-            if general.text != UNDECIDED:
-                return _add_scope(general, _ALL, symbol)
-            findings |= {
-                n: _ask(question, partial(self._get_size, n)) for n in SMALL_SIZES if n != size
-            }
+            return _add_scope(general, _ALL, symbol)
+        findings = self._findings[heading] | {_Extent.OWN: own}
+        by_size = {n: x for n, x in findings.items() if isinstance(n, int)} | {size: own}
         sizes: dict[Finding, list[str]] = {}
-        for n, finding in sorted(findings.items()):
-            if finding.text != UNDECIDED:
+        for n, finding in sorted(by_size.items()):
+            if finding.is_decided:
                 sizes.setdefault(finding, []).append(str(n))
         if not sizes:
-            return own
+            obstacle = next((x.obstacle for x in (own, *by_size.values()) if x.obstacle), "")
+            return _explain_undecided(obstacle, own.limit)
         parts = [_add_scope(x, symbol, f" = {', '.join(ns)}") for x, ns in sizes.items()]
         first, *others = sorted(parts, key=lambda x: not x.is_refutation)
         text = typeset(first.text, *(typeset("; ", x.text) for x in others))
-        return Finding(text, tuple(dict.fromkeys(note for x in parts for note in x.notes)))
+        notes = [note for x in parts for note in x.notes]
+        if limit := next((x.limit for x in findings.values() if x.limit), ""):
+            notes.append(f"Other sizes are undecided: {limit}")
+        return Finding(text, tuple(dict.fromkeys(notes)))
 
-    def _get_widest_scope(self) -> _Scope:
-        if self._symbols == (self.size,):
-            return self._get_scope(self._symbols)
-        return self._get_scope(self._symbols, (ProofSearch.prove_thoroughly,))
 
-    @cached_property
-    def _symbols(self) -> tuple[str, ...]:
-        """The size, and the first of the mechanism's own parameters that count tokens."""
-        counts = (p for p in self.model.parameters if p.kind == "count" and p.name != self.size)
-        own = (p.name for p in counts if p.span and not is_from_library(p.span))
-        counting = [name for name in own if _counts_tokens(self.model, name)]
-        return (self.size, *counting)[:MAX_SYMBOLS]
+def _explain_undecided(obstacle: str, limit: str) -> Finding:
+    reason = "; ".join(filter(None, (obstacle, limit))) or "no proof was found"
+    return Finding(UNDECIDED, (f"Undecided: {reason}",))
 
 
 def _add_scope(finding: Finding, *scope: str | Node) -> Finding:
     return replace(finding, text=typeset(finding.text, " (", *scope, ")"))
+
+
+def _list_own_counts(model: Model) -> list[str]:
+    """List the mechanism's own parameters that count tokens, apart from its size."""
+    counts = (p for p in model.parameters if p.kind == "count" and p.name != model.size_parameter)
+    own = (p.name for p in counts if p.span and not is_from_library(p.span))
+    return [name for name in own if _counts_tokens(model, name)]
 
 
 def _counts_tokens(model: Model, name: str) -> bool:
@@ -339,6 +485,27 @@ def _counts_tokens(model: Model, name: str) -> bool:
     return False
 
 
+# Which attempts each round makes, and whether they are quick. A proof for all sizes comes first,
+# because it costs about as much as one for the model's own size, and makes that unnecessary.
+_ROUNDS = (
+    (_Row.list_widest_attempts, True),
+    (_Row.list_small_attempts, True),
+    (_Row.list_own_attempts, True),
+    (_Row.list_own_attempts, False),
+    (_Row.list_general_attempts, False),
+)
+
+
+def _make_attempts(rows: Sequence[_Row]) -> None:
+    """Run all rounds within one allowance. Each begins with the models that have cost least."""
+    work = scale_work(WORK) * max(1, len(rows) / MODELS_PER_ALLOWANCE)
+    for list_attempts, is_quick in _ROUNDS:
+        for row in sorted(rows, key=lambda row: row.spent):
+            for heading, extent in list_attempts(row):
+                left = work - sum(x.spent for x in rows)
+                row.ask(heading, extent, ATTEMPT_SHARE * left, is_quick=is_quick)
+
+
 @dataclass(frozen=True)
 class Guarantees:
     """The cells of each model by heading or property, their footnotes, and the printed form."""
@@ -346,6 +513,7 @@ class Guarantees:
     cells: dict[str, dict[str, str]]
     footnotes: list[str]
     blocks: list[str | Table]
+    interrupted: bool
 
 
 def _format_mark(number: int) -> str:
@@ -355,21 +523,22 @@ def _format_mark(number: int) -> str:
 
 def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
     """Decide the guarantees and the declared properties of some models, given by their labels."""
-    # Under a time limit, a hard model must leave time for those after it.
-    rows = {}
-    for k, (label, model) in enumerate(models.items()):
-        with budget.share(1 / (len(models) - k + 1)):
-            rows[label] = _Row(model)
+    rows = {label: _Row(model) for label, model in models.items()}
+    interrupted = False
+    try:
+        _make_attempts(list(rows.values()))
+    except KeyboardInterrupt:
+        interrupted = True
     marks: dict[str, str] = {}
 
     def format_cell(finding: Finding) -> str:
         own = [marks.setdefault(note, _format_mark(len(marks) + 1)) for note in finding.notes]
         return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in own))
 
-    cells = {}
-    for k, (label, row) in enumerate(rows.items()):
-        with budget.share(1 / (len(rows) - k)):
-            cells[label] = {heading: format_cell(x) for heading, x in row.complete().items()}
+    cells = {
+        label: {heading: format_cell(x) for heading, x in row.describe_cells().items()}
+        for label, row in rows.items()
+    }
     footnotes = [typeset(mark, f" {note}.") for note, mark in marks.items()]
     standard = tuple((label, *(own[x] for x in _COLUMNS)) for label, own in cells.items())
     blocks: list[str | Table] = [
@@ -385,4 +554,4 @@ def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
     if declared:
         columns = tuple(map(Column, ("model", "property", "holds", "claim")))
         blocks.append(Table(columns, declared, "declared properties"))
-    return Guarantees(cells, footnotes, blocks)
+    return Guarantees(cells, footnotes, blocks, interrupted)

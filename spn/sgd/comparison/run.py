@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -10,7 +10,7 @@ from typing import Any
 from spn.core import budget
 from spn.core.formatting import label_with_unit
 from spn.core.model import Model
-from spn.core.result_table import MODEL, Coordinates, ResultTable
+from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.core.table import Column, Table
 from spn.experiments.compare import first_models, run_comparison
 from spn.experiments.runner import Point
@@ -33,6 +33,7 @@ def compare(
     *,
     measure: str | None = None,
     params: Mapping[str, Setting] | None = None,
+    preview: Callable[[ResultTable], None] | None = None,
     **options: Any,
 ) -> ResultTable:
     """Compare models, or parameter values of one model, by one measure.
@@ -43,6 +44,8 @@ def compare(
         As for :func:`spn.sweep`. Without a grid, each model is solved once.
     measure : str, optional
         By default the first measure that all models have, or ``examples`` if one is a pipeline.
+    preview : callable, optional
+        Receives the table as soon as its measures are complete, before any guarantee is examined.
     **options
         Those of :func:`spn.sweep`, and the following in any combination. A ``horizon`` without a
         ``precision`` selects common random numbers, which sharpens differences.
@@ -97,6 +100,7 @@ def compare(
         measure=measure,
         params=params,
         conclude=partial(_conclude, wanted=wanted),
+        preview=preview,
         **options,
     )
 
@@ -107,8 +111,10 @@ def _is_mechanism(model: Model) -> bool:
     return bool(roles.step) or {"steps", "step_time"} <= {m.name for m in model.measures}
 
 
-def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> ResultTable:
-    if wanted is False or len(table.rows) != len(points):
+def _conclude(
+    table: ResultTable, points: list[Point], rows: Sequence[Row], wanted: bool | None
+) -> ResultTable:
+    if wanted is False or len(rows) != len(points):
         return table
     points = [replace(point, measures=None, properties=True) for point in points]
     try:
@@ -120,12 +126,14 @@ def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> R
             }
             alternatives = [
                 Alternative(row.coordinates, point.load(), row.result)
-                for row, point in zip(table.rows, points, strict=True)
+                for row, point in zip(rows, points, strict=True)
                 if row.result and row.coordinates[MODEL] in names
             ]
             if alternatives:
                 shown = _select_shown(alternatives)
                 table = _add_guarantees(table, shown)
+                if table.interrupted:
+                    return table
                 with budget.allow(scale_work(WORK)):
                     table = add_ordering(table, alternatives)
                     table = _add_bounds(table, shown)
@@ -163,6 +171,8 @@ def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> 
         replace(row, guarantees=proved.cells.get(label(row.coordinates), {})) for row in table
     )
     table = replace(table, rows=tuple(points), appendix=tuple(proved.blocks))
+    if proved.interrupted:
+        table = replace(table, complete=False, interrupted=True)
     rows = [{MODEL: name, **cells} for name, cells in proved.cells.items()]
     return table.annotate(guarantees=rows, footnotes=proved.footnotes)
 
