@@ -81,6 +81,14 @@ class Analyses:
             table = derived.add_efficiency(table, over)
         return derived.add_cost(table, self.prices) if self.prices else table
 
+    def rank(
+        self, table: ResultTable, points: list[Point], context: Context, sign: int
+    ) -> ResultTable:
+        """Name the best row, if that is requested."""
+        if self.indifference and not table.interrupted:
+            return select_best(table, points, context, sign, self.indifference)
+        return add_best(table, sign) if self.best else table
+
 
 def run_comparison(
     models: Models,
@@ -122,8 +130,7 @@ def run_comparison(
         analyses.check(points, context)
         loaded = first_models(points)
         caveats += _describe_differences(loaded, grid)
-        if swept := [name for name, model in loaded.items() if model.sweeps]:
-            caveats.append(f"the sweep statements of {join_names(swept)} are not evaluated")
+        caveats += _describe_sweeps(loaded)
         points, measure, is_time = _select_measure(points, loaded, measure, analyses)
         if analyses.properties and not any(m.properties for m in first_models(points).values()):
             caveats.append("no model declares a property to check")
@@ -136,10 +143,7 @@ def run_comparison(
         try:
             if analyses.crossing and not table.interrupted:
                 table = add_crossovers(table, points, over, method, context)
-            if analyses.indifference and not table.interrupted:
-                table = select_best(table, points, context, sign, analyses.indifference)
-            elif analyses.best:
-                table = add_best(table, sign)
+            table = analyses.rank(table, points, context, sign)
             if MODEL in table.varying and has_common_grid:
                 table = table.annotate(*derived.describe_leaders(table, over, sign))
             if over:
@@ -200,6 +204,11 @@ def _describe_differences(models: Mapping[str, Model], grid: Grid) -> list[str]:
         and len({own[name] for own in values}) > 1
     ]
     return [f"the models differ in {join_names(differing)}"] if differing else []
+
+
+def _describe_sweeps(models: Mapping[str, Model]) -> list[str]:
+    swept = [name for name, model in models.items() if model.sweeps]
+    return [f"the sweep statements of {join_names(swept)} are not evaluated"] if swept else []
 
 
 def _select_measure(

@@ -11,7 +11,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import permutations
 
 from spn.core import budget
 from spn.core.expr.evaluate import fold
@@ -43,12 +42,20 @@ from spn.core.expr.symbols import (
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Transition
 from spn.lang.symbolic import ParametricNet
-from spn.structural.algebra import Row, StepBudget, StepLimitError, kernel, linear_combination
+from spn.structural.algebra import (
+    STEPS_PER_SECOND,
+    Row,
+    StepBudget,
+    StepLimitError,
+    kernel,
+    linear_combination,
+)
 
 # For each transition, by how much it changes some quantities. Most of these are token counts.
 Effects = Mapping[str, Mapping[Node, Node]]
 Flow = dict[Node, Node]  # the weight of each quantity
 MAX_TERMS = 100  # of a sum that is written from left to right
+MAX_KERNEL_SECONDS = 2.0  # nominal, for one system of equations
 MIXED_SUM = "a term of a sum does not belong to one class of replicas"
 
 
@@ -156,12 +163,8 @@ def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]])
         for equation in coefficients.values():
             scale = math.lcm(*(w.denominator for w in equation.values()))
             equations.append({k: int(scale * w) for k, w in equation.items()})
-    try:
-        basis = kernel(equations, range(len(unknowns)), StepBudget(2.0))
-    except StepLimitError:
-        raise UnsupportedError("the net is too large") from None
     flows = []
-    for vector in _shorten(basis):
+    for vector in _shorten(_find_kernel(equations, len(unknowns))):
         weights = defaultdict[Node, Polynomial](dict)
         for k, value in sorted(vector.items()):
             quantity, monomial = unknowns[k]
@@ -172,15 +175,29 @@ def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]])
     return flows
 
 
+def _find_kernel(equations: Sequence[Row], n_unknowns: int) -> list[Row]:
+    """Return a basis of the solutions, and charge the steps of the elimination as work."""
+    affordable = (budget.remaining_work() + 1) / budget.WORK_PER_SECOND
+    steps = StepBudget(min(MAX_KERNEL_SECONDS, affordable))
+    granted = steps.left
+    try:
+        return kernel(equations, range(n_unknowns), steps)
+    except StepLimitError:
+        raise UnsupportedError("the net is too large") from None
+    finally:
+        budget.spend(math.ceil((granted - steps.left) * budget.WORK_PER_SECOND / STEPS_PER_SECOND))
+
+
 def _shorten(basis: list[Row]) -> list[Row]:
     """Combine the vectors of a basis where that gives fewer terms, which are easier to read."""
-    for i, j in permutations(range(len(basis)), 2):
-        budget.spend(2)
-        if common := basis[i].keys() & basis[j].keys():
-            k = min(common)
-            basis[i] = min(
-                basis[i], linear_combination(basis[i], basis[j][k], basis[j], -basis[i][k]), key=len
-            )
+    for i in range(len(basis)):
+        budget.spend(len(basis))
+        for j, other in enumerate(basis):
+            if j != i and (common := basis[i].keys() & other.keys()):
+                budget.spend(2 + (len(basis[i]) + len(other)) // 4)
+                k = min(common)
+                combined = linear_combination(basis[i], other[k], other, -basis[i][k])
+                basis[i] = min(basis[i], combined, key=len)
     return [row if row[min(row)] > 0 else {k: -x for k, x in row.items()} for row in basis]
 
 

@@ -352,9 +352,13 @@ class Prover:
                 quantities.append(is_empty)
                 for name in changes.keys() & effects.keys():
                     effects[name][is_empty] = changes[name]
-        equations = [
-            x for x in find_invariants(self.family, quantities, effects) if x not in self.invariants
-        ]
+        known = set(self.invariants)
+        equations = []
+        if effects != self._effects or len(quantities) > len(
+            self.net.places
+        ):  # Else all are known.
+            found = find_invariants(self.family, quantities, effects)
+            equations = [x for x in found if x not in known]
         own = [p.name for p in self.net.places if p.name in self.family.replicated]
         blocked = [
             equal(Tokens(p), 0) | equal(Tokens(q), 0) for p in own if p in tested for q in own

@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
-from functools import lru_cache, reduce
+from functools import cache, lru_cache, reduce
 from itertools import chain
 from typing import Any
 
@@ -47,6 +47,7 @@ MAX_SETTING = 2**32 - 1  # As a timeout, this means none.
 CONTEXT_WORK = 3_000
 QUERY_WORK = 300
 TERM_WORK = 80
+EASY_WORK = 30_000  # for a question about the values of parameters in the common context
 
 # The garbage collector may free terms in a thread that does not hold spn.proofs.Z3_LOCK.
 z3.Z3_enable_concurrent_dec_ref(z3.main_ctx().ref())
@@ -202,15 +203,16 @@ class Solver:
     """A Z3 solver whose work is counted. It assumes some conditions on symbols.
 
     Z3's search depends on the order in which a context has created and freed its terms. Each solver
-    therefore copies the terms to a context of its own, and does not hand the copies out.
+    therefore copies the terms to a context of its own, unless it is given one, and does not hand the
+    copies out.
     """
 
-    def __init__(self, conditions: Sequence[Node] = ()) -> None:
+    def __init__(self, conditions: Sequence[Node] = (), context: z3.Context | None = None) -> None:
         budget.spend(CONTEXT_WORK)
-        self._context = z3.Context()
+        self._context = context or z3.Context()
         self._solver = z3.SimpleSolver(ctx=self._context)
         self._solver.set(ctrl_c=False)
-        self._resources = 0
+        self._resources = self._count_resources() if context else 0
         self._additions: list[Sequence[Term]] = []
         self.add(*map(Translator().truth, conditions))
 
@@ -230,13 +232,19 @@ class Solver:
         )
         outcome = self._solver.check(*(x.translate(self._context) for x in assumptions))
         before = self._resources
-        self._resources = self._solver.statistics().get_key_value("rlimit count")
+        self._resources = self._count_resources()
         budget.spend((self._resources - before) // RESOURCES_PER_WORK)
         if outcome == z3.unknown:
             raise UnsupportedError("the SMT solver gave up")
         if outcome == z3.unsat and (record := RECORD.get()) and (meaning := _meaning.get()):
             record.obligations.append(self._create_obligation(meaning, assumptions))
         return bool(outcome == z3.sat)
+
+    def _count_resources(self) -> int:
+        """Return the resources that all solvers of the context have used."""
+        with suppress(z3.Z3Exception):  # A count of 0 is not listed.
+            return int(self._solver.statistics().get_key_value("rlimit count"))
+        return 0
 
     def _create_obligation(self, meaning: str, assumptions: Sequence[Term]) -> Obligation:
         """Take what was stated last as the denial. Plain variables only switch premises on."""
@@ -284,14 +292,31 @@ def minimize(solver: Solver, term: Term, least: int, *assumptions: Term) -> int 
 @budget.uncounted()
 @explain(None)
 def list_values(node: Node, conditions: tuple[Node, ...], limit: int) -> list[int]:
-    """Return up to `limit` values of an expression over symbols that satisfy the conditions."""
+    """Return up to `limit` values of an expression over symbols that satisfy the conditions.
+
+    If there are more values, it is arbitrary which of them are returned.
+    """
+    # Elaboration asks hundreds of easy questions, and a new context takes longer than their answers.
+    # Only a hard one gets its own, so that earlier queries do not decide whether Z3 gives up.
+    with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(EASY_WORK):
+        return _enumerate(Solver(conditions, _get_common_context()), node, limit)
+    return _enumerate(Solver(conditions), node, limit)
+
+
+@cache
+def _get_common_context() -> z3.Context:
+    context = z3.Context()
+    z3.Z3_enable_concurrent_dec_ref(context.ref())
+    return context
+
+
+def _enumerate(solver: Solver, node: Node, limit: int) -> list[int]:
     term = Translator().number(node)
-    solver = Solver(conditions)
     values: list[int] = []
     while len(values) < limit and solver.is_satisfiable():
         values.append(read_integer(solver, term))
         solver.add(term != values[-1])
-    return values
+    return sorted(values)
 
 
 def iterate_sizes(solver: Solver, names: Sequence[str]) -> Iterator[dict[str, int]]:

@@ -197,6 +197,7 @@ def check_schedule(exploration: Exploration, properties: Pending) -> Findings:
         return
     if correlated_rows(net) or find_distinct_tokens(net):
         return
+    budget.spend(COMPILE_WORK * len(net.transitions))
     steps = Steps(net)
     pending = dict(properties)
     # A short prefix often shows the counterexample, at a fraction of the work.
@@ -328,6 +329,7 @@ def check_runs(exploration: Exploration, properties: Pending) -> Findings:
     }
     if not monitors:
         return
+    budget.spend(COMPILE_WORK * len(net.transitions))
     net = avoid_tiny_draws(net)
     inexact = frozenset(clockwork(net).inexact)
     signs = (1, -1) if inexact or (list_rounded(net) and not _has_fair_ties(net)) else (0,)

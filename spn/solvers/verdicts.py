@@ -39,6 +39,7 @@ from spn.solvers.properties import (
 from spn.statespace.narration import narrate
 from spn.statespace.progress import PROGRESS, add_stops
 from spn.statespace.properties import (
+    RULES_WORK,
     SAFETY,
     Exploration,
     Findings,
@@ -397,6 +398,7 @@ class ProofSearch(Exploration):
     def check_stops(self, properties: Pending) -> Findings:
         """Decide ``survives`` as the progress of a net in which workers can stop."""
         ((i, p),) = properties.items()
+        budget.spend(RULES_WORK * len(self.net.transitions))
         net = add_stops(self.net, max(0, _get_count(p)))
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
         (verdict,) = search.decide(
@@ -437,6 +439,7 @@ class ProofSearch(Exploration):
         budget.check()
 
     def _check_age(self, gradients: Gradients, route: Route, limit: int) -> Verdict:
+        budget.spend(RULES_WORK * len(gradients.net.transitions))
         net = add_age_counter(gradients, route, max(0, limit))
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
 

@@ -83,6 +83,8 @@ SEARCHED = 5_000  # markings searched for a counterexample when the graph cannot
 SMALL_GRAPH = 30  # transitions of a marked graph up to which a deadlock gets a firing sequence
 SMALL_NET = 100  # transitions up to which the markings are tried before a solver is imported
 COMPILE_WORK = 150  # per transition
+RULES_WORK = 40  # per transition, to copy a net and resolve its names
+COPIED_PER_WORK = 40  # token counts of a marking that is copied and hashed
 SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
 
 
@@ -113,6 +115,7 @@ class Exploration:
     @cached_property
     def rules(self) -> Rules:
         """The rules of the untimed net."""
+        budget.spend(RULES_WORK * len(self.net.transitions))
         return semantics.rules(untimed_net(self.net))
 
 
@@ -447,6 +450,7 @@ def search_feasible(exploration: Exploration, properties: Pending) -> Findings:
     This finds short counterexamples that are too improbable for simulation.
     """
     net = exploration.net
+    budget.spend(RULES_WORK * len(net.transitions))
     r = semantics.rules(net)
     monitors = {
         i: monitor
@@ -469,6 +473,7 @@ def search_feasible(exploration: Exploration, properties: Pending) -> Findings:
         )
         try:
             enabled = semantics.may_fire(r, m)
+            budget.spend(len(enabled) * len(m) // COPIED_PER_WORK)
             successors = [(t, semantics.fire(r, t, m)) for t in enabled]
             final = not enabled
         except SpnError:  # Reported by the exploration or by a timed run.

@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 
+from spn.core import budget
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, BinaryOp, Node, Tokens, as_node, map_expression
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places, simplify
@@ -38,6 +39,7 @@ from spn.core.net.model import (
 STALENESS = "staleness"  # the name of the measure
 FRESH = "each update takes the only gradient of its workers"
 MAX_TERMS = 2000  # in the mean, in which each update transition counts all gradients
+TRACING_WORK = 25  # per transition
 _INDEX = re.compile(r"\[.*?\]")
 Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by transition and place, or the reverse
 
@@ -70,6 +72,7 @@ class Gradients:
             raise UnsupportedError(f"the role {missing[0]} is not declared")
         if roles.update and roles.local_update:
             raise UnsupportedError("the model has both the roles update and local_update")
+        budget.spend(TRACING_WORK * len(net.transitions))
         self.owners = net.folding.owners if net.folding else {}
         self._reads = set(roles.read)
         self._updates = {*roles.update, *roles.local_update}
