@@ -12,6 +12,8 @@ variables, so a new thread starts without them.
 from __future__ import annotations
 
 import math
+import signal
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -40,6 +42,7 @@ class _Allowance:
 _deadline: ContextVar[float] = ContextVar("deadline", default=math.inf)
 _granted: ContextVar[float] = ContextVar("granted", default=math.inf)
 _allowances: ContextVar[tuple[_Allowance, ...]] = ContextVar("allowances", default=())
+_is_interrupted: ContextVar[bool] = ContextVar("is_interrupted", default=False)
 
 
 class WorkLimitError(LimitExceededError):
@@ -76,6 +79,8 @@ def granted() -> float:
 
 def check() -> None:
     """Abandon the enclosing :func:`limit` block if its deadline has passed."""
+    if _is_interrupted.get():
+        raise KeyboardInterrupt
     if time.monotonic() >= _deadline.get():
         raise _DeadlineError
 
@@ -131,8 +136,8 @@ def allow(work: float) -> Iterator[None]:
     token = _allowances.set((*_allowances.get(), allowance))
     try:
         yield
-    except _AllowanceError as signal:
-        if signal.args[0] is not allowance:
+    except _AllowanceError as error:
+        if error.args[0] is not allowance:
             raise
         raise make_error(WorkLimitError, "E0602", "the computation takes too much work") from None
     finally:
@@ -151,6 +156,33 @@ def uncounted() -> Iterator[None]:
         yield
     finally:
         _allowances.reset(token)
+
+
+@contextmanager
+def defer_interrupts() -> Iterator[None]:
+    """Let Ctrl-C take effect only at the next :func:`check`, or at the end of a block.
+
+    This is for blocks that call Z3. Its bindings lose a KeyboardInterrupt in their destructors, and
+    ctypes turns one into an ArgumentError. A second Ctrl-C takes effect at once.
+    """
+    is_main = threading.current_thread() is threading.main_thread()
+    if not is_main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
+        yield
+        return
+
+    def note_interrupt(*_: object) -> None:
+        _is_interrupted.set(True)
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
+    signal.signal(signal.SIGINT, note_interrupt)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        is_pending = _is_interrupted.get()
+        _is_interrupted.set(False)
+    if is_pending:
+        raise KeyboardInterrupt
 
 
 def limit(seconds: float | None) -> AbstractContextManager[None]:

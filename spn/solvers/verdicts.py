@@ -68,7 +68,8 @@ BRIEF_SEARCH_WORK = 3_000_000
 # In a large net every stage is slow, so all of them then share one allowance instead.
 BRIEF_LARGE_WORK = 5_000_000
 BRIEF_LARGE_SHARE = 0.5
-UNFOLDING_WORK = 400  # per node
+UNFOLDING_WORK = 400  # per node that unfolding adds
+REBUILDING_WORK = 80  # per node of the folded net, which unfolding builds again
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
 SIZES = 6  # per parameter, that are checked one by one if there is no proof
@@ -275,12 +276,15 @@ class ProofSearch(Exploration):
 
     def unfold(self, properties: Pending) -> Findings:
         """Charge for writing out the replicas, whether or not an earlier analysis has done so."""
+        if self._is_unfolded:
+            return
         folded = self.net.folded or self.net
         nodes = sum(count_nodes(self.net))
         added = nodes - len(folded.places) - len(folded.transitions) - len(folded.links)
         is_possible = not added or nodes <= MAX_STATEMENTS
         if is_possible and added <= scale_work(MAX_UNFOLDED):
-            budget.spend(UNFOLDING_WORK * added)
+            if self.net.folded:
+                budget.spend(UNFOLDING_WORK * added + REBUILDING_WORK * (nodes - added))
             self._is_unfolded = True
             return
         if is_possible:

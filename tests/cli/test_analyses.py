@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from spn.sgd.comparison import guarantees
 from tests.cli.conftest import MM1K
 from tests.experiments.queues import throughput
 
@@ -96,3 +97,18 @@ def test_measured_durations(spn):
 def test_a_file_without_expectations_does_not_pass(spn):
     Path("bare.spn").write_text("place p")
     assert (spn("test", "mm1k.spn", "bare.spn").code, spn("test", ".").code) == (2, 0)
+
+
+def test_compare_prints_its_measures_once_and_before_any_proof(spn, monkeypatch):
+    derive = guarantees.derive_guarantees
+
+    def announce(models):
+        print("proofs begin")
+        return derive(models)
+
+    monkeypatch.setattr(guarantees, "derive_guarantees", announce)
+    done = spn("compare", "sgd/ring.spn", "-O", "n_jobs=1", "-o", "all.md")
+    before, after = done.out.split("proofs begin")
+    assert "steps [1/s]\n" in before and "model  steps" not in after
+    assert "yes (all N)" in after
+    assert "yes (all N)" in Path("all.md").read_text()

@@ -57,7 +57,7 @@ WORK = 24_000_000  # for all cells of up to MODELS_PER_ALLOWANCE models; more ge
 MODELS_PER_ALLOWANCE = 8
 ATTEMPT_SHARE = 0.5  # of the work and the time that are left
 MAX_ATTEMPT_WORK = 6_000_000
-MAX_QUICK_WORK = 2_500_000  # The longest quick proof in the library takes half of it.
+MAX_QUICK_WORK = 2_500_000  # about twice what the longest proof in the library takes
 QUICK_STAGE_SHARE = 0.9  # of a quick attempt, in which usually only one stage needs much work
 MAX_SYMBOLS = 3
 SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
@@ -359,14 +359,16 @@ class _Row:
         return attempts
 
     def list_general_attempts(self) -> Attempts:
-        """List the scopes for all sizes in which more work can decide a cell."""
-        attempts: Attempts = []
-        for heading in self._list_open_cells():
-            if self._has_further_symbols and not self._findings[heading][_Extent.WIDEST].limit:
-                attempts.append((heading, _Extent.ALL_SIZES))
-            else:
-                attempts.append((heading, _Extent.WIDEST))
-        return attempts
+        """List the cells that may hold for other sizes, with the size as the only symbol."""
+        extent = _Extent.ALL_SIZES if self._has_further_symbols else _Extent.WIDEST
+        return [(heading, extent) for heading in self._list_open_cells()]
+
+    def list_unfinished_attempts(self) -> Attempts:
+        """List the cells whose attempt with further symbols was ended by a limit."""
+        if not self._has_further_symbols:
+            return []
+        attempts = self.list_widest_attempts()
+        return [(heading, x) for heading, x in attempts if self._findings[heading][x].limit]
 
     def _list_open_cells(self) -> list[str]:
         return [
@@ -492,6 +494,7 @@ _ROUNDS = (
     (_Row.list_small_attempts, True),
     (_Row.list_own_attempts, True),
     (_Row.list_own_attempts, False),
+    (_Row.list_unfinished_attempts, False),
     (_Row.list_general_attempts, False),
 )
 
@@ -526,7 +529,8 @@ def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
     rows = {label: _Row(model) for label, model in models.items()}
     interrupted = False
     try:
-        _make_attempts(list(rows.values()))
+        with budget.defer_interrupts():
+            _make_attempts(list(rows.values()))
     except KeyboardInterrupt:
         interrupted = True
     marks: dict[str, str] = {}

@@ -1,0 +1,92 @@
+"""The guarantees of a comparison follow its measures, and share one allowance of work."""
+
+import signal
+
+import pytest
+
+import spn
+from spn.core import budget
+from spn.sgd.comparison import guarantees
+from spn.solvers import verdicts
+from spn.statespace.space import Limits
+
+# The server takes the gradients in a fixed order, so each sees one update of every other worker.
+ROUND_ROBIN = """import "library/server.spn"
+for i in 1..workers {
+  place turn[i] = if(i == 1, 1, 0)
+  timed optimize[i] : received[i], turn[i] -> worker[i].idle, turn[i mod workers + 1] ~ updating
+}
+property one_round : max_staleness(workers - 1)"""
+# Each worker updates its own copy, and may be `bound` steps ahead of the exchange.
+CREDITS = """import "library/worker.spn"
+import "library/collective.spn"
+param bound : count = 2
+use Worker worker[i in 1..workers](slowdown[i])
+use Collective exchange(collective_time(all_reduce, size))
+for i in 1..workers {
+  place credit[i] = bound + 1
+  join worker[i].start : credit[i] ->
+  timed optimize[i]    : worker[i].computed -> worker[i].idle, exchange.issued[i] ~ apply
+  immediate merge[i]   : exchange.done[i]   -> credit[i]
+}
+role gradient : worker[*].computed
+role local_update : optimize[*]"""
+
+
+def count_work(function, *arguments):
+    with budget.allow(10**9):
+        return function(*arguments), 10**9 - budget.remaining_work()
+
+
+def test_credits_may_be_a_formula():
+    """The net is a live, strongly connected marked graph, and no worker has two gradients."""
+    cells = guarantees.derive_guarantees({"": spn.parse(CREDITS)}).cells[""]
+    assert [*cells.values()] == ["yes (all N)", "yes (all N)", "0 (all N)", "0 (all N)"]
+
+
+def test_a_hard_model_leaves_work_for_an_easy_one(monkeypatch):
+    monkeypatch.setattr(guarantees, "WORK", 300_000)
+    models = {"hard": spn.parse(ROUND_ROBIN, workers=8), "easy": spn.load("sgd/ring.spn")}
+    proved, work = count_work(guarantees.derive_guarantees, models)
+    assert work <= 300_100  # An attempt that runs out is charged one unit more.
+    assert all(cell.endswith("(all N)") for cell in proved.cells["easy"].values())
+    mark = proved.cells["hard"]["max staleness"].split()[-1]
+    (footnote,) = (x for x in proved.footnotes if x.startswith(mark))
+    assert "the work limit was reached; --max-seconds above 60" in footnote
+
+
+@pytest.mark.slow
+def test_a_longer_time_limit_decides_more_cells(monkeypatch):
+    monkeypatch.setattr(guarantees, "WORK", 300_000)
+    with budget.limit(6000):
+        proved = guarantees.derive_guarantees({"": spn.parse(ROUND_ROBIN, workers=8)})
+    assert proved.cells[""]["max staleness"] == "≤ 1 (N = 2); ≤ 2 (N = 3); ≤ 7 (N = 8)"
+
+
+def test_ctrl_c_keeps_the_measures_and_the_decided_cells(monkeypatch):
+    def press_ctrl_c(prover):
+        signal.raise_signal(signal.SIGINT)
+        budget.check()
+
+    monkeypatch.setattr(guarantees, "needs_every_worker", press_ctrl_c)
+    previews = []
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        table = spn.compare("sgd/ring.spn", n_jobs=1, preview=previews.append)
+        assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    (preview,) = previews
+    assert table.interrupted and table["steps"] == preview["steps"]
+    assert not preview.rows[0].guarantees
+    assert table.rows[0].guarantees["deadlock-free"] == "yes (all N)"
+    assert table.rows[0].guarantees["stopped workers survived"] == "undecided [1]"
+    assert "interrupted" in table.details["footnotes"][0]
+
+
+def test_solve_leaves_a_hard_property_of_a_large_net_to_prove(monkeypatch):
+    monkeypatch.setattr(verdicts, "BRIEF_LARGE_WORK", 100_000)
+    model = spn.parse(ROUND_ROBIN, workers=128)
+    found, work = count_work(verdicts.check_briefly, model, Limits())
+    assert work <= 100_001
+    assert found["one_round"].limit == "work" and "`spn prove`" in found["one_round"].reason
