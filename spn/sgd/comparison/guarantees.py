@@ -326,6 +326,12 @@ class _Row:
             finding = Finding(UNDECIDED, obstacle=str(error), is_final=True)
         except (ModelError, SemanticsError) as error:
             finding = Finding(UNDECIDED, obstacle=error.diagnostics[0].message, is_final=True)
+        # Many cells have no proof for all sizes. If the search for one had most of the work that
+        # any attempt gets, the cell does not suggest that more would help.
+        is_general = extent in (_Extent.WIDEST, _Extent.ALL_SIZES)
+        had_enough = not is_quick and work > scale_work(most) / 2
+        if is_general and had_enough and finding.limit == describe_work_limit():
+            return
         earlier = self._findings[heading].get(extent)
         if earlier and not finding.is_decided:
             if earlier.is_decided:
