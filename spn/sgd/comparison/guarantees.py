@@ -53,9 +53,9 @@ NOT_APPLICABLE = "does not apply"
 SOME_DELAYS = "not for all delays"
 CAN_CONTINUE = "can continue"
 SURVIVED = "stopped workers survived"
-WORK = 24_000_000  # for all cells of up to MODELS_PER_ALLOWANCE models; more get it in proportion
+WORK = 22_000_000  # for all cells of up to MODELS_PER_ALLOWANCE models; more get it in proportion
 MODELS_PER_ALLOWANCE = 8
-ATTEMPT_SHARE = 0.5  # of the work and the time that are left
+ATTEMPT_SHARE = 0.6  # of the work and the time that are left
 MAX_ATTEMPT_WORK = 6_000_000
 MAX_QUICK_WORK = 2_500_000  # about twice what the longest proof in the library takes
 QUICK_STAGE_SHARE = 0.9  # of a quick attempt, in which usually only one stage needs much work
@@ -353,9 +353,8 @@ class _Row:
     def list_own_attempts(self) -> Attempts:
         """List the cells that are not yet settled for the model's own values."""
         attempts: Attempts = []
-        # A declared limit comes first, since it need not be guessed and can fill a column.
-        for heading in sorted(self._findings, key=lambda heading: heading in _COLUMNS):
-            own = self._findings[heading].get(_Extent.OWN, _NOT_ATTEMPTED)
+        for heading, findings in self._findings.items():
+            own = findings.get(_Extent.OWN, _NOT_ATTEMPTED)
             if (
                 self._needs_own(heading)
                 and own.text in (UNDECIDED, SOME_DELAYS)
@@ -363,6 +362,14 @@ class _Row:
             ):
                 attempts.append((heading, _Extent.OWN))
         return attempts
+
+    def list_declared_attempts(self) -> Attempts:
+        """List those of :meth:`list_own_attempts` that are properties in the file."""
+        return [(heading, x) for heading, x in self.list_own_attempts() if heading not in _COLUMNS]
+
+    def list_column_attempts(self) -> Attempts:
+        """List those of :meth:`list_own_attempts` that are columns of the table."""
+        return [(heading, x) for heading, x in self.list_own_attempts() if heading in _COLUMNS]
 
     def list_general_attempts(self) -> Attempts:
         """List the cells that may hold for other sizes, with the size as the only symbol."""
@@ -494,11 +501,13 @@ def _counts_tokens(model: Model, name: str) -> bool:
 
 
 # Which attempts each round makes, and whether they are quick. A proof for all sizes comes first,
-# because it costs about as much as one for the model's own size, and makes that unnecessary.
+# because it costs about as much as one for the model's own size, and makes that unnecessary. A
+# declared limit precedes the columns, because it need not be guessed and can fill one of them.
 _ROUNDS = (
     (_Row.list_widest_attempts, True),
     (_Row.list_small_attempts, True),
-    (_Row.list_own_attempts, True),
+    (_Row.list_declared_attempts, True),
+    (_Row.list_column_attempts, True),
     (_Row.list_own_attempts, False),
     (_Row.list_unfinished_attempts, False),
     (_Row.list_general_attempts, False),
