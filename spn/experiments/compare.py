@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import Any
@@ -13,7 +13,7 @@ from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
 from spn.core.keywords import convert_mapping
 from spn.core.model import Model, describe_layers
-from spn.core.result_table import MODEL, ResultTable
+from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.ranking import add_best, select_best
@@ -81,6 +81,14 @@ class Analyses:
             table = derived.add_efficiency(table, over)
         return derived.add_cost(table, self.prices) if self.prices else table
 
+    def rank(
+        self, table: ResultTable, points: list[Point], context: Context, sign: int
+    ) -> ResultTable:
+        """Name the best row, if that is requested."""
+        if self.indifference and not table.interrupted:
+            return select_best(table, points, context, sign, self.indifference)
+        return add_best(table, sign) if self.best else table
+
 
 def run_comparison(
     models: Models,
@@ -89,10 +97,15 @@ def run_comparison(
     *,
     measure: str | None,
     params: Mapping[str, Setting] | None,
-    conclude: Callable[[ResultTable, list[Point]], ResultTable],
+    conclude: Callable[[ResultTable, list[Point], Sequence[Row]], ResultTable],
+    preview: Callable[[ResultTable], None] | None = None,
     **options: Any,
 ) -> ResultTable:
-    """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
+    """Do the work of :func:`spn.compare`.
+
+    `conclude` adds what is specific to a field. It receives the table, the points, and their rows
+    without input uncertainty. Since that can take long, `preview` receives the table before.
+    """
     started = time.perf_counter()
     models = name_models(models)
     describe_call = partial(
@@ -117,8 +130,7 @@ def run_comparison(
         analyses.check(points, context)
         loaded = first_models(points)
         caveats += _describe_differences(loaded, grid)
-        if swept := [name for name, model in loaded.items() if model.sweeps]:
-            caveats.append(f"the sweep statements of {join_names(swept)} are not evaluated")
+        caveats += _describe_sweeps(loaded)
         points, measure, is_time = _select_measure(points, loaded, measure, analyses)
         if analyses.properties and not any(m.properties for m in first_models(points).values()):
             caveats.append("no model declares a property to check")
@@ -131,28 +143,32 @@ def run_comparison(
         try:
             if analyses.crossing and not table.interrupted:
                 table = add_crossovers(table, points, over, method, context)
-            if analyses.indifference and not table.interrupted:
-                table = select_best(table, points, context, sign, analyses.indifference)
-            elif analyses.best:
-                table = add_best(table, sign)
+            table = analyses.rank(table, points, context, sign)
             if MODEL in table.varying and has_common_grid:
                 table = table.annotate(*derived.describe_leaders(table, over, sign))
             if over:
                 table = derived.describe_curves(table, over)
-            if not table.interrupted:
-                table = conclude(table, points)
+            solved = table.rows
             if analyses.uncertainty is not None:
                 table = add_input_uncertainty(
                     table, points, method, context, analyses.uncertainty, derive
                 )
                 caveats.append("these conclusions ignore the input uncertainty shown in the table")
+            if preview is not None:
+                preview(_add_caveats(table, caveats))
+            if not table.interrupted:
+                table = conclude(table, points, solved)
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
-    table = table.annotate(*(f"Note that {caveat}." for caveat in caveats))
+    table = _add_caveats(table, caveats)
     table = replace(
         table, appendix=(*table.appendix, *describe_layers(loaded)), call=describe_call(table)
     )
     return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
+
+
+def _add_caveats(table: ResultTable, caveats: Iterable[str]) -> ResultTable:
+    return table.annotate(*(f"Note that {caveat}." for caveat in caveats))
 
 
 def first_models(points: list[Point]) -> dict[str, Model]:
@@ -188,6 +204,11 @@ def _describe_differences(models: Mapping[str, Model], grid: Grid) -> list[str]:
         and len({own[name] for own in values}) > 1
     ]
     return [f"the models differ in {join_names(differing)}"] if differing else []
+
+
+def _describe_sweeps(models: Mapping[str, Model]) -> list[str]:
+    swept = [name for name, model in models.items() if model.sweeps]
+    return [f"the sweep statements of {join_names(swept)} are not evaluated"] if swept else []
 
 
 def _select_measure(
