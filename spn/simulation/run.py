@@ -35,7 +35,7 @@ from spn.simulation.estimators.base import (
 )
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
-from spn.simulation.estimators.short_runs import ShortRun, ShortRunEstimation
+from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
@@ -435,7 +435,7 @@ def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[
 
 
 def _estimation_class(kind: MeasureKind, until: object) -> type[Estimation]:
-    if kind == LONG_RUN and isinstance(until, ShortRun):
+    if kind == LONG_RUN and isinstance(until, ShortRuns):
         return ShortRunEstimation
     if isinstance(kind, str):
         return TransientEstimation if kind == TIMES else AverageEstimation

@@ -5,6 +5,8 @@ probably not contain. The tolerance of 2.5 % is about five standard errors, so a
 probability of under 1e-4 for each seed.
 """
 
+from pathlib import Path
+
 import pytest
 
 import spn
@@ -55,9 +57,18 @@ def test_a_pause_beyond_the_run_is_reported():
     assert "done" in " ".join(table.rows[0].result.notes)
 
 
-def test_a_given_precision_restores_all_convergence_rules():
-    text = WORK + "\ntimed race : idle -> idle ~ exp(mean = 1 s)"
-    (short,) = predict(text).rows
-    (full,) = predict(text, precision=0.01).rows
-    assert short.result.details["replications"] == 1
-    assert full.result.details["replications"] == 4
+def test_a_given_precision_restores_the_full_estimator():
+    """Short runs discard their first fifth. The full estimator finds that no warm-up is needed."""
+    text = WORK + "\ntimed race : idle -> idle ~ exp(mean = 1 s) servers 1"
+    short = predict(text).rows[0].result.details
+    assert short["warm_up"] == pytest.approx(short["simulated_time"] / 4 / 5, rel=0.05)
+    assert predict(text, precision=0.01).rows[0].result.details["warm_up"] == 0
+
+
+@pytest.mark.slow
+def test_a_given_precision_outlasts_a_slow_start():
+    """Runs of millions of firings give 31.5 steps/s, and short ones are about 5 % faster."""
+    options = {"mechanism": "ssp", "workers": 8, "bandwidth": "1 Gbit/s", "explain": False}
+    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    table = spn.predict(trace, params={"exact": "all"}, precision=0.01, seed=1, **options)
+    assert table["steps"][0] == pytest.approx(31.5, rel=0.025)

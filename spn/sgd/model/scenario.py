@@ -29,7 +29,7 @@ from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.simulation.estimators.batch_means import GROUPS
-from spn.simulation.estimators.short_runs import ShortRun
+from spn.simulation.estimators.short_runs import ShortRuns
 from spn.solvers import Simulation
 
 SIMULATION = Simulation()
@@ -38,26 +38,20 @@ SIMULATION = Simulation()
 SATURATED = 3
 # A fit makes dozens of trials. Only those of a net with rare events come near this limit.
 MAX_TRIAL_FIRINGS = 10_000_000
+# The least that one run measures. With 600 steps, the README's server is known to about 4 %.
+MIN_STEPS = 600
+MIN_STEPS_PER_WORKER = 30
 
 
 class Effort(NamedTuple):
-    """How long a plan is simulated: for some steps, and until it has a relative `precision`."""
+    """The independent short runs that simulate a plan, and the relative precision that they reach."""
 
-    steps: int  # of all workers together
-    steps_per_worker: int
+    runs: int
     precision: float
 
-    def count_steps(self, configuration: Configuration) -> int:
-        """Return the fewest steps that are measured."""
-        per_worker = self.steps_per_worker
-        if Trait.BARRIER in configuration.model.traits:
-            # Each round starts afresh, so one round is enough for each batch of the estimate.
-            per_worker = GROUPS
-        return max(self.steps, per_worker * configuration.workers)
 
-
-ROW = Effort(steps=2400, steps_per_worker=60, precision=PRECISION)
-TRIAL = Effort(steps=600, steps_per_worker=30, precision=3 * PRECISION)
+ROW = Effort(runs=4, precision=PRECISION)
+TRIAL = Effort(runs=1, precision=3 * PRECISION)
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +137,7 @@ def simulate_configurations(
 ) -> ResultTable:
     """Simulate some configurations, and keep their results in the context for later trials.
 
-    Each gets a short run, unless the context sets a precision. All convergence rules then apply.
+    Each gets short runs, unless the context sets a precision. All convergence rules then apply.
     """
     precision = context.options.get("precision")
     points = []
@@ -152,8 +146,8 @@ def simulate_configurations(
         variant = repr((configuration.key, effort, precision))
         point = replace(configuration.point(), variant=variant)
         if precision is None:
-            min_steps = effort.count_steps(configuration)
-            until = ShortRun("steps", min_steps, partial(_is_precise, effort.precision))
+            is_precise = partial(_is_precise, effort.precision)
+            until = ShortRuns(effort.runs, "steps", _choose_min_steps(configuration), is_precise)
             point = replace(point, options={"until": until})
         points.append(point)
     table = run(points, SIMULATION, context)
@@ -162,6 +156,14 @@ def simulate_configurations(
             is_valid = row.result is not None and row.result["steps"] > 0
             context.solved[configuration.key] = row.result if is_valid else None
     return table
+
+
+def _choose_min_steps(configuration: Configuration) -> int:
+    per_worker = MIN_STEPS_PER_WORKER
+    if Trait.BARRIER in configuration.model.traits:
+        # Each round starts afresh, so one round is enough for each batch of the estimate.
+        per_worker = GROUPS
+    return max(MIN_STEPS, per_worker * configuration.workers)
 
 
 def _is_precise(precision: float, estimates: Estimates) -> bool:

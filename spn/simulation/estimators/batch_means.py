@@ -236,9 +236,8 @@ class NotErgodicError(ControlFlowError):
 
 
 class Batches:
-    """Collects batch means from `runs` long runs, which start with `first_count` batches each."""
+    """Collects batch means from long runs, which start with `first_count` batches each."""
 
-    runs = STREAMS
     first_count = BATCHES
     # Batches of rounds that are all alike have no variance, from which a slow change could show.
     aligns_equal_rounds = False
@@ -249,12 +248,14 @@ class Batches:
         warmup: float | None,
         streams: Sequence[Stream] | None = None,
         watched: Callable[[], list[list[int]]] | None = None,
+        runs: int = STREAMS,
     ) -> None:
         """``watched`` returns the groups of rewards, by index, whose sums must be stationary.
         The default is every reward.
         """
         self.simulator = simulator
         self.watched = watched
+        self.runs = runs
         self.warmup = warmup
         # Each batch ends with an observation of the whole net, which must not dominate the cost.
         size = len(simulator.net.transitions)

@@ -1,16 +1,14 @@
-"""Long-run averages from one short run, for answers whose other errors are much larger.
+"""Long-run averages from short runs, for answers whose other errors are much larger.
 
 A prediction of training throughput is uncertain by 10 % or more because of its inputs, and it
 simulates dozens of variants of a net. The full convergence rules would spend most of that time on
-errors of 1 %. A *short run* is a single trajectory whose first fifth is discarded. It ends as soon
-as it has a minimum length and its interval, by the method of batch means, meets the target.
+errors of 1 %. *Short runs* discard their first fifth. They end as soon as they have a minimum
+length and their interval, by the method of batch means, meets the target.
 
 A run that misses a failure, a long delay or a periodic pause has a narrow interval around a wrong
 value. So the rules for rare events, for the tails of delays and for token counts that rise or fall
 steadily still apply. The tests for correlated batches and for token counts that wander do not. A net
-that forgets its initial marking slowly can therefore be off by a few percent. One run suffers less
-from that than four runs of the same total length (Whitt, Management Science 37, 1991,
-doi:10.1287/mnsc.37.6.645).
+that forgets its initial marking slowly can therefore be off by a few percent.
 """
 
 from __future__ import annotations
@@ -23,26 +21,29 @@ from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimates
 from spn.simulation.estimators.batch_means import GROUPS, Batches, Outcome, Sample
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
-from spn.simulation.estimators.convergence.rules import check_short_run
+from spn.simulation.estimators.convergence.rules import check_short_runs
 
 WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
 ENOUGH = 0.99  # of the events that are asked for; their number is itself an estimate
 
 
 @dataclass(frozen=True, slots=True)
-class ShortRun:
-    """A value for the option ``until`` of a simulation that asks for a short run.
+class ShortRuns:
+    """A value for the option ``until`` of a simulation that asks for short runs.
 
     Attributes
     ----------
+    count : int
+        The number of independent runs.
     rate : str
         The name of a measure that is a number of events per second, such as training steps.
     min_events : float
-        The fewest of these events that the run observes after its warm-up.
+        The fewest of these events that each run observes after its warm-up.
     is_precise : callable
         Receives the estimates by name, and returns whether their intervals are narrow enough.
     """
 
+    count: int
     rate: str
     min_events: float
     is_precise: Callable[[Estimates], bool]
@@ -52,10 +53,9 @@ class ShortRun:
         return self.is_precise(estimates)
 
 
-class _SingleRun(Batches):
-    """Collects the batches of one run, and discards the first fifth of them."""
+class _ShortBatches(Batches):
+    """Collects the batches of short runs, and discards the first fifth of each run."""
 
-    runs = 1
     first_count = WARM_UP_BATCHES + GROUPS
     aligns_equal_rounds = True  # Among so few rounds, a part of one would be a large error.
 
@@ -74,19 +74,19 @@ class _SingleRun(Batches):
 
 
 class ShortRunEstimation(AverageEstimation):
-    """Estimates long-run averages from a short run. Its `until` must be a :class:`ShortRun`."""
+    """Estimates long-run averages from short runs. Its `until` must be a :class:`ShortRuns`."""
 
-    until: ShortRun
-    _run: _SingleRun | None = None
+    until: ShortRuns
+    _batches: _ShortBatches | None = None
 
     def _one_long_run(self) -> Outcome | None:
-        self.reason = "long-run averages, by batches of one short run"
-        self._run = _SingleRun(self.simulator, None)
-        return self._collect(self._run)
+        self.reason = "long-run averages, by batches of short runs"
+        self._batches = _ShortBatches(self.simulator, None, runs=self.until.count)
+        return self._collect(self._batches)
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
         rate = self.functions[self.until.rate](sample.averages())
-        events = rate * sample.exposure
+        events = rate * sample.exposure / sample.streams
         if sample.batches and 0 < events < ENOUGH * self.until.min_events:
             return [max(1.05, self.until.min_events / events)]
         return super()._judge(sample)
@@ -97,12 +97,12 @@ class ShortRunEstimation(AverageEstimation):
     def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
         # An event needs only as many firings as it takes for the interval to reflect it.
         min_firings = MIN_RARE_EVENTS
-        if self._run is not None and self._run.has_whole_rounds:
+        if self._batches is not None and self._batches.has_whole_rounds:
             # What happens once in every round, such as the update of a server, is not rare. The
             # counters of the firings may lack the first batches after the warm-up.
-            min_firings = min(min_firings, sample.batches * 3 // 4)
+            min_firings = min(min_firings, sample.streams * sample.batches * 3 // 4)
         for runs in sample.activity:
-            yield from check_short_run(self.facts, runs, min_firings)
+            yield from check_short_runs(self.facts, runs, min_firings)
 
     def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
         # The slowest of many workers has a skewed step time, which 16 batches often show as a few

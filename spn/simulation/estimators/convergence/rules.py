@@ -27,8 +27,8 @@ def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
     ]
 
 
-def check_short_run(facts: NetFacts, runs: Sequence[Activity], min_firings: int) -> list[Problem]:
-    """Return the problems of a short run that can make it miss a part of the net's behaviour."""
+def check_short_runs(facts: NetFacts, runs: Sequence[Activity], min_firings: int) -> list[Problem]:
+    """Return the problems of short runs that can make them miss a part of the net's behaviour."""
     counters = np.sum([run.counters for run in runs], axis=0)
     duration = sum(run.duration for run in runs)
     return [
