@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 
+from spn.core.immutable import immutable
 from spn.core.source import Span, line_at, position
 
 MAX_LINE_LENGTH = 400  # characters of a source line that a message shows
@@ -26,7 +27,7 @@ class Severity(StrEnum):
     WARNING = "warning"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Diagnostic:
     """An error or warning with its source location and a suggested fix.
 

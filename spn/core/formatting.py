@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
 from typing import Final
@@ -17,6 +16,7 @@ from typing import Final
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import Exact
 from spn.core.expr.text import decimal
+from spn.core.immutable import immutable
 
 DIGITS: Final = 6
 
@@ -25,7 +25,7 @@ _KILO = Fraction(1000)
 _HUGE = Fraction(10**30)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Scale:
     """A unit, its size in the base unit, and the range of numbers that read well in it."""
 

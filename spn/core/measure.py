@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, Dimension
@@ -25,13 +25,14 @@ from spn.core.expr.nodes import (
     reject_numbers,
     walk,
 )
+from spn.core.immutable import immutable
 from spn.core.net.folding import Unfoldable
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 from spn.core.source import Span
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Average(Atom):
     """Long-run average of a marking expression, written ``E(value)`` in a model.
 
@@ -54,7 +55,7 @@ class Average(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Throughput(Atom):
     """Long-run number of firings per second.
 
@@ -73,7 +74,7 @@ class Throughput(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Utilisation(Atom):
     """Mean fraction of a transition's servers, or of a link's capacity, in use.
 
@@ -92,7 +93,7 @@ class Utilisation(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Sojourn(Atom):
     """Mean time in seconds that a token spends in a place.
 
@@ -113,7 +114,7 @@ class Sojourn(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Horizon(Atom):
     """A transient measure at a time point or over an interval.
 
@@ -130,7 +131,7 @@ class Horizon(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Passage(Atom):
     """First-passage time to a tangible marking that satisfies ``condition``.
 
@@ -147,7 +148,7 @@ class Passage(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Delay(Atom):
     """Long-run delay of a token between firings of ``first`` and ``second``.
 
@@ -164,7 +165,7 @@ class Delay(Atom):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Quantile(Atom):
     """Quantile of a marking expression over time, or over the firings of ``given``."""
 
@@ -190,7 +191,7 @@ def expressions_in(atom: Node) -> tuple[Node, ...]:
     return ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Measure(Unfoldable):
     """A named performance measure.
 
@@ -223,7 +224,7 @@ class Measure(Unfoldable):
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Expectation(Unfoldable):
     """An assertion ``expect left == right within tolerance``, checked by ``spn test``.
 
@@ -246,14 +247,14 @@ class Expectation(Unfoldable):
 # --- rewards -----------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class TimeAverage:
     """Time average of a marking expression over tangible markings."""
 
     value: Node
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class FiringRate:
     """Impulse reward per second; each firing earns ``value`` in the preceding marking."""
 
@@ -261,14 +262,14 @@ class FiringRate:
     value: Node = ONE
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class RunningClocks:
     """Time average of min(servers, enabling degree) for a timed transition."""
 
     transition: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class LinkRate:
     """Time average of the rate used on a link, bytes/s."""
 
@@ -278,7 +279,7 @@ class LinkRate:
 Reward = TimeAverage | FiringRate | RunningClocks | LinkRate | Horizon | Passage | Delay | Quantile
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Ratio:
     """An atom expressed in rewards as ``factor * sum(numerators) / sum(denominators)``.
 

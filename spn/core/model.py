@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import tee
 from types import MappingProxyType
 from typing import Any
@@ -16,6 +16,7 @@ from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node, Tokens
 from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
 from spn.core.net.folding import Unfoldable
 from spn.core.net.model import Net, describe_size
@@ -24,7 +25,7 @@ from spn.core.source import Source, Span
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Parameter:
     """A model parameter with its value in base units.
 
@@ -52,7 +53,7 @@ class Parameter:
         return words[1:-1].split(",")[int(self.value)] if words.startswith("[") else ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Property(Unfoldable):
     """A qualitative property of the reachable markings.
 
@@ -69,7 +70,7 @@ class Property(Unfoldable):
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Sweep:
     """A parameter sweep; each point has one value per name, in base units."""
 
@@ -79,7 +80,7 @@ class Sweep:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Model(NotebookDisplay):
     """A net with its measures, for fixed parameter values.
 
@@ -265,7 +266,7 @@ UNKNOWN_PASSES = Diagnostic(
 )
 
 
-@dataclass(frozen=True, eq=False)
+@immutable(slots=False, eq=False, enforced=True)
 class Override:
     """A value that was given to a model, or that its file declares in place of an imported one.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, fields, is_dataclass, replace
+from dataclasses import field, fields, is_dataclass, replace
 from numbers import Real
 from typing import Any, Literal
 
@@ -25,6 +25,7 @@ from spn.core.formatting import (
     shorten,
     with_unit,
 )
+from spn.core.immutable import immutable
 from spn.core.table import Align, Column, Table
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
@@ -32,7 +33,7 @@ NOT_CONVERGED = "not converged"  # the note of a provisional estimate
 MAX_REASON = 70  # characters in the table of properties
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Estimate:
     """A computed value with its accuracy. All numbers are in base units (seconds, bytes).
 
@@ -140,7 +141,7 @@ class Estimate:
         }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class RecurrentClass:
     """A recurrent class with its absorption probability and conditional measures."""
 
@@ -152,7 +153,7 @@ class RecurrentClass:
     measures: Mapping[str, float]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Verdict:
     """The outcome for one property. It is true if the property is proved.
 
@@ -226,7 +227,7 @@ class Verdict:
         return f"fails in marking {marking_text(self.marking, MAX_LISTED)}, {run}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Provenance:
     """The information needed to reproduce a result."""
 
@@ -239,7 +240,7 @@ class Provenance:
     versions: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Result(Tabular):
     """The result of :func:`spn.solve` or :func:`spn.simulate`.
 

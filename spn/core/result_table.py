@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, overload
 
 from spn.core.display import Tabular, make_data_frame
@@ -20,6 +20,7 @@ from spn.core.formatting import (
     percent,
     with_unit,
 )
+from spn.core.immutable import immutable
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
 
@@ -28,7 +29,7 @@ MODEL = "model"  # the coordinate that names the model
 MAX_WIDTH = 120  # of a table with models side by side
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@immutable(repr=False, enforced=True)
 class Row:
     """One point of an experiment, with its result or the error that prevented one.
 
@@ -87,7 +88,7 @@ class Row:
         return replace(self, result=replace(self.result, measures={**self.measures, **measures}))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class ResultTable(Tabular):
     """The results of an experiment, one row per point.
 

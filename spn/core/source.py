@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Source:
     """A source text and the name that identifies it in messages."""
 
@@ -13,7 +13,7 @@ class Source:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Position:
     """A one-based line and column."""
 
@@ -21,7 +21,7 @@ class Position:
     column: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Span:
     """The characters ``start`` (included) to ``end`` (excluded) of a source."""
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import StrEnum
+
+from spn.core.immutable import immutable
 
 _MARKDOWN = str.maketrans({c: "\\" + c for c in "|*<"})
 
@@ -18,7 +19,7 @@ class Align(StrEnum):
     POINT = "point"  # decimal points below each other
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Column:
     """A column's heading, alignment and number of preceding spaces."""
 
@@ -27,7 +28,7 @@ class Column:
     gap: int = 2
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Table:
     """Rows of text with an optional title. Empty columns are omitted when rendered."""
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from functools import partial
 from typing import Any
 
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
+from spn.core.immutable import immutable
 from spn.core.keywords import convert_mapping
 from spn.core.model import Model, describe_layers
 from spn.core.result_table import MODEL, ResultTable, Row
@@ -28,7 +29,7 @@ from spn.solvers import Solver
 MACHINE_COUNTS = ("workers", "nodes", "gpus", "servers", "processors")
 
 
-@dataclass(frozen=True, kw_only=True)
+@immutable(kw_only=True, slots=False)
 class Analyses:
     """The optional parts of a comparison. See :func:`compare`."""
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from typing import Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number
+from spn.core.immutable import immutable
 from spn.core.measure import Expectation, Measure
 from spn.core.model import Model, override_warnings
 from spn.core.net.folding import attach_folded
@@ -38,7 +39,7 @@ class Outcome(StrEnum):
     UNDECIDED = "undecided"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ExpectationResult:
     """The values of both sides, and the half-width of their difference (None if exact)."""
 

@@ -25,6 +25,7 @@ from spn.core.errors import (
 )
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import common_unit, quantity
+from spn.core.immutable import immutable
 from spn.core.model import (
     FileSetting,
     Model,
@@ -54,7 +55,7 @@ from spn.structural.gradients import STALENESS, explain_missing_mean
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Point:
     """One model to solve.
 
@@ -125,7 +126,7 @@ class Point:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Context:
     """How to run an experiment.
 
@@ -282,7 +283,7 @@ def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]]
     return describe_overrides({m: starmap(select, x.items()) for m, x in users.items()})
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Task:
     point: Point
     solver: str | Solver

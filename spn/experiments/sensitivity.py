@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from functools import partial
 from typing import Any
@@ -13,6 +13,7 @@ from typing import Any
 from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.formatting import join_names, number
+from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
@@ -50,7 +51,7 @@ FORMULAS: tuple[Mapping[int, float], ...] = (
 )
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class _Factor:
     """A quantity to vary, with its points by number of steps from its value."""
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from importlib import import_module
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.io.choice import Choice
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from spn.io.plain import ExportedModel
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Format:
     """A readable format.
 
@@ -80,7 +80,7 @@ def as_bytes(text: str) -> bytes:
 # --- what is written ------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Target:
     """A writable format, selected by ``key`` or by one of its file ``suffixes``."""
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from fractions import Fraction
 from functools import cache, lru_cache
 from typing import Any
@@ -32,6 +32,7 @@ from spn.core.expr.nodes import (
     constant,
     walk,
 )
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Horizon, Throughput
 from spn.core.source import Span
 
@@ -76,7 +77,7 @@ _REAL_LITERAL = re.compile(r"\d*\.|\d+[eE]")
 _TRUTH = {"true": ONE, "false": ZERO}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Names:
     """The scope of an expression.
 
@@ -162,7 +163,7 @@ def _parse_tree(text: str, start: str) -> Any:
     return _parser().parse(text, start)
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Expression:
     """Converts the parse tree of ``text`` to an expression, resolving its names."""
 

@@ -11,12 +11,12 @@ Market exchange formats; the DRN format in Storm's documentation.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import Tokens
+from spn.core.immutable import immutable
 from spn.core.measure import Average, FiringRate, Measure, Reward, Throughput, TimeAverage
 from spn.core.model import Model
 from spn.core.net.model import Memory, Timed
@@ -39,7 +39,7 @@ DRN = "DRN"
 MATRIX = "MatrixMarket"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Chain:
     """A CTMC with place identifiers, named state rewards and initial states."""
 

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Number, Tokens, call
+from spn.core.immutable import immutable
 from spn.io.arithmetic import ZERO, Expression, total
 from spn.io.importer import Importer, element_error
 from spn.io.xml import Element
@@ -107,7 +108,7 @@ def check_size(size: int, e: Element) -> None:
         raise element_error("E0823", message, e, "use smaller colour classes")
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class ColouredExpression(Expression):
     """An expression under a binding of the colour variables."""
 

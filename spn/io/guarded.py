@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import reduce
 
 from spn.core.distributions.exponential import Exponential
@@ -24,6 +24,7 @@ from spn.core.expr.nodes import (
     call,
     exact,
 )
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Passage, Throughput
 from spn.core.model import Model
 from spn.core.net.enabling import clock_count_expression, enabling_condition
@@ -43,7 +44,7 @@ from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Command:
     """A guarded command whose ``updates`` map places to their new token counts.
 
@@ -57,7 +58,7 @@ class Command:
     updates: Mapping[str, Node]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Variable:
     """The integer variable that represents a place, with its upper bound ``most``."""
 
@@ -67,7 +68,7 @@ class Variable:
     most: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class GuardedModel:
     """Variables and commands with state (``averages``) and impulse (``firings``) rewards."""
 

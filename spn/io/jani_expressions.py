@@ -23,6 +23,7 @@ from spn.core.expr.nodes import (
     Unary,
     UnaryOp,
 )
+from spn.core.immutable import immutable
 from spn.core.source import Source, Span
 
 MAX_DEPTH = 200  # nested operators or calls
@@ -53,7 +54,7 @@ def entries(parent: Any, key: str) -> list[dict[str, Any]]:
     return [x for x in array if isinstance(x, dict)] if isinstance(array, list) else []
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Variable:
     """A JANI variable whose value is ``low`` plus the token count of ``place``."""
 

@@ -15,7 +15,7 @@ import json
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property, reduce
 from itertools import accumulate, combinations, product, zip_longest
@@ -36,6 +36,7 @@ from spn.core.expr.nodes import (
     constant,
     places_of,
 )
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Horizon, Measure, Passage, Throughput
 from spn.core.model import Model, Parameter
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Timed, Transition
@@ -116,7 +117,7 @@ def _reject_constant(word: str) -> float:
     raise ValueError(f"{word} is not a number")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class _Edge:
     automaton: str
     name: str

@@ -13,13 +13,14 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, make_error
 from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import Arc, ArcKind, Memory, Net, Timed, Transition, timed_transitions
 from spn.core.source import Span
 from spn.structural.token_identity import find_distinct_tokens
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ExportedModel:
     """File contents by suffix (``""`` for the main file), with warnings about lost detail.
 

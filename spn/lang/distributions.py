@@ -31,6 +31,7 @@ from spn.core.distributions.phases import Phases, take_part
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
+from spn.core.immutable import immutable
 from spn.lang import joint
 from spn.lang.distribution_files import check_file, file_arguments, unify_dimensions
 from spn.lang.evaluate import Frame
@@ -65,7 +66,7 @@ NO_MARKINGS = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Fitted:
     """A fitted distribution with a one-line description and any warnings."""
 

@@ -12,6 +12,7 @@ from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.expr.units import UNITS
+from spn.core.immutable import immutable
 from spn.core.source import Span
 from spn.lang.arithmetic import calculate
 from spn.lang.scope import Kind, Report, Scope, Symbol
@@ -20,7 +21,7 @@ from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTION
 from spn.lang.syntax.units import MAX_POWER, suggest_unit
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Type:
     """The dimension of an expression and whether it is Boolean (0 or 1 in arithmetic).
 
@@ -35,7 +36,7 @@ class Type:
 CONDITION = Type(NUMBER, True)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Context:
     """The constructs allowed at a position, with ``what`` and ``hint`` for messages."""
 

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.immutable import immutable
 from spn.core.net.folding import ReplicaClass
 from spn.lang.syntax import ast
 
@@ -51,7 +52,7 @@ class Plan(NamedTuple):
     rival: ast.Range | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class GroupMember(ReplicaClass):
     """The members at one position, from 1, in each group of a class. Their nodes are the group's."""
 

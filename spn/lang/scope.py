@@ -16,6 +16,7 @@ from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.units import UNITS
+from spn.core.immutable import immutable
 from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
@@ -84,7 +85,7 @@ class Report:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Symbol:
     """A declared name; a value can be used only after its ``order`` and ``position``.
 
@@ -423,7 +424,7 @@ IN_LOOP = (*_IN_ANY_BLOCK, ast.Expect)
 IN_BRANCH = (*IN_COMPONENT, ast.Measure, ast.Expect, ast.Property)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Block:
     """The enclosing block, loop variables and branches of a statement."""
 

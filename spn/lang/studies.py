@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 from spn.core.measure import Delay, Horizon, Passage, Quantile, Special
 from spn.core.model import Parameter
 from spn.lang.arithmetic import LARGEST
@@ -25,7 +26,7 @@ SHORTEST_INTERVAL = 1e-9  # relative to its end; its length then has seven corre
 Point = tuple[Exact, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class SweepEvaluator:
     """Evaluator of alternative parameter values, given declarations and current values."""
 

@@ -50,6 +50,7 @@ from spn.core.expr.symbols import (
     simplify,
     walk_all,
 )
+from spn.core.immutable import immutable
 from spn.core.model import Property
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import (
@@ -111,7 +112,7 @@ class Interval(NamedTuple):
         return (self.low <= cut) & (cut < self.high)
 
 
-@dataclass(frozen=True, eq=False)
+@immutable(slots=False, eq=False)
 class ParametricNet:
     """The nets for all values of the symbols that satisfy ``domain`` and ``case``.
 
@@ -155,7 +156,7 @@ class ParametricNet:
         return [replicas for replicas in self.classes if replicas in owners]
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class _Index(Unknown):
     """The index of a replica. Nothing can be proved from an expression in which it remains."""
 

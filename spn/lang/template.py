@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from spn.core.errors import SpnError
+from spn.core.immutable import immutable
 from spn.core.resources import is_bundled
 from spn.core.source import Source
 from spn.lang.compose import Composition, sort_components
@@ -69,7 +69,7 @@ class Template:
             return False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Recorder:
     reader: Reader
     imports: list[tuple[str, Source, Source]]

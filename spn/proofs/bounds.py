@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from itertools import product
 
 import z3
 
 from spn.core.expr.nodes import ONE, Node, as_node, equal
 from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, find_places, simplify, substitute
+from spn.core.immutable import immutable
 from spn.proofs.abstraction import (
     Formula,
     InitialMarking,
@@ -26,7 +26,7 @@ LARGEST = 10**12  # A quantity that reaches this is taken to have no bound.
 TRIAL_VALUES = (8, 3, 1, 20)
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Quantity:
     """An integer, with constraints that allow at least all the values that it really takes."""
 

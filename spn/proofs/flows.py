@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core import budget
@@ -39,6 +38,7 @@ from spn.core.expr.symbols import (
     format_formula,
     simplify,
 )
+from spn.core.immutable import immutable
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Transition
 from spn.lang.symbolic import ParametricNet
@@ -59,7 +59,7 @@ MAX_KERNEL_SECONDS = 2.0  # nominal, for one system of equations
 MIXED_SUM = "a term of a sum does not belong to one class of replicas"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Peer(Atom):
     """The value of an expression in one fixed replica."""
 

@@ -37,6 +37,7 @@ from spn.core.expr.symbols import (
     find_places,
     format_formula,
 )
+from spn.core.immutable import immutable
 from spn.core.net.folding import Aggregate
 
 # The limit of one query, in Z3's own units. In nonlinear arithmetic a unit gets slower as the numbers
@@ -158,7 +159,7 @@ class Translator:
         raise UnsupportedError(f"{format_formula(node)} is not rational arithmetic")
 
 
-@dataclass(frozen=True, eq=False)
+@immutable(slots=False, eq=False)
 class Obligation:
     """A query without a solution: some premises, and the denial of what follows from them."""
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+
+from spn.core.immutable import immutable
 
 UNKNOWN_EFFECT = 0.1  # the rank of a warning whose effect cannot be estimated
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Caveat:
     """A warning's message, with its code and the fraction of the step time that is at stake."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from functools import cache, cached_property, lru_cache, partial
 from itertools import count
@@ -16,6 +16,7 @@ from pathlib import Path
 
 from spn.core import resources
 from spn.core.errors import ModelError, hide_location, make_error, suggest
+from spn.core.immutable import immutable
 from spn.core.model import FileSetting, Model, Override, Parameter
 from spn.core.source import Source, Span
 from spn.io.loading import Files, Setting, evaluate_settings, get_definition, open_source, parse
@@ -56,7 +57,7 @@ class Trait(StrEnum):
     SHARDED_PARAMETERS = "sharded_parameters"
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
+@immutable(kw_only=True, slots=False, eq=False)
 class Mechanism:
     """A model that a prediction can configure. It is read once for each request.
 

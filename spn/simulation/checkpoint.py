@@ -20,6 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.provenance import digest
 from spn.core.version import __version__
@@ -32,7 +33,7 @@ FORMAT = MAGIC + b"10\n"
 Arrays = Mapping[str, NDArray[Any]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Identity:
     """Everything that must match for a simulation to resume from a checkpoint."""
 

@@ -16,6 +16,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
 from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.immutable import immutable
 
 POLL_INTERVAL = 0.25  # seconds
 TRIES = 4  # submissions of a unit whose workers are lost
@@ -30,7 +31,7 @@ class ControlFlowError(Exception):
     """Base of the internal exceptions that pass from a work unit to its caller unchanged."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class WorkUnit:
     """A picklable function call."""
 

@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import AnalysisError, DataError, make_error
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net
@@ -35,7 +36,7 @@ ROWS = 65_536  # of a row group of a Parquet file
 MAX_CACHED_MARKINGS = 100_000  # markings cached by the Python engine
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
+@immutable(kw_only=True, eq=False, repr=False, enforced=True)
 class History:
     """One recorded trajectory from time 0 to ``time``.
 
@@ -90,7 +91,7 @@ class History:
         return np.concatenate([[0.0], self.times, [self.time]]), np.append(column, column[-1])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Written:
     """Summary of a written trajectory. ``complete`` is False if a limit ended it early."""
 

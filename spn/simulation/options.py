@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
 from numbers import Integral, Real
 from typing import get_args
 
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.immutable import immutable
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.streams import EngineChoice
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class SimulationOptions:
     """Validated statistical options of :func:`spn.simulate`."""
 

@@ -9,13 +9,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from spn.core.formatting import count, number
+from spn.core.immutable import immutable
 from spn.core.result import Estimate
 
 TICK = 0.25  # seconds between reports
 WINDOW = 5.0  # seconds over which the rate of firing is measured
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Progress:
     """The state of a running simulation.
 

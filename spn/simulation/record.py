@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot, kind
@@ -21,7 +22,7 @@ EVERY = 5.0  # seconds
 MAX_SAVING_SHARE = 0.05  # of the run time
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class FinalState:
     """The final state of a replication. ``key`` identifies its recurrent class."""
 
@@ -32,7 +33,7 @@ class FinalState:
     earlier_firings: int = 0  # of other trajectories that the replication averages over
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Replication:
     """The result of one replication. ``drew`` records whether it used any random number."""
 
@@ -44,7 +45,7 @@ class Replication:
     activity: Floats | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class BatchBoundary:
     """A batch boundary of a long run. ``now`` is the array returned by :func:`observe`."""
 

@@ -12,11 +12,11 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import copy
-from dataclasses import dataclass
 from functools import lru_cache
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot
@@ -30,7 +30,7 @@ Replicator = Callable[[Engine], tuple[Floats, FinalState]]
 Task = Callable[[Simulator], Replicator]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class RemainingBudget:
     """The remaining seconds of a simulation, and the firings that a replication may take."""
 
@@ -38,7 +38,7 @@ class RemainingBudget:
     firings: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Segment:
     """A request for ``missing`` more batches of a long run.
 

@@ -64,7 +64,7 @@ class _Copier:
         net = self.folded
         places = (replace(p, name=name) for p in net.places for name in self._list_names(p.name))
         links = (replace(x, name=name) for x in net.links for name in self._list_names(x.name))
-        roles = {
+        roles: dict[str, Any] = {
             role: self._rename_all(names, None)
             for role in ROLES
             if isinstance(names := getattr(net.roles, role), tuple)

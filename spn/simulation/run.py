@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from functools import partial
 from os import PathLike
 from typing import Any
@@ -14,6 +14,7 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
@@ -177,7 +178,7 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
     return _run(model, options, execution, executor, checkpoint, notes)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Execution:
     """The options of :func:`simulate` that say how it runs and when it stops."""
 
@@ -475,7 +476,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
     return with_missing(merged, [m.name for m in model.measures])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class TrajectorySummary:
     """The final state of one trajectory and its averages over [0, time]."""
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core.errors import Diagnostic, NotApplicableError
 from spn.core.expr.nodes import Atom, Node, constant, places_of
 from spn.core.formatting import DIGITS
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Average,
     Delay,
@@ -41,7 +42,7 @@ CODE = "E0658"
 HELP = f"use another method; see `spn check --explain {CODE}`"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Decomposition:
     """A model split into independent components.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from typing import Any
 
 from spn.core import budget
@@ -11,6 +11,7 @@ from spn.core.display import Tabular
 from spn.core.errors import ModelError, make_error, suggest
 from spn.core.expr.symbols import format_formula
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, Property, validate_model
 from spn.core.result import Verdict
@@ -22,7 +23,7 @@ MAX_SHOWN = 8  # invariants of a proof, unless all are asked for
 NO_DEADLOCK = Property(name="no_deadlock", claim="deadlock_free")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Proofs(Tabular):
     """The result of :func:`spn.prove`. ``proofs[name]`` is the :class:`Verdict` of a property.
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, LimitExceededError
 from spn.core.formatting import join_names, percent
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import Result, record_to_json
@@ -38,7 +39,7 @@ ROUNDING = 1e-7  # relative error allowed for exact values
 SHARED_EXPLORER = frozenset({ctmc.NAME, mrp.NAME, stateclasses.NAME, components.NAME})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Applicability:
     """The applicability and estimated cost of one method.
 
@@ -132,7 +133,7 @@ def predict_method(model: Model, survey: Sequence[Applicability]) -> tuple[str, 
 # --- verification
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Check:
     """The values of one measure by two methods, and the difference their errors allow."""
 

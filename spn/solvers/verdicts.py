@@ -11,7 +11,7 @@ import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -21,6 +21,7 @@ from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.expr.nodes import Node, Tokens, constant
 from spn.core.expr.symbols import UnsupportedError, format_formula, substitute
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.model import Model, Property
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import count_nodes, disable_transitions, timed_transitions, transition_index
@@ -580,7 +581,7 @@ def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Ve
     return Verdict(holds=True, reason=reason, invariants=tuple(facts), untimed=True)
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Stage:
     """A check that may use a share of the remaining work, up to `max_work`.
 

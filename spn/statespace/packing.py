@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
+
+from spn.core.immutable import immutable
 
 Ints = NDArray[np.int64]
 Halves = NDArray[np.int32]
@@ -19,7 +20,7 @@ ROWS = 100_000  # unpacked at a time
 CACHED_ROWS = 1 << 14  # whose columns are scanned while they are in the processor's cache
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Fields:
     """Bit layout of a packed marking of ``width`` words.
 
@@ -69,7 +70,7 @@ def _lay_out(bits: Sequence[int], guard: int) -> Fields:
     return Fields(table, max(1, len(free)), guarded=guard > 0)
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class Markings:
     """Packed markings, stored in ``words`` of shape (markings, width).
 

@@ -6,12 +6,13 @@ import math
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net.model import Net
 from spn.statespace.packing import Halves, Ints, Markings, Whole
@@ -43,7 +44,7 @@ CGROUP_FILES = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Limits:
     """Limits on an exploration.
 
@@ -59,7 +60,7 @@ class Limits:
     work: float = math.inf
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Rates:
     """Positive off-diagonal rates of a generator, in compressed sparse rows.
 
@@ -90,7 +91,7 @@ class Rates:
         return np.bincount(self.sources(), self.values, self.n).astype(np.float64)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Graph:
     """Reachability graph in breadth-first order, with the initial marking as state 0.
 
@@ -110,7 +111,7 @@ class Graph:
     weight: Floats
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class StateSpace:
     """The Markov chain on the tangible markings of an exponential net.
 

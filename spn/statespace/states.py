@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
 import numpy as np
 
 from spn.core.display import Tabular
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
@@ -27,7 +28,7 @@ MAX_NAMES = 12  # longer lists of names are abbreviated
 ROWS = 50_000  # absorbing states classified per batch
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Recurrent:
     """A terminal strongly connected component of the reachability graph.
 
@@ -43,7 +44,7 @@ class Recurrent:
     lost: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class States(Tabular):
     """Summary of the reachability graph, as returned by :func:`spn.states`.
 

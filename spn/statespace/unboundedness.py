@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import pairwise
 from typing import Protocol
 
@@ -21,6 +20,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import NotApplicableError, SemanticsError, SpnError, make_error
 from spn.core.expr.nodes import places_of
+from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Transition
@@ -66,7 +66,7 @@ class DisconnectedPathError(Exception):
     """Consecutive markings are not linked by a firing, because they were canonicalised."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Path:
     """A sequence of markings and the firings between them."""
 
@@ -78,7 +78,7 @@ class Path:
         return Path(self.markings[: k + 1], self.firings[:k])
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Growth:
     """A firing ``cycle`` from path position ``start`` that pumps tokens into ``places``.
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
 import numpy as np
 
@@ -22,6 +21,7 @@ from spn.core.errors import (
     SpnError,
     make_error,
 )
+from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
@@ -32,7 +32,7 @@ ENTRY = 32  # bytes per passage entry, including spare capacity
 LARGEST_LOOP = 4_000  # vanishing markings of one loop; it is solved as a dense system
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Passages:
     """Exit distributions and expected rewards of the vanishing states.
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Protocol
 
 from spn.core.display import Tabular
 from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.net.model import Net
 from spn.core.table import Align, Column, Table
@@ -37,7 +37,7 @@ class HasNet(Protocol):
         """The net to analyse."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Flows:
     """P-flows or T-flows, as weights by node name.
 
@@ -51,7 +51,7 @@ class Flows:
     dimension: int | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Invariant:
     """A weighted sum of tokens that is ``total`` in every reachable marking."""
 
@@ -59,7 +59,7 @@ class Invariant:
     total: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Structure(Tabular):
     """Structural properties of a net, as returned by :func:`structure`.
 

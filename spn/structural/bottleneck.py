@@ -17,10 +17,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.expr.nodes import Number
+from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, Immediate, Net, Timed, place_index, timed_transitions
 from spn.structural.algebra import StepBudget, StepLimitError, kernel
 from spn.structural.bounds import place_bounds
@@ -32,7 +32,7 @@ from spn.structural.throughput import inputs, keeps_work, mean_time
 LIMITS = Limits(most=500, seconds=1.0)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Population:
     """A place invariant and the bound that it imposes on the reference throughput."""
 
@@ -41,7 +41,7 @@ class Population:
     upper: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Asymptotic:
     """Asymptotic bounds on the throughput of ``reference``.
 

@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Set
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
+from spn.core.immutable import immutable
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Transition, cached_by_net
 from spn.structural.algebra import product
 from spn.structural.incidence import Incidence, Vector, constant, incidence
@@ -30,7 +31,7 @@ MANY_PLACES = 16
 MAX_PROGRAMS = 400  # places for which a linear program is solved
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Flow:
     """A place weighting whose token sum never exceeds ``total``."""
 
@@ -38,7 +39,7 @@ class Flow:
     total: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Bounds:
     """Upper bounds by place name; places without a bound are absent from ``most``.
 

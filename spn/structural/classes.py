@@ -9,15 +9,15 @@ assumptions.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from itertools import pairwise
 
 from spn.core.expr.nodes import Number
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Immediate, Memory, Net, Timed, place_index
 from spn.structural.incidence import constant
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Arcs:
     """Presets and postsets of all transitions and places, by index."""
 

@@ -13,12 +13,12 @@ Immediates in equal conflict fire in proportion to their weights.
 from __future__ import annotations
 
 from collections.abc import Hashable
-from dataclasses import dataclass
 
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Immediate, Net, Transition
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ConflictSet:
     """An extended conflict set, and whether all members are in equal conflict or immediate."""
 

@@ -14,13 +14,13 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import cached_property
 
 from spn.core import budget
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, BinaryOp, Node, Tokens, as_node, map_expression
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places, simplify
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Throughput
 from spn.core.net.enabling import clock_count_expression
 from spn.core.net.folding import Aggregate, assume_equal_markings
@@ -44,7 +44,7 @@ _INDEX = re.compile(r"\[.*?\]")
 Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by transition and place, or the reverse
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Route:
     """Places that hold the same tokens in turn. Only `entries` add tokens, and `exits` remove them."""
 

@@ -15,19 +15,19 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Node, Number, Tokens
+from spn.core.immutable import immutable
 from spn.core.net.model import Arc, ArcKind, Net, Transition, cached_by_net, place_index
 
 Vector = Mapping[int, int]  # index to entry, no zeros
 _SIGNS = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Column:
     """Token changes per unit of ``amount``, multiplied by ``scale`` to make them integers.
 
@@ -40,7 +40,7 @@ class Column:
     scale: int = 1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Incidence:
     """Incidence matrix: one constant column per transition, then the variable columns."""
 

@@ -7,7 +7,7 @@ import random
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import accumulate, chain, pairwise
 from operator import sub
 
@@ -16,6 +16,7 @@ from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
@@ -45,7 +46,7 @@ from spn.structural.token_identity import check_inherited_clocks, check_token_or
 MAX_STEPS = 20_000  # transitions examined per search
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class SourceHints:
     """Information from the source text that the net does not retain.
 

@@ -17,15 +17,14 @@ fire. Places that no transition requires are ignored.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Net
 from spn.structural.classes import classes, is_ordinary, obstacles, restrictions
 from spn.structural.incidence import constant
 from spn.structural.siphons import Places, Sets, maximal_trap
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Commoner:
     """The siphon-trap property and its consequences, with None for undecided.
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.structural.algebra import StepBudget, product
 from spn.structural.incidence import Vector
 
@@ -24,7 +24,7 @@ ROUNDING = 1e-12  # error of a floating-point sum, relative to the sizes of its 
 CONSTANT = -1  # key of the constant term in a row of the exact simplex method
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Solution:
     """Result of a linear program, with status optimal, infeasible, unbounded or failed.
 

@@ -23,11 +23,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import Number
+from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, ArcKind, Memory, Net, Timed, Transition, place_index
 from spn.structural.algebra import StepBudget, StepLimitError, kernel, row_reduce
 from spn.structural.classes import classes, obstacles
@@ -39,7 +40,7 @@ MAX_BITS = 200_000  # of the exact products checked
 Bag = frozenset[tuple[int, int]]  # place and number of tokens
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ProductForm:
     """Whether a product form was found (None if undecided), and if it holds for any rates."""
 

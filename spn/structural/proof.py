@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from itertools import product as combinations
 
@@ -26,6 +26,7 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp, places_of
 from spn.core.expr.text import name
+from spn.core.immutable import immutable
 from spn.core.net.model import Net, cached_by_net
 from spn.structural.algebra import product
 from spn.structural.bounds import Bounds, bounds
@@ -39,7 +40,7 @@ MAX_MARKED_GRAPH = 100  # places up to which its invariants are listed
 MAX_SIZE = 4_000  # places; of a larger net, only those nearest to the condition are used
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class AtLeast:
     """sum of weights * tokens >= total, in integers."""
 

@@ -15,14 +15,14 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import islice
 
+from spn.core.immutable import immutable
 from spn.structural.algebra import ENTRY, Row, StepBudget, StepLimitError, primitive, product
 from spn.structural.incidence import Incidence, Vector
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Limits:
     """Search limits: the number of rays or sets, and the work in nominal seconds."""
 
@@ -30,7 +30,7 @@ class Limits:
     seconds: float = 5.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Rays:
     """The minimal vectors, or none together with the reason why the search ``stopped``."""
 
@@ -38,7 +38,7 @@ class Rays:
     stopped: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Ray:
     mask: int
     vector: Row

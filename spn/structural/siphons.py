@@ -13,8 +13,8 @@ Trans. SMC-A 35, 785).
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Net, Transition, place_index
 from spn.structural.algebra import StepBudget, StepLimitError
 from spn.structural.incidence import constant
@@ -23,7 +23,7 @@ from spn.structural.semiflows import Limits
 Places = frozenset[int]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Sets:
     """Minimal place sets; ``stopped`` gives the reason if the enumeration is incomplete."""
 
@@ -31,7 +31,7 @@ class Sets:
     stopped: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Effect:
     """The places that a transition certainly requires and those that it may mark.
 

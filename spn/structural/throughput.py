@@ -35,6 +35,7 @@ from functools import cached_property
 from spn.core.distributions.joint import columns_of
 from spn.core.errors import AnalysisError, closest_match, make_error
 from spn.core.expr.nodes import Number
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
     ArcKind,
@@ -57,7 +58,7 @@ MAX_SIZE = 2_000  # places and transitions together
 MAX_CHECKED = 300  # largest net for which solver results are checked
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ThroughputBound:
     """Bounds on a throughput in firings per second; ``upper`` may be infinite.
 

@@ -19,10 +19,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from functools import reduce
 
 from spn.core.expr.nodes import Node, tokens
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     ArcKind,
     Memory,
@@ -42,7 +42,7 @@ MAX_SETS = 2000  # sets of places looked at
 Places = frozenset[str]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Stage:
     """Places that tokens leave by one transition, in order of arrival unless ``parallel``."""
 
@@ -51,7 +51,7 @@ class Stage:
     parallel: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class TokenPath:
     """The places of a path in net order, and its ``stages`` in the order in which tokens pass.
 

@@ -6,14 +6,13 @@ to arrive waits least, so the minimum duration over ranks is taken as the servic
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.traces.records import Collective, Flags, Ints, Kind, Layer, Problem, Trace
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Collectives:
     """Collective operations matched across all ranks, in execution order.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import field, fields
 from enum import IntEnum
 from typing import Any
 
@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.display import Tabular
+from spn.core.immutable import immutable
 from spn.core.table import Table
 from spn.traces.statistics import duration_statistics, statistics_table
 
@@ -77,7 +78,7 @@ class Layer(IntEnum):
     DEVICE = 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Problem:
     """A non-fatal defect in the data, with its count and first example."""
 
@@ -98,7 +99,7 @@ class Problem:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Origin:
     """Provenance of a trace. ``events`` counts all entries, including discarded ones.
 
@@ -113,7 +114,7 @@ class Origin:
     about: Mapping[str, Any] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False, enforced=True)
 class Trace(Tabular):
     """Profiler records stored as read-only columns and sorted by start time.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -11,6 +10,7 @@ import numpy as np
 
 from spn.core import formatting
 from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.immutable import immutable
 from spn.traces.classify import GRADIENT, TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
 from spn.traces.periodicity import first_of_period
@@ -40,7 +40,7 @@ MAX_LOST_KERNELS = 0.05  # of those that a step launches
 MIN_LAST_STEP = 0.9  # of the shortest other step, if no mark ends it
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Steps:
     """Measurements of complete steps, as arrays of shape (n_steps,) with times in ns.
 
@@ -120,7 +120,7 @@ class Steps:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Busy:
     """Busy intervals for each kind of activity."""
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.traces.records import (
     MIXED_CLOCKS,
     NO_TIME,
@@ -140,7 +141,7 @@ class Columns:
         return Columns(*(getattr(self, name)[rows] for name in _ROW))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Marks:
     """Step marks, sorted by start time."""
 

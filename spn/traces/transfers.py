@@ -7,15 +7,16 @@ and link capacity is fitted to the size and length of the resulting busy periods
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import fields
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.traces.records import Collective, Flags, Ints, Kind, Trace
 from spn.traces.steps import MARKS, Steps, retained_marks
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Phases:
     """Busy periods per direction and step, as arrays of shape (n,) sorted by start time.
 
@@ -92,7 +93,7 @@ def phases(
     chosen = np.flatnonzero(chosen_flags)
     if not len(chosen):
         empty = np.zeros(0, dtype=np.int64)
-        return Phases(**dict.fromkeys(Phases.__slots__, empty))
+        return Phases(**{f.name: empty for f in fields(Phases)})
     node = trace.node()[chosen].astype(np.int64)
     source = _sources(trace)[chosen]
     # A record with a remote source runs on a link or at the receiver.
@@ -122,7 +123,7 @@ def phases(
         messages=np.diff(np.append(first, len(order))),
     )
     by_start = np.argsort(joined.start_ns, kind="stable")
-    return Phases(**{name: getattr(joined, name)[by_start] for name in Phases.__slots__})
+    return Phases(**{f.name: getattr(joined, f.name)[by_start] for f in fields(Phases)})
 
 
 def _phase_starts(first: Flags, start: Ints, end: Ints) -> Flags:

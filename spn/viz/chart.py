@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, Literal
 
 from spn.core.formatting import estimate, number
+from spn.core.immutable import immutable
 from spn.core.table import Align, Column, Table
 
 Kind = Literal["line", "step", "curve", "points", "band", "ideal", "bars", "spans", "measured"]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Axis:
     """An axis whose ``title`` includes the unit, as in ``steps [1/s]``.
 
@@ -28,7 +28,7 @@ class Axis:
     high: float | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Series:
     """A named data series.
 
@@ -70,7 +70,7 @@ class Series:
         return bool(self.low) and not math.isnan(self.low[i])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Chart:
     """A single chart; a bar chart if it has ``categories``.
 

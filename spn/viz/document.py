@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Literal
 
+from spn.core.immutable import immutable
 from spn.core.table import Table
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import Drawing
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Prose:
     """Paragraphs, with blank lines between them."""
 
@@ -18,7 +18,7 @@ class Prose:
     kind: Literal["", "lead", "note", "warning"] = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Verbatim:
     """Preformatted text, shown collapsed if it has a ``title``."""
 
@@ -26,7 +26,7 @@ class Verbatim:
     title: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Folded:
     """A group of blocks that is initially collapsed."""
 
@@ -34,7 +34,7 @@ class Folded:
     blocks: tuple[Block, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Net:
     """A net diagram with a caption, and optionally a Gantt chart below it."""
 
@@ -46,7 +46,7 @@ class Net:
 Block = Prose | Verbatim | Folded | Net | Table | Chart
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Section:
     """A titled section. ``level`` is 3 for a subsection."""
 
@@ -55,7 +55,7 @@ class Section:
     level: int = 2
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Document:
     """A report with an introduction (``lead``), sections and a footer."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,6 +14,7 @@ import numpy as np
 from spn.core.errors import AnalysisError, make_error, suggest
 from spn.core.files import write
 from spn.core.formatting import label_with_unit, number
+from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
@@ -36,7 +37,7 @@ MAX_CHARTS: Final = 12  # measures that are plotted by default
 MAX_TICK_LABEL: Final = 5  # characters; longer names get horizontal bars
 
 
-@dataclass(frozen=True, repr=False)
+@immutable(slots=False, repr=False, enforced=True)
 class Plot:
     """A figure of one or more charts, as returned by :func:`spn.plot`. Notebooks display it.
 

@@ -6,13 +6,13 @@ Colour is never the only carrier of meaning.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Theme:
     """Colours by role, and heat map scales for mean ``tokens`` and utilisation (``use``)."""
 

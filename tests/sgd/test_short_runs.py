@@ -17,7 +17,9 @@ param compute : time = 1 s
 place idle = workers, running = 1, stopped
 measure steps = throughput(work)
 """
-WORK = "timed work : idle -> idle ~ uniform(0.9 * compute, 1.1 * compute) servers inf speed #running"
+WORK = (
+    "timed work : idle -> idle ~ uniform(0.9 * compute, 1.1 * compute) servers inf speed #running"
+)
 MECHANISMS = {
     "failure": f"""{WORK}
         timed fail   : running -> stopped ~ exp(mean = 2700 s)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 from spn.cli.lsp.names import Names, names_of
 from spn.core.errors import Diagnostic, ModelError, SpnError
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.source import Source, Span
 from spn.io.loading import Files, elaborate_file
@@ -18,7 +18,7 @@ MAX_REPAIRS = 8  # how often broken statements are taken out to read the rest
 MAX_LIBRARIES = 8  # files that import files
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Analysis:
     """Symbols and diagnostics of a document.
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 
 from spn.cli.lsp import help
 from spn.cli.lsp.analysis import Analysis
 from spn.cli.lsp.hover import declaration
 from spn.cli.lsp.names import Region, Space, Symbol
 from spn.core.expr.units import PERCENT
+from spn.core.immutable import immutable
 from spn.lang.joint import TABLE
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import AFTER_ARCS, RESERVED
@@ -18,7 +18,7 @@ from spn.lang.syntax.scan import Tok, begins_statement, depth_after, tokens
 TRANSITIONS = ("timed", "immediate", "join")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Proposal:
     """A completion item.
 
@@ -31,7 +31,7 @@ class Proposal:
     documentation: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Cursor:
     """The tokens of the statement before the cursor, without the word being typed."""
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 
 from spn.cli.lsp import help
 from spn.cli.lsp.analysis import Analysis
 from spn.cli.lsp.names import Symbol
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import ArcKind, Place, Timed, Transition
 from spn.core.source import Span
@@ -21,7 +21,7 @@ MAX_LINES = 12
 _WORD = re.compile(r"[^\W\d]\w*|%")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Hover:
     """Markdown text and the source range that it describes."""
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from spn.core.immutable import immutable
 from spn.core.source import Span
 from spn.lang.compose import kind_of_formal
 from spn.lang.lower import TARGETS
@@ -38,7 +39,7 @@ _ANY = (Space.VALUE, Space.PLACE, Space.TRANSITION, Space.LINK)
 _NAME = re.compile(r"`[^`\n]+`|[^\W\d]\w*")
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class Symbol:
     """A declared name.
 
@@ -55,7 +56,7 @@ class Symbol:
     of: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Occurrence:
     """A declaration of a symbol, or a reference to it."""
 
@@ -112,7 +113,7 @@ def _visible_in_components(symbol: Symbol) -> bool:
     )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Names:
     """The scope of a file and all occurrences of symbols, in source order."""
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 from spn.cli.lsp.names import Names
+from spn.core.immutable import immutable
 from spn.core.source import Span
 from spn.lang.syntax import ast
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Entry:
     """An outline node. ``span`` covers the declaration and ``name_span`` only its name."""
 

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 from spn.cli.lsp.analysis import Analysis, analyse
 from spn.cli.lsp.names import Names, Occurrence, Space, Symbol
 from spn.core.errors import ModelError, Severity, make_error
+from spn.core.immutable import immutable
 from spn.core.source import Source, Span
 from spn.lang.syntax.keywords import RESERVED
 from spn.lang.syntax.units import is_unit
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Edit:
     """A replacement of a source range by new text."""
 

@@ -23,6 +23,7 @@ from spn.cli.lsp import completion, hover, outline, rename
 from spn.cli.lsp.analysis import Analysis, analyse
 from spn.cli.lsp.text import Lines, lines
 from spn.core.errors import Diagnostic, Severity, SpnError
+from spn.core.immutable import immutable
 from spn.core.source import Source, Span
 from spn.core.version import __version__
 from spn.lang.source.format import format_source
@@ -96,7 +97,7 @@ def _name_of(uri: str) -> str:
     return str(Path(url2pathname(unquote(parts.path)))) if parts.scheme == "file" else uri
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Features:
     server: LanguageServer
     documents: DocumentStore

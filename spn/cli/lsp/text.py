@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from dataclasses import dataclass
+
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Lines:
     """A text and the offset of each line."""
 

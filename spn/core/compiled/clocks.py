@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass
 from fractions import Fraction
 from typing import NamedTuple
 
@@ -17,6 +16,7 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
+from spn.core.immutable import immutable
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import ArcKind, Net, Timed, cached_by_net, timed_transitions
 
@@ -34,7 +34,7 @@ FALSE_TIES = 2.0**-16  # largest probability that a continuous delay falls withi
 MAX_TOLERANCE = 0.25  # ticks
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Group:
     """Timed transitions whose running clocks always advance at the same rate.
 
@@ -204,7 +204,7 @@ def components(speed_groups: Sequence[Group]) -> Iterator[list[int]]:
             yield sorted(members)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class LeafRow:
     """One mixture component in a sampling table.
 
@@ -218,7 +218,7 @@ class LeafRow:
     limits: tuple[float, float]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Clockwork:
     """The sampling tables of a net.
 

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import cached_property
 
 from spn.core.compiled.clocks import Clockwork, Group, clockwork, groups
 from spn.core.compiled.tables import Tables
+from spn.core.immutable import immutable
 from spn.core.measure import LinkRate, Reward
 from spn.core.net.model import Net
 from spn.kernels import NetTables
 
 
-@dataclass(frozen=True, eq=False)
+@immutable(slots=False, eq=False)
 class CompiledNet:
     """A net with the rewards to measure, its speed groups and its sampling tables."""
 

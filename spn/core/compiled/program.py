@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.expr.evaluate import MAX_ROUNDED, ROUNDING, fold
@@ -32,6 +31,7 @@ from spn.core.expr.nodes import (
     call,
     walk,
 )
+from spn.core.immutable import immutable
 from spn.kernels import Op
 
 MAX_EXACT_INTEGER = 2**53  # integers up to here are exact in a double
@@ -63,7 +63,7 @@ _PUSHES = frozenset({Op.CONSTANT, Op.PLACE, Op.CALL})
 _POPS = frozenset(range(Op.ADD, Op.MAX + 1)) | {Op.JUMP_IF_ZERO}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Scaled:
     """Code that computes the numerator of a value with a constant denominator."""
 

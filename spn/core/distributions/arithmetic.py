@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property, lru_cache
 from typing import ClassVar
@@ -26,13 +26,14 @@ from spn.core.distributions.leaves import leaves
 from spn.core.distributions.order_statistics import MAX_TIME, breakpoints, mean_of
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 SAMPLING_TOLERANCE = 2e-5  # relative error in tail probabilities
 MOMENT_TOLERANCE = 1e-9
 FAR_TAIL = 1e-9
 
 
-@dataclass(frozen=True, kw_only=True)
+@immutable(kw_only=True, slots=False, enforced=True)
 class Combination(Distribution):
     """A function of independent draws, given as (count, distribution) pairs."""
 
@@ -70,7 +71,7 @@ class Combination(Distribution):
             return np.asarray(sum(n * np.log1p(-d.survival(x)) for n, d in self.terms))
 
 
-@dataclass(frozen=True, kw_only=True)
+@immutable(kw_only=True, slots=False, enforced=True)
 class Maximum(Combination):
     """The largest of n draws from one distribution, which has the distribution function F^n."""
 
@@ -121,7 +122,7 @@ class Maximum(Combination):
         return f"maximum({self._support().spelling(style)}, {self.terms[0][0]})"
 
 
-@dataclass(frozen=True, kw_only=True)
+@immutable(kw_only=True, slots=False, enforced=True)
 class Total(Combination):
     """The sum of the draws."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import timedelta
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 
 if TYPE_CHECKING:
     from spn.core.expr.nodes import Exact
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 Floats = NDArray[np.float64]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class PhaseType:
     """A phase-type representation: the time to absorption of a Markov chain on n phases.
 
@@ -45,7 +46,7 @@ class PhaseType:
 FULL = 17
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Style:
     """Formatting options: the unit ("" for none) and the number of significant digits."""
 
@@ -64,7 +65,7 @@ def largest_supported_group(n: int) -> int:
     return max(1, n // SAMPLES_PER_MEMBER)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Distribution(ABC):
     """A distribution on [0, inf), of a delay in seconds or a transfer's size in bytes.
 

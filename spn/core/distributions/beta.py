@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -22,12 +21,13 @@ from spn.core.distributions.family import (
     scalar,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 LEAST = 0.02  # smaller shapes put nearly all mass within rounding of the end points
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Beta(Distribution):
     """Beta distribution with shapes ``alpha`` and ``beta``, rescaled to [low, high].
 

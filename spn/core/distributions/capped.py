@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import ClassVar
 
@@ -30,11 +29,12 @@ from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, integrate
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact, exact
+from spn.core.immutable import immutable
 
 UNRESOLVED = 1e-12  # below this probability, rounding hides the shape of the part under the cap
 
 
-@dataclass(frozen=True, kw_only=True)
+@immutable(kw_only=True, slots=False, enforced=True)
 class Truncated(Distribution):
     """A continuous distribution that starts at ``low``, given that it is below ``high``."""
 
@@ -97,7 +97,7 @@ class Truncated(Distribution):
         return f"{self.whole.spelling(style)} below {format_argument(self.high, Role.WORK, style)}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Capped(Mixture):
     """The distribution of ``min(X, cap)``, where X has the distribution ``whole``."""
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import reduce
 
@@ -29,6 +28,7 @@ from spn.core.distributions.histogram import (
     decompose,
     trim,
 )
+from spn.core.immutable import immutable
 
 TERM_TOLERANCE = 1e-6  # relative error in the tail probabilities of a single term
 GRID_TOLERANCE = 3e-4  # bound on second differences, which are about ten times the error
@@ -41,7 +41,7 @@ CUTOFF = 1e-14  # smaller tail probabilities are lost in the rounding errors of 
 MAX_ATOMS = 2_000  # of a sum; if there are more, the unlikely ones become continuous
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class _Term:
     """A :class:`Decomposition` whose atoms are arrays."""
 

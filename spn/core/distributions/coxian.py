@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 from spn.core.distributions.base import PhaseType, Style, phases_in_series
@@ -21,12 +20,13 @@ from spn.core.distributions.family import (
 from spn.core.distributions.hyperexponential import positive_rates
 from spn.core.distributions.markovian import Markovian
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 MIN_REST = 1e-12  # least probability of a further stage of which a double keeps four digits
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Coxian(Markovian):
     """Exponential stages in series, with possible completion after each stage.
 

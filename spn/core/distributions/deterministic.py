@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -19,10 +18,11 @@ from spn.core.distributions.family import (
 )
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Deterministic(Distribution):
     """A non-negative constant, stored exactly so that sums of delays can tie.
 

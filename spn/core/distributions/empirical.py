@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import accumulate, repeat
 from typing import ClassVar
 
@@ -29,13 +29,14 @@ from spn.core.distributions.family import (
 )
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 MAX_LISTED = 6  # values that a short description lists
 MIN_SAMPLE = 10  # distinct values without weights that are taken for measurements
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Empirical(Distribution):
     """Discrete distribution on ``values`` with optional ``weights``.
 

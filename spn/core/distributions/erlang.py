@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -28,12 +27,13 @@ from spn.core.distributions.family import (
 )
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 MAX_PHASES = 2000  # a dense generator beyond this many phases serves no solver
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Erlang(Distribution):
     """Sum of ``k`` exponential stages of equal ``rate``, sampled as a gamma variate."""
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from fractions import Fraction
 
 from spn.core.distributions.base import FULL, Distribution, Style
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into a float
 SUPPORTED_RANGE = "between 1e-100 and 1e100 in magnitude"
@@ -40,7 +40,7 @@ class Shape(StrEnum):
     MATRIX = "matrix"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Parameter:
     """A parameter of a form; ``whole`` means that it must be an integer."""
 
@@ -52,7 +52,7 @@ class Parameter:
     whole: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Form:
     """One parametrisation of a family.
 
@@ -71,7 +71,7 @@ class Form:
         return names <= accepted and {p.name for p in self.parameters if p.required} <= names
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Family:
     """A named family of distributions, with a one-line summary for the documentation."""
 

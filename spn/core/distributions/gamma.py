@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -22,10 +21,11 @@ from spn.core.distributions.family import (
     spread,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Gamma(Distribution):
     """Gamma distribution, with density proportional to x^(shape-1) exp(-x/scale)."""
 

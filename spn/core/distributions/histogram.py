@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from dataclasses import dataclass
 from functools import cached_property
 from typing import ClassVar
 
@@ -18,6 +17,7 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 # Errors are relative down to these probabilities. Maxima magnify the upper tail.
@@ -30,7 +30,7 @@ MAX_HALVINGS = 60
 MAX_BINS = 200_000
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
+@immutable(kw_only=True, slots=False, eq=False, enforced=True)
 class Histogram(Distribution):
     """Constant density between n + 1 ascending ``edges``, with n probabilities ``masses``."""
 
@@ -90,7 +90,7 @@ class Histogram(Distribution):
         return f"histogram({len(self.masses)} bins)"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Decomposition:
     """The probabilities of a distribution's atoms, and its continuous part of mass ``weight``."""
 

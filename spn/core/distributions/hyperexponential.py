@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar
 
 import numpy as np
@@ -29,10 +29,11 @@ from spn.core.distributions.family import (
 from spn.core.distributions.inversion import invert_unbounded
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class HyperExponential(Distribution):
     """Mixture of exponentials that has rate ``rates[i]`` with probability ``probs[i]``."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import ClassVar
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, phases_in_series
@@ -24,10 +23,11 @@ from spn.core.distributions.hyperexponential import positive_rates
 from spn.core.distributions.inversion import invert_unbounded
 from spn.core.distributions.markovian import phase_type_cdf, phase_type_survival
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class HypoExponential(Distribution):
     """Sum of independent exponential stages with the given ``rates``."""
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 from itertools import pairwise
 from typing import ClassVar
@@ -31,6 +31,7 @@ from spn.core.distributions.random import Source
 from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 
 class ColumnValues(tuple[Exact, ...]):
@@ -47,7 +48,7 @@ class ColumnValues(tuple[Exact, ...]):
         return hashlib.sha256(self.floats.astype("<f8").tobytes()).hexdigest()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Column(Distribution):
     """One column of a joint distribution, read through the cursor named ``row``.
 
@@ -97,7 +98,7 @@ class Column(Distribution):
         return make_column(row, column or self.column, self.values, self.marginal)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class SharedDraw(Column):
     """One use of a sample from ``marginal`` that all columns of ``row`` have in common.
 

@@ -7,7 +7,6 @@ constant, the shift and scale are folded into its exact value.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
@@ -15,12 +14,13 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 ONE = Fraction(1)
 ZERO = Fraction(0)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Leaf:
     """The mixture component ``shift + scale * X``, selected with probability ``prob``."""
 

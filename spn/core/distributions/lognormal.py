@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from statistics import NormalDist
 from typing import ClassVar
 
@@ -24,12 +23,13 @@ from spn.core.distributions.family import (
     spread,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler, apply_erfc
 
 MAX_SIGMA = 18.0  # beyond it the mean overflows
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Lognormal(Distribution):
     """Distribution of exp(mu + sigma * Z) in base units, where Z is standard normal."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
-from dataclasses import dataclass
 from functools import lru_cache
 
 import numpy as np
@@ -12,6 +11,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats, PhaseType, to_floats
 from spn.core.distributions.inversion import invert_unbounded
+from spn.core.immutable import immutable
 
 BLOCK = 1 << 20  # matrix entries processed per batch
 # Times that need more uniformisation steps than this use the matrix exponential.
@@ -156,7 +156,7 @@ class Markovian(Distribution):
         return invert_unbounded(self.cdf, p)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Walk:
     """Sampling tables of a phase-type distribution.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar
 
 import numpy as np
@@ -14,9 +14,10 @@ from spn.core.distributions.inversion import invert
 from spn.core.distributions.leaves import ONE, ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Mixture(Distribution):
     """Finite mixture of ``(probability, distribution)`` pairs."""
 

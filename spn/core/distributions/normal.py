@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -21,13 +20,14 @@ from spn.core.distributions.family import (
     spread,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 # Smallest acceptance probability for which rejection sampling is practical.
 MIN_SHARE = 1e-3
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class TruncatedNormal(Distribution):
     """Normal distribution conditioned on being non-negative, sampled by rejection.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar
 
 import numpy as np
@@ -25,12 +25,13 @@ from spn.core.distributions.family import (
 from spn.core.distributions.markovian import EXIT_ROUNDING, Markovian, Walk, reaches_end, walk
 from spn.core.distributions.random import Source
 from spn.core.errors import AnalysisError, make_error
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 MAX_JUMPS = 1e6  # mean per draw, which a time limit cannot interrupt
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class PhaseTypeDistribution(Markovian):
     """Time to absorption of a Markov chain, sampled by simulating the chain.
 

@@ -6,7 +6,6 @@ A slow training step is not equally slow in all layers: a stall of the input fal
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import cached_property, lru_cache
 from typing import ClassVar
@@ -20,12 +19,13 @@ from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.joint import Column, SharedDraw, make_column
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 QUANTILES = 4096  # of the total, which the table of parts has as its rows
 FITTING_ROUNDS = 20
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
+@immutable(kw_only=True, slots=False, eq=False, enforced=True)
 class Phases(Distribution):
     """The distribution ``total``, with examples of how its draws are divided.
 

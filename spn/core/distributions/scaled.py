@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
@@ -10,9 +10,10 @@ from spn.core.distributions.family import Role, assign, format_argument, positiv
 from spn.core.distributions.leaves import ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Scaled(Distribution):
     """Distribution of ``by * X`` for a positive constant ``by``."""
 

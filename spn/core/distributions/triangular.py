@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -21,10 +20,11 @@ from spn.core.distributions.family import (
     scalar,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Triangular(Distribution):
     """Triangular distribution with 0 <= low <= mode <= high and low < high."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -20,10 +19,11 @@ from spn.core.distributions.family import (
     scalar,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Uniform(Distribution):
     """Constant density on [low, high], 0 <= low < high. Draw: low + (high - low) * random()."""
 

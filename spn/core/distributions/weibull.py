@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -22,13 +21,14 @@ from spn.core.distributions.family import (
     spread,
 )
 from spn.core.distributions.random import Source
+from spn.core.immutable import immutable
 from spn.kernels import Sampler
 
 LOW_CV = 1e-4
 HIGH_CV = 1e4
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Weibull(Distribution):
     """P(X > x) = exp(-(x/scale)^shape). Draw: scale * standard_exponential() ** (1/shape)."""
 

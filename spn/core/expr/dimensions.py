@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from fractions import Fraction
 
+from spn.core.immutable import immutable
 
-@dataclass(frozen=True, slots=True)
+
+@immutable()
 class Dimension:
     """``seconds**time * bytes**data``; both exponents 0 is a plain number."""
 

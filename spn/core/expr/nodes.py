@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from fractions import Fraction
 from functools import wraps
 from numbers import Real
 from typing import TypeVar
 
+from spn.core.immutable import immutable
 from spn.core.source import Span
 
 Exact = Fraction | float
@@ -151,7 +152,7 @@ def reject_numbers(cls: type[T]) -> type[T]:
     return cls
 
 
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Number(Operators):
     """A numeric constant in base units."""
 
@@ -160,7 +161,7 @@ class Number(Operators):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Tokens(Operators):
     """``#place``: the number of tokens in a place."""
 
@@ -169,7 +170,7 @@ class Tokens(Operators):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Unary(Operators):
     """Arithmetic or logical negation."""
 
@@ -179,7 +180,7 @@ class Unary(Operators):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Binary(Operators):
     """An arithmetic, comparison or logical operation on two operands."""
 
@@ -190,7 +191,7 @@ class Binary(Operators):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Conditional(Operators):
     """``if(test, then, otherwise)``; only the branch taken is evaluated."""
 
@@ -201,7 +202,7 @@ class Conditional(Operators):
 
 
 @reject_numbers
-@dataclass(frozen=True, slots=True)
+@immutable(enforced=True)
 class Call(Operators):
     """A call of a built-in function."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import reduce
 from operator import mul
@@ -28,6 +27,7 @@ from spn.core.expr.nodes import (
     walk,
 )
 from spn.core.expr.text import to_text
+from spn.core.immutable import immutable
 from spn.core.net.folding import Aggregate
 
 ZERO = as_node(0)
@@ -40,14 +40,14 @@ class UnsupportedError(Exception):
     """A model or claim cannot be treated symbolically, for the reason in the message."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Symbol(Atom):
     """A parameter without a value."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class Unknown(Atom):
     """A value without a symbolic form. That is harmless if it only sets a delay."""
 

@@ -14,13 +14,14 @@ slower, it has ``worker[1*]`` and ``worker[25*]``. A node either belongs to a cl
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import field, fields, replace
 from typing import TYPE_CHECKING, Any, Self, SupportsIndex, TypeVar
 
 from spn.core.expr.nodes import Atom, BinaryOp, Function, Node, rebuild_expression
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ReplicaClass:
     """The replicas with some ``indices``. In names, the ``label`` takes the place of the index."""
 
@@ -36,7 +37,7 @@ class ReplicaClass:
         return self.label
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Folding:
     """The classes of a folded net.
 
@@ -62,7 +63,7 @@ class Folding:
         return owner.count if owner else 1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Aggregate(Atom):
     """The sum, conjunction, disjunction, minimum or maximum of ``body`` over a class.
 

@@ -11,10 +11,11 @@ an extra place, which holds 2 tokens just after sampling and 1 after any later t
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import Call, Function, Tokens, as_node
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     Arc,
     ArcKind,
@@ -29,7 +30,7 @@ from spn.core.net.model import (
 from spn.core.net.phase_expansion import Expansion, expand, running_clocks
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class GeneralClockNet:
     """An exponential net that represents a net with general transitions.
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 from spn.core.distributions.joint import Column, columns_of
+from spn.core.immutable import immutable
 from spn.core.net.model import Net, Timed, cached_by_net
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class JointDraw:
     """A named row with the columns in use and the transitions that sample them."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import field, fields, replace
 from enum import StrEnum
 from fractions import Fraction
 from functools import wraps
@@ -17,6 +17,7 @@ from typing import Literal, TypeVar
 from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.expr.nodes import ONE, Exact, Node, as_node
+from spn.core.immutable import immutable
 from spn.core.net.folding import Folding, Unfoldable
 from spn.core.source import Span
 
@@ -62,7 +63,7 @@ class Order(StrEnum):
     RANDOM = "random"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Place:
     """A place with its initial token count, and an optional capacity and order of removal."""
 
@@ -74,7 +75,7 @@ class Place:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Link:
     """A shared transmission line; ``capacity`` in bytes/s."""
 
@@ -84,7 +85,7 @@ class Link:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Arc:
     """An arc between ``place`` and the transition that owns the arc.
 
@@ -98,7 +99,7 @@ class Arc:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Transfer:
     """Link usage of a transition whose distribution is a size in bytes."""
 
@@ -109,7 +110,7 @@ class Transfer:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Immediate:
     """A transition that fires in zero time, selected by priority and then by weight."""
 
@@ -123,7 +124,7 @@ class Immediate:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Timed:
     """A transition that fires when one of its clocks expires.
 
@@ -153,7 +154,7 @@ class Timed:
 Transition = Immediate | Timed
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Member:
     """The index of one replica and the names of its nodes."""
 
@@ -163,7 +164,7 @@ class Member:
     transitions: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Replicas:
     """An indexed array of instances, places, links or transitions.
 
@@ -178,7 +179,7 @@ class Replicas:
     shifted: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Instance:
     """A top-level component instance; its nodes, nested or not, are named ``NAME.*``."""
 
@@ -188,7 +189,7 @@ class Instance:
     transitions: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Roles:
     """What the parts of a net mean for training, by full name. An undeclared role is empty.
 
@@ -236,7 +237,7 @@ class Roles:
 ROLES = tuple(role.name for role in fields(Roles) if role.name != "absent")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Net(Unfoldable):
     """An immutable stochastic Petri net, usually created with :class:`NetBuilder`.
 

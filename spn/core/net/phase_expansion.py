@@ -30,7 +30,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from fractions import Fraction
 from typing import TypeVar
 
@@ -49,6 +49,7 @@ from spn.core.expr.nodes import (
     as_node,
     constant,
 )
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
     Arc,
@@ -71,7 +72,7 @@ DirectStarts = Mapping[str, tuple[str, float]]
 EXIT_ROUNDING = 1e-12  # an exit rate below this fraction of the total is rounding error
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Expansion:
     """An exponential net and its relation to the original phase-type net.
 

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core import budget
 from spn.core.errors import SemanticsError, SpnError, make_error
 from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import Atom, Exact, Node, Number, Tokens, constant
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
     Arc,
@@ -36,7 +36,7 @@ from spn.core.source import Span
 NEARLY_FULL = 1e-12  # relative slack at which a link counts as full while rates rise together
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class PlaceArcs:
     """Parallel arcs of one kind, with their combined multiplicity if it is constant."""
 
@@ -45,7 +45,7 @@ class PlaceArcs:
     constant: int | None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class TransitionRules:
     """The arcs of a transition, grouped by kind and place."""
 
@@ -58,7 +58,7 @@ class TransitionRules:
     bounded: bool  # some output place has a finite capacity
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Rules:
     """A net with names resolved to indices, in the order of the net."""
 

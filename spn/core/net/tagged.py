@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, call, equal, places_of, tokens
+from spn.core.immutable import immutable
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Transition
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class TaggedNet:
     """A net that can track one token.
 

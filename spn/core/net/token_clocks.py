@@ -7,9 +7,9 @@ clocks belongs to one token of that place; see docs/theory/semantics.md.
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import dataclass
 
 from spn.core.expr.nodes import ONE, Tokens, constant, places_of
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     FLUSH,
     INFINITE,
@@ -30,7 +30,7 @@ from spn.core.net.model import (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ClockedPlace:
     """A place from which a token can be removed while one of its clocks runs.
 

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from fractions import Fraction
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from spn.core.errors import ModelError
 from spn.core.expr.nodes import LOGICAL, BinaryOp, UnaryOp
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.lang.build import Instantiation
 from spn.lang.compose import arguments_of, kind_of_formal
@@ -51,7 +52,7 @@ class Reference(NamedTuple):
     indices: tuple[tuple[Index, ...], ...]
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Block:
     """The surroundings of a statement.
 

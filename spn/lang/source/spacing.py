@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from spn.core.immutable import immutable
 from spn.lang.syntax.concrete_syntax import Piece
 from spn.lang.syntax.keywords import AFTER_ARCS, CONTEXTUAL, RESERVED
 from spn.lang.syntax.units import is_unit
@@ -46,7 +47,7 @@ _AFTER_KEYWORDS = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Word:
     """A token or comment with the white space before it.
 

@@ -3,32 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from fractions import Fraction
-from typing import TypeVar, dataclass_transform
 
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.nodes import COMPARISONS, LOGICAL, BinaryOp, Exact, UnaryOp
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.core.source import Source, Span
 
-T = TypeVar("T")
 LONG_CHAIN = 32  # operands; a longer sum or product becomes a balanced tree
-
-
-@dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def _node(*, kw_only: bool = False) -> Callable[[type[T]], type[T]]:
-    """Declare a dataclass that is frozen for the type checker only.
-
-    A large model expands to millions of nodes, and freezing triples the cost of creating one.
-    """
-    return dataclass(slots=True, unsafe_hash=True, kw_only=kw_only)
 
 
 # --- expressions ----------------------------------------------------------------------------------
 
 
-@_node()
+@immutable()
 class Name:
     """An identifier, without backquotes.
 
@@ -41,7 +31,7 @@ class Name:
     path: tuple[Step, ...] = ()
 
 
-@_node()
+@immutable()
 class Step:
     """A part of a path: ``w[2]`` and ``idle`` in ``w[2].idle``."""
 
@@ -50,14 +40,14 @@ class Step:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Star:
     """The wildcard index ``*``."""
 
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Value:
     """A constant in base units that expansion substitutes for a name."""
 
@@ -66,7 +56,7 @@ class Value:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Range:
     """``variable in low..high``, both ends included."""
 
@@ -76,7 +66,7 @@ class Range:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Number:
     """A numeric literal without a unit."""
 
@@ -84,7 +74,7 @@ class Number:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Quantity:
     """A number and the unit written right after it."""
 
@@ -93,7 +83,7 @@ class Quantity:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Truth:
     """The literal ``true`` or ``false``."""
 
@@ -101,7 +91,7 @@ class Truth:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Text:
     """A string in double quotes."""
 
@@ -109,7 +99,7 @@ class Text:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Marking:
     """``#place``."""
 
@@ -117,7 +107,7 @@ class Marking:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Unary:
     """``-x`` or ``not x``."""
 
@@ -126,7 +116,7 @@ class Unary:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Binary:
     """An infix operation, such as ``a + b`` or ``a and b``."""
 
@@ -136,7 +126,7 @@ class Binary:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Conditional:
     """``if(test, then, otherwise)``."""
 
@@ -146,7 +136,7 @@ class Conditional:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class ListOf:
     """A list literal, ``[a, b, c]``."""
 
@@ -154,7 +144,7 @@ class ListOf:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Argument:
     """A call argument: ``value``, ``name = value``, ``weight : value`` or ``value | given``."""
 
@@ -165,7 +155,7 @@ class Argument:
     given: Name | None = None
 
 
-@_node()
+@immutable()
 class Call:
     """A function, distribution or measure applied to arguments."""
 
@@ -174,7 +164,7 @@ class Call:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Reduction:
     """``sum(body for i in 1..n, …)``; likewise min, max, all, any."""
 
@@ -184,7 +174,7 @@ class Reduction:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Timed:
     """A transient measure: ``at end`` (``start`` is None) or ``[total] over start..end``."""
 
@@ -195,7 +185,7 @@ class Timed:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class Until:
     """``time until condition``, and in P(…) ``time until condition <= bound``."""
 
@@ -205,7 +195,7 @@ class Until:
     span: Span = field(compare=False, repr=False)
 
 
-@_node()
+@immutable()
 class FromTo:
     """A token delay ``time from t1 to t2``, optionally compared with ``bound``."""
 
@@ -238,7 +228,7 @@ Expr = Written | Reduction | Star | Value
 # --- statements -----------------------------------------------------------------------------------
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Statement:
     """Base class of statements. ``doc`` is the preceding ``///`` comment."""
 
@@ -250,12 +240,12 @@ class Statement:
 Index = tuple[Range | Expr, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class UnitsNone(Statement):
     """``units none``."""
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Param(Statement):
     """A ``param``, or a ``let`` if ``derived``, which the caller cannot override.
 
@@ -273,7 +263,7 @@ class Param(Statement):
     replaces: Param | None = field(default=None, compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Require(Statement):
     """``require condition : "message"``."""
 
@@ -281,14 +271,14 @@ class Require(Statement):
     message: Text
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Traits(Statement):
     """``traits word, word``."""
 
     words: tuple[Name, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Role(Statement):
     """``role name : target, target``."""
 
@@ -296,7 +286,7 @@ class Role(Statement):
     targets: tuple[Name, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Dist(Statement):
     """``dist name = distribution``."""
 
@@ -305,7 +295,7 @@ class Dist(Statement):
     distribution: Expr
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Link(Statement):
     """``link name(capacity = ...)``."""
 
@@ -314,7 +304,7 @@ class Link(Statement):
     arguments: tuple[Argument, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Place:
     """One place of a ``place`` statement."""
 
@@ -326,14 +316,14 @@ class Place:
     span: Span = field(compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Places(Statement):
     """A ``place`` statement, which declares one or more places."""
 
     items: tuple[Place, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class ArcItem:
     """An arc whose multiplicity is the product of ``factors``."""
 
@@ -343,7 +333,7 @@ class ArcItem:
     span: Span = field(compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Clause:
     """``word value``, ``resets names``; ``servers inf`` has no value."""
 
@@ -353,7 +343,7 @@ class Clause:
     span: Span = field(compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Transition(Statement):
     """A transition, immediate if ``distribution`` is None; ``over`` lists its links."""
 
@@ -365,7 +355,7 @@ class Transition(Statement):
     clauses: tuple[Clause, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Measure(Statement):
     """A ``measure`` statement, with an optional display unit."""
 
@@ -375,7 +365,7 @@ class Measure(Statement):
     body: Expr
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Expect(Statement):
     """``expect left op right``, with an optional tolerance and parameter settings."""
 
@@ -387,7 +377,7 @@ class Expect(Statement):
     where: tuple[Setting, ...] = ()
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Setting:
     """``parameter = value`` after ``where``."""
 
@@ -396,7 +386,7 @@ class Setting:
     span: Span = field(compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Property(Statement):
     """A property declaration; ``called`` marks call syntax, as in ``home(...)``."""
 
@@ -407,7 +397,7 @@ class Property(Statement):
     given: Name | None = None  # the transition in ``always condition | t``
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Axis:
     """A sweep axis ``name in low..high``; for a list, ``low`` holds it and ``high`` is None."""
 
@@ -417,14 +407,14 @@ class Axis:
     span: Span = field(compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Sweep(Statement):
     """A ``sweep`` statement over the product of its axes."""
 
     axes: tuple[Axis, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Formal:
     """A component parameter, typed as a ``param`` or as dist, place, link or transition."""
 
@@ -434,7 +424,7 @@ class Formal:
     span: Span = field(compare=False, repr=False)
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Component(Statement):
     """``component name(formals) { body }``."""
 
@@ -443,7 +433,7 @@ class Component(Statement):
     body: tuple[Statement, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Use(Statement):
     """``use library.component name[index](arguments)``."""
 
@@ -454,7 +444,7 @@ class Use(Statement):
     arguments: tuple[Argument, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Import(Statement):
     """``import "file" as name``."""
 
@@ -462,14 +452,14 @@ class Import(Statement):
     name: Name
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Include(Statement):
     """``import "file"``."""
 
     file: Text
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class For(Statement):
     """``for i in low..high { body }``."""
 
@@ -477,7 +467,7 @@ class For(Statement):
     body: tuple[Statement, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class If(Statement):
     """``if test { then } else { otherwise }``, decided by parameter values."""
 
@@ -486,7 +476,7 @@ class If(Statement):
     otherwise: tuple[Statement, ...] = ()
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class Join(Statement):
     """Additional arcs and clauses for a transition that is declared elsewhere."""
 
@@ -496,7 +486,7 @@ class Join(Statement):
     clauses: tuple[Clause, ...]
 
 
-@_node(kw_only=True)
+@immutable(kw_only=True)
 class File:
     """The syntax tree of one model file."""
 

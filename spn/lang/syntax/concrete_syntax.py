@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, is_dataclass
 from typing import Any
 
+from spn.core.immutable import immutable
 from spn.lang.syntax import ast
 
 _PIECE = re.compile(
@@ -25,7 +26,7 @@ _PIECE = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Piece:
     """A token or comment, with the number of line ``breaks`` before it."""
 
@@ -141,7 +142,7 @@ def structure(file: ast.File) -> Block:
     return block
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Reader:
     """Recursive reader whose methods take a token index and return the next unread one."""
 

@@ -8,11 +8,11 @@ messages.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from itertools import islice
 
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
+from spn.core.immutable import immutable
 from spn.core.source import Source, Span
 from spn.lang.syntax.keywords import (
     AFTER_ARCS,
@@ -58,7 +58,7 @@ DISTRIBUTION_WORDS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ErrorContext:
     """An unexpected token, its neighbours in the statement and the expected terminals."""
 

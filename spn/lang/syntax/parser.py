@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from functools import cache, partial
 from hashlib import sha256
@@ -23,6 +23,7 @@ from lark import Token
 
 from spn.core.errors import Diagnostic, ModelError, make_error
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.core.resources import cache_folder, grammar
 from spn.core.source import Source, Span
@@ -273,7 +274,7 @@ def _file_doc(text: str, statements: Sequence[ast.Statement]) -> tuple[str, int]
 Part = Any  # a child of a grammar rule: a token or a node
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Declarator:
     """The name and indices of a declaration."""
 

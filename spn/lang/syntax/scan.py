@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 
+from spn.core.immutable import immutable
 from spn.lang.syntax.keywords import CONTINUED, STATEMENTS
 
 _TOKEN = re.compile(
@@ -20,7 +20,7 @@ _TOKEN = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Tok:
     """A token of kind name, text, number, word, mark, open (unterminated) or end."""
 
@@ -101,7 +101,7 @@ def next_statement(text: str, start: int) -> int | None:
     return closing
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Brace:
     """Offsets of an open brace and of its statement (the ``if``, for an ``else`` block)."""
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum, auto
 from functools import cache, cached_property, partial
 
@@ -23,6 +23,7 @@ from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, walk_all
 from spn.core.expr.typeset import typeset
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.latex import pair_text
 from spn.core.model import Model, Property
 from spn.core.net.model import timed_transitions
@@ -79,7 +80,7 @@ LEGEND = (
 )
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Finding:
     """The text of a cell, with its footnotes or the reason for a missing verdict."""
 
@@ -524,7 +525,7 @@ def _make_attempts(rows: Sequence[_Row]) -> None:
                 row.ask(heading, extent, ATTEMPT_SHARE * left, is_quick=is_quick)
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Guarantees:
     """The cells of each model by heading or property, their footnotes, and the printed form."""
 

@@ -8,11 +8,11 @@ from the source expressions. If no firing gains for any values, the formula is a
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import dataclass
 
 from spn.core import budget
 from spn.core.expr.nodes import ONE, Atom, Binary, BinaryOp, Node, as_node, rebuild_expression, walk
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, collect, expand, simplify
+from spn.core.immutable import immutable
 from spn.core.measure import Throughput
 from spn.core.net.model import INPUT, OUTPUT, Net, Transition
 from spn.lang.formulas import Formulas
@@ -25,7 +25,7 @@ CONSTANT = 1
 MAX_NODES = 40  # of a formula that is still readable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Factor(Atom):
     """A quantity that is never negative, and is not multiplied out, such as ``N - backups``."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from fractions import Fraction
 from itertools import combinations, pairwise, permutations
 
@@ -16,6 +15,7 @@ from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import Binary, BinaryOp, Exact, Number
 from spn.core.expr.symbols import Symbol, UnsupportedError, collect, expand, substitute
 from spn.core.expr.typeset import typeset
+from spn.core.immutable import immutable
 from spn.core.model import Model, Parameter, get_folded
 from spn.core.net.model import count_nodes, timed_transitions
 from spn.core.result import Result
@@ -34,7 +34,7 @@ MAX_PAIRED_WORKERS = 64
 FIRINGS_PER_WORK = 5
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Alternative:
     """A row of a comparison with its model."""
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from itertools import compress
 
 from spn.core.expr.nodes import ONE, constant
+from spn.core.immutable import immutable
 from spn.core.net.model import FLUSH, INFINITE, INPUT, OUTPUT, Net, Timed, transition_index
 from spn.structural.lp import Solution, minimum
 
@@ -22,7 +22,7 @@ TOLERANCE = 1e-6
 Row = dict[int, float]  # by transition; the variables are about one replica
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Limit:
     """An upper bound on a rate.
 

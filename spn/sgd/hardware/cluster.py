@@ -7,7 +7,7 @@ import os
 import re
 import tomllib
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ import numpy as np
 from spn.core.errors import DataError, ModelError, SpnError, hide_location, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import quantity
+from spn.core.immutable import immutable
 from spn.core.model import Parameter
 from spn.core.resources import folder
 from spn.io.loading import Setting, parse
@@ -35,7 +36,7 @@ _FIELDS = ("source", "memory", "contention", "node", "network")
 _LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True, enforced=True)
 class Cluster:
     """Equal nodes and the network between them. None stands for what is unknown.
 

@@ -6,7 +6,7 @@ import json
 import math
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
@@ -14,6 +14,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.immutable import immutable
 
 MAX_REPORT_BYTES = 32 * 2**20
 MAX_DISAGREEMENT = 1.05  # between repetitions of a benchmark
@@ -28,7 +29,7 @@ _IPERF_TOTAL = re.compile(r"\[\s*(SUM|\d+)\].*?([\d.]+) ([KMGT]?)(bits|Bytes)/se
 Origin = Literal["measured", "estimated", "given", "fitted", "assumed"]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Level:
     """One level of a cluster's network: the links within a node, or those between nodes.
 

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 
 from spn.core.errors import DataError, make_error
+from spn.core.immutable import immutable
 
 _ABBREVIATIONS = {"dp": "data", "fsdp": "shard", "tp": "tensor", "pp": "pipeline", "ep": "expert"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Layout:
     """Degrees of parallelism. All but ``expert`` multiply to the number of devices.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from itertools import groupby
 from typing import Any
 
@@ -14,6 +14,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import format_memory, quantity
+from spn.core.immutable import immutable
 from spn.sgd.caveat import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
@@ -46,7 +47,7 @@ RECORDED_SETTINGS = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Recording:
     """What is known about a job besides its trace.
 
@@ -123,7 +124,7 @@ class Recording:
             yield f"{name}: {text} ({note})" if note else f"{name}: {text}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class OperationGraph:
     """The n operations of a server's worker, and its k transfers in each direction.
 
@@ -163,7 +164,7 @@ class OperationGraph:
     by_use: OperationGraph | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False, enforced=True)
 class Profile:
     """What the traces of one training job show.
 

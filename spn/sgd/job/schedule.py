@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import groupby, pairwise
 from typing import Any
 
@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from spn.core.distributions.base import Floats
+from spn.core.immutable import immutable
 from spn.sgd.hardware.network import Level, collective_cost, fit_link, weighted_rate
 from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, Step, Transfer
 from spn.traces.records import Collective, Flags
@@ -33,7 +34,7 @@ _PATTERNS = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Schedule:
     """The m collectives of a cycle of ``period`` steps, observed in n cycles of any workers.
 

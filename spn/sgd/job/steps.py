@@ -11,13 +11,14 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import pairwise
 
 import numpy as np
 from numpy.typing import ArrayLike
 
 from spn.core.distributions.base import Floats
+from spn.core.immutable import immutable
 from spn.recorder import SKIPPED_PASSES
 from spn.traces.classify import GRADIENT
 from spn.traces.intervals import Intervals, clip, covers, length_before, overlap, union, without
@@ -39,7 +40,7 @@ _IN_PLACE_UPDATE = r"^aten::(_foreach_)?(add|sub|addcdiv)_$"
 _BACKWARD = r"^autograd::engine|Backward\d*$|^backward$"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Transfer:
     """A collective or a message, with times in seconds since the start of its step.
 
@@ -63,7 +64,7 @@ class Transfer:
     server: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Step:
     """One optimizer step of one worker, in seconds.
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from spn.core.errors import DataError, make_error
+from spn.core.immutable import immutable
 
 MAX_CONFIG_BYTES = 2**22  # A larger file is a trace.
 LOSS_BYTES = 12  # per logit: its log-probability and two gradients, with 32 bits each
@@ -30,7 +30,7 @@ class Activations(NamedTuple):
     transient: float = 0.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Transformer:
     """The shape of a transformer. A width is the number of values for one token.
 

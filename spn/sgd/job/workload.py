@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
+from spn.core.immutable import immutable
 from spn.sgd.empirical import CONTENTION, SLOW_LINK
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
@@ -27,7 +28,7 @@ MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a b
 Table = dict[str, Sequence[float] | Sequence[str]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Workload:
     """The operations of one pass.
 

@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property, lru_cache, partial
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from spn.core.errors import ModelError, make_error
 from spn.core.expr.nodes import exact
 from spn.core.files import write
 from spn.core.formatting import quantity
+from spn.core.immutable import immutable
 from spn.core.measure import Measure
 from spn.core.model import FileSetting, Model, Parameter, declare_sample_size
 from spn.core.net.model import timed_transitions
@@ -77,7 +78,7 @@ _ALWAYS_MEASURED = frozenset({"workers", "compute", "spread", "step", "update", 
 _LAYER_NAMES = frozenset({"layers", "forward", "backward", "activation", "gradient"})
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
+@immutable(kw_only=True, slots=False, eq=False)
 class Configuration:
     """A model file with parameter values, and tables whose columns are array parameters."""
 

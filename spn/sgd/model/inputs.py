@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 from typing import Any
 
 from spn.core.errors import DataError, ModelError, make_error
+from spn.core.immutable import immutable
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import Cluster, assemble_cluster, parse_quantity, read_cluster
 from spn.sgd.hardware.network import Level, read_benchmark
@@ -27,7 +28,7 @@ JobSources = JobSource | Iterable[JobSource]
 ClusterSource = Cluster | str | os.PathLike[str]
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
+@immutable(kw_only=True, slots=False, eq=False)
 class Inputs:
     """A traced job, if any, with a cluster and given parameter values.
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 
 from spn.core.errors import ModelError, make_error
 from spn.core.formatting import format_memory
+from spn.core.immutable import immutable
 from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, WIDTH_PER_LAYER
 from spn.sgd.job.transformer import Activations
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
@@ -27,7 +28,7 @@ class MemoryVerdict(StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Memory:
     """The bytes on the fullest device by their use, at the two peaks of a step.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.errors import ModelError, RunInterruptedError, make_error
+from spn.core.immutable import immutable
 from spn.core.model import Model, Parameter
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
@@ -54,7 +55,7 @@ ROW = Effort(runs=4, precision=PRECISION)
 TRIAL = Effort(runs=1, precision=3 * PRECISION)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Plan:
     """One way to run a job.
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import field, fields, replace
 from typing import Any
 
 import numpy as np
 
 from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
 from spn.core.errors import ModelError
+from spn.core.immutable import immutable
 from spn.core.model import FileSetting
 from spn.io.loading import Setting
 from spn.lang.parameters import type_problem
@@ -30,7 +31,7 @@ def list_kinds(record: type[Any]) -> dict[str, str]:
     return {f.name: f.metadata["kind"] for f in fields(record) if f.metadata}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Settings:
     """Given parameter values in seconds and bytes. None stands for a value that was not given.
 

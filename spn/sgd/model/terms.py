@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from spn.core.errors import ModelError, make_error
+from spn.core.immutable import immutable
 from spn.core.result import Result
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import parse_parameter
@@ -69,7 +70,7 @@ class Dtype(StrEnum):
         return 4 if self in (Dtype.FP32, Dtype.FLOAT32) else 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Terms:
     """The facts of a run in seconds and bytes. None stands for what is unknown.
 

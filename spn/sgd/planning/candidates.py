@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core.errors import ModelError
+from spn.core.immutable import immutable
 from spn.sgd.empirical import COARSE_LAYERS
 from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
@@ -22,7 +23,7 @@ from spn.sgd.prediction.run import Basis
 MAX_STAGES = 32
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@immutable(kw_only=True, eq=False)
 class Candidate:
     """A plan for one profile on one cluster.
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
 
 from spn.core.formatting import count, format_memory
+from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.result_table import Row
 from spn.core.table import Table
@@ -32,7 +33,7 @@ def get_time_and_cost(row: Row) -> tuple[float, float]:
     return row.measures["duration"].value, float(f"{cost:.9g}")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Goal:
     """The longest run in seconds, and its highest cost."""
 
@@ -95,7 +96,7 @@ def _list_settings(row: Row) -> Iterator[str]:
         yield f"bucket_cap_mb={plan['bucket'] / 2**20:g}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Recommendation(Prediction):
     """The fastest plan found for each cluster and number of workers, and the best of them.
 

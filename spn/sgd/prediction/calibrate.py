@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.family import assign
 from spn.core.errors import DataError, ModelError, make_error
+from spn.core.immutable import immutable
 from spn.core.model import RECORDED_STEPS, FileSetting
 from spn.core.source import Source
 from spn.io.loading import Setting
@@ -69,7 +70,7 @@ _PARAMETERS = {
 }
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@immutable(repr=False, enforced=True)
 class Calibration:
     """Parameters in seconds and bytes, and the fitted distributions ``step`` and ``apply``.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import compress
 
 import numpy as np
@@ -18,6 +18,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
@@ -55,7 +56,7 @@ Values = dict[str, float]
 Scores = Mapping[Prior, float]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Tuning:
     """Inputs with their fitted values, and what remains uncertain about them.
 
@@ -79,7 +80,7 @@ class Tuning:
     extremes: dict[Prior, list[Values]] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Posterior:
     """What the runs have shown.
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
+from spn.core.immutable import immutable
 from spn.core.table import Column, Table
 from spn.sgd.mechanism import ZERO_STAGES, Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
@@ -79,7 +79,7 @@ _SETTINGS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Launch:
     """The values with which to start a plan, and how its `framework` spells each."""
 

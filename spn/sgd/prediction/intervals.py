@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from functools import lru_cache
 
 import numpy as np
 from scipy import special
 
 from spn.core.distributions.base import Floats, largest_supported_group
+from spn.core.immutable import immutable
 from spn.core.result import Result
 from spn.sgd.empirical import (
     CONTENTION_ERROR,
@@ -41,7 +41,7 @@ CONFIDENCE = 0.9
 Z = 1.645
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Outcome:
     """A simulated configuration.
 

@@ -10,7 +10,6 @@ import zlib
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import timedelta
 from itertools import filterfalse
 from pathlib import Path
@@ -20,6 +19,7 @@ import numpy as np
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
@@ -66,7 +66,7 @@ _HELP = "write 8=910ms, 8=35samples/s or 8=72000tokens/s, summed over all 8 work
 Row = dict[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Run:
     """A measured throughput in worker steps per second, and what was run."""
 

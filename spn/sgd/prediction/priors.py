@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Literal
 
 from scipy.special import expit, logit
 
 from spn.core.errors import ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH, RATE
+from spn.core.immutable import immutable
 from spn.core.model import Parameter
 from spn.sgd import empirical
 from spn.sgd.job.workload import find_contention
@@ -28,7 +29,7 @@ MAX_SCORE = 6.0
 UNKNOWN = 3.0  # deviation of the logarithm of a value that only the runs can give
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Prior:
     """An uncertain parameter, as a function of a standard normal *score*.
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
+from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.sgd.hardware.cluster import assemble_cluster
 from spn.sgd.job.profile import Profile
@@ -26,7 +27,7 @@ _INSTANT = 1e15  # bytes/s
 _NETWORK = ("bandwidth", "delay", "per_node", "local_bandwidth", "local_delay")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Replay:
     """The traced configuration as measured and as simulated. Times are seconds per step.
 
@@ -113,7 +114,7 @@ class Replay:
         return f"{text} The intervals allow for as much."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Count:
     """The samples per second of a recorded job, as counted and as modelled, outside pauses.
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from typing import Any, Literal, Self, get_args
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, TIME, Dimension
 from spn.core.formatting import count, format_memory, number, quantity
+from spn.core.immutable import immutable
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
 from spn.core.table import Align, Column, Table
@@ -29,7 +30,7 @@ _CHANGE_TITLES = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Assumption:
     """An input of a prediction, with its value in base units and as text.
 
@@ -52,7 +53,7 @@ class Assumption:
         return f"{self.text} ({', '.join(self.mechanisms)})" if self.mechanisms else self.text
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Breakdown:
     """Step time of one configuration in seconds: its percentiles, and the parts of its mean."""
 
@@ -72,7 +73,7 @@ class Breakdown:
         return f"A step of {setup}: {parts}. Bottleneck: {bottleneck}."
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Change:
     """A possible change, its relative gain in throughput, and its drawback.
 
@@ -87,7 +88,7 @@ class Change:
     setting: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Prediction(ResultTable):
     """Predicted throughput by mechanism and number of workers.
 

@@ -6,7 +6,7 @@ import inspect
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from itertools import product, starmap
 from typing import TYPE_CHECKING, Any, Literal
@@ -17,6 +17,7 @@ from spn.core import budget
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count, format_memory
+from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
@@ -209,7 +210,7 @@ def _predict_memory(
     )
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class Basis:
     """What predictions rest on: the fitted inputs, and the measurements that check them."""
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core.errors import ModelError
 from spn.core.formatting import count, format_memory
+from spn.core.immutable import immutable
 from spn.core.result import Estimate, Result
 from spn.core.result_table import Row
 from spn.core.table import Table
@@ -33,7 +34,7 @@ NO_STEP_TIME = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class MemoryPrediction(Prediction):
     """A prediction for a job without a step time, whose only measures are those of memory."""
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial, reduce
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
@@ -19,6 +19,7 @@ from operator import and_, or_
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.core.immutable import immutable
 from spn.sgd.job.profile import OperationGraph
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES
 from spn.sgd.job.steps import NS, Step
@@ -30,7 +31,7 @@ MIN_SHARE = 0.05  # of the computation, for a thread to count
 Signature = tuple[int, int]  # bit sets of the pulls before an operation and the pushes after it
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Dependencies:
     """The operations of one step by name, in topological order, and the bytes of its transfers."""
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any
 
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.immutable import immutable
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
 from spn.sgd.job.steps import POINT_TO_POINT, Step, Transfer
@@ -31,7 +32,7 @@ _DESCRIPTIONS = {
 _DEEP_EP = re.compile(r"internode::notify_dispatch<\w+, (\d+)>")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Groups:
     """What is known of a job's layout.
 

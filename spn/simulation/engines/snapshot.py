@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import deepcopy
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.distributions.random import Random, Source
+from spn.core.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class Snapshot:
     """An independent copy of the state of a trajectory, including its random generator.
 

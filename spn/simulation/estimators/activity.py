@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.immutable import immutable
 from spn.core.net.model import Net, initial_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.intervals import regroup
@@ -15,7 +14,7 @@ SPACING = 1.25  # ratio of the lengths of the run at two consecutive stored obse
 STORED = 12  # observations; the oldest is then at about a tenth of the run
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Activity:
     """The activity of one long run after its warm-up.
 

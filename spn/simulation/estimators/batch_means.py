@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Protocol
 
 import numpy as np
@@ -23,6 +23,7 @@ import numpy as np
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
+from spn.core.immutable import immutable
 from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
@@ -73,7 +74,7 @@ CONSTANT = 1e-12  # relative difference attributed to rounding
 DISAGREE = 1e-6  # significance level for different means of the runs
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ClassEstimate:
     """A recurrent class with its probability, one of its markings and its averages.
 
@@ -87,7 +88,7 @@ class ClassEstimate:
     averages: Floats
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Sample:
     """Observations for :mod:`spn.simulation.estimators.intervals`.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from itertools import pairwise
 from typing import Any
 
@@ -14,6 +14,7 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number, Operators, exact
 from spn.core.expr.text import to_text
 from spn.core.formatting import number
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Measure
 from spn.core.model import Model, validate_model
 from spn.core.result_table import ResultTable, split_result
@@ -132,7 +133,7 @@ def _parse_expression(model: Model, of: str | Operators) -> tuple[Average, str]:
 # --- bins -----------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Range:
     low: float
     high: float

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.expr.nodes import ONE, Atom, Binary, BinaryOp, Node, walk
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Ratio,
     Reward,
@@ -40,7 +41,7 @@ UNLIKE = 4.0  # standard errors between a warm-up and the rest
 Function = Callable[[Floats], float]  # of the averages of the rewards
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class VarianceComponent:
     """The contribution of one independent source to the variance of an estimate.
 
@@ -54,7 +55,7 @@ class VarianceComponent:
     third: float = 0.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Interval:
     """A Student-t confidence interval from ``samples`` rows.
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net
@@ -52,7 +53,7 @@ class NoClassReachedError(NotErgodicError):
     """Timing keeps a run out of all closed classes."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ClassMixture:
     """A sample that weights the recurrent classes by their probabilities.
 

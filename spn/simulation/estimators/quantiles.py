@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
@@ -31,6 +31,7 @@ from spn.core.expr.nodes import (
     Tokens,
     Unary,
 )
+from spn.core.immutable import immutable
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
 from spn.simulation.options import SimulationOptions
@@ -44,7 +45,7 @@ INTEGER_OPS = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class QuantileInterval(Interval):
     """An interval from ``low`` to ``high``; ``half_width`` is its longer side.
 
@@ -183,7 +184,7 @@ def is_integer_valued(node: Node) -> bool:
     return False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Support:
     """The values of an expression: all of them if ``complete``, else those observed.
 
@@ -255,7 +256,7 @@ def _thin(values: Sequence[float]) -> list[float]:
     ]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class LevelCrossing:
     """Where a confidence band crosses a level.
 

@@ -7,13 +7,13 @@ bounded delays compete on a cycle outside the closed classes, a timed run may st
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
+from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, cached_by_net, initial_marking
 from spn.core.net.semantics import Rules
@@ -25,7 +25,7 @@ BUDGET = 20_000  # markings times transitions
 MIN_MARKINGS = 10  # A budget for fewer would be lost on any net with that many transitions.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ClosedClass:
     """A set of markings that cannot be left. It is ``absorbing`` if nothing fires in it."""
 
@@ -33,7 +33,7 @@ class ClosedClass:
     absorbing: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class MarkingGraph:
     """All reachable markings, including vanishing ones, with their successors."""
 

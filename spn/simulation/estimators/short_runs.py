@@ -14,8 +14,9 @@ that forgets its initial marking slowly can therefore be off by a few percent.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from spn.core.immutable import immutable
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimates
@@ -27,7 +28,7 @@ WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
 ENOUGH = 0.99  # of the events that are asked for; their number is itself an estimate
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class ShortRuns:
     """A value for the option ``until`` of a simulation that asks for short runs.
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from functools import cache, cached_property, partial
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, balanced_tree, exact
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -55,7 +56,7 @@ FEW_CUTS = 8
 MAX_DENOMINATOR = 10**9  # of coefficients, so that their integer multiples stay exact
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Cuts:
     """Cut points and the functions that estimate the distribution function at each."""
 

@@ -23,6 +23,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.distributions.random import Words
 from spn.core.distributions.uniform import Uniform
 from spn.core.expr.nodes import constant
+from spn.core.immutable import immutable
 from spn.core.net.model import Timed, Transition
 from spn.simulation.common_random_numbers import Key, choice_words
 from spn.simulation.estimators.convergence.facts import INDICES
@@ -71,7 +72,7 @@ class Streams:
         return [np.flatnonzero(chosen == k) for k in range(len(probabilities))]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Delay:
     """The seconds ``shift + scale * X`` of a transition, where X has the `distribution`."""
 

@@ -7,13 +7,13 @@ For a firing, the condition is that the transition is enabled.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Call, Function, Node, Operators, Unary, UnaryOp, walk
 from spn.core.expr.text import to_text
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -31,7 +31,7 @@ from spn.core.net.model import Net, initial_marking
 from spn.simulation.estimators.transient import mean_of
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Importance:
     """An expression that grows towards the rare event, and a description of its origin.
 

@@ -16,10 +16,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.splitting.path import Path, SavedState
@@ -41,7 +41,7 @@ TRIAL_FIRINGS = 2_000_000
 FIRST = 2**41  # first random stream of the pilot, far from those of the estimates
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Excursion:
     """The highest importance of an excursion, and whether it hit the rare event."""
 

@@ -15,11 +15,11 @@ M. J. J. Garvels, The Splitting Method in Rare Event Simulation, thesis, Twente,
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.immutable import immutable
 from spn.core.net.model import Marking
 from spn.kernels import Splitter, Status
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
@@ -34,7 +34,7 @@ ROOT_SUMS = np.dtype(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Levels:
     """Increasing thresholds and the splitting factor at each."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from numbers import Real
 from typing import Any, ClassVar
 
@@ -13,6 +13,7 @@ import numpy as np
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.measure import (
     Delay,
@@ -55,7 +56,7 @@ HEAVY = 0.25  # share of an estimate that one root may carry
 MOSTLY = 0.5
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class _RunKind:
     """What the measures of one run share: the horizon and any first-passage condition.
 
@@ -169,7 +170,7 @@ def splitting(  # noqa: PLR0913 (one keyword for each option)
     return results[0] if len(parts) == 1 else _merge_with_levels(model, results)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Request:
     importance: Importance | None
     thresholds: tuple[float, ...] | None

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import chain
 
 import numpy as np
 
 from spn.core.errors import LimitExceededError, SpnError
 from spn.core.expr.nodes import Atom, Binary, BinaryOp, Node, Unary, UnaryOp, walk
+from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward, ratio
 from spn.core.net.model import Marking, Net
 from spn.core.net.phase_expansion import Expansion, expand, skeleton
@@ -36,7 +37,7 @@ MAX_RETRY_STATES = 20_000  # for reproducing an error in the unlumped net
 MAX_COUNTED_STATES = 20_000  # largest lumped chain whose unlumped states are counted
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Explored:
     """A CTMC with its rewards.
 

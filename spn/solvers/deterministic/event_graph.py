@@ -14,7 +14,6 @@ Source: F. Baccelli, G. Cohen, G. J. Olsder and J.-P. Quadrat, Synchronization a
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from fractions import Fraction
 from graphlib import TopologicalSorter
 from itertools import islice
@@ -23,6 +22,7 @@ import numpy as np
 
 from spn.core.errors import MAX_REASONS, Diagnostic
 from spn.core.expr.nodes import ONE, Number, constant, exact
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
     INPUT,
@@ -40,7 +40,7 @@ from spn.statespace.components import members, strong_components
 from spn.structural.marked_graph import precedence_graph
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class CycleTimes:
     """The long-run behaviour of each transition, by index.
 

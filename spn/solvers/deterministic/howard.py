@@ -14,12 +14,12 @@ Syst. 9 (2004) 385, doi:10.1145/1027084.1027085.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from math import lcm
 from typing import NamedTuple
 
 from spn.core import budget
+from spn.core.immutable import immutable
 
 
 class Edge(NamedTuple):
@@ -35,7 +35,7 @@ class Edge(NamedTuple):
 NONE = Edge(-1, -1, Fraction(0), 0)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Cycle:
     """A cycle of largest ratio, as its edges in order."""
 

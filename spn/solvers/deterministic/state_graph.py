@@ -8,13 +8,14 @@ and otherwise in double precision.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.errors import LimitExceededError, SpnError, make_error
+from spn.core.immutable import immutable
 from spn.core.net.model import Net
 from spn.solvers.deterministic.steps import (
     ONE,
@@ -37,7 +38,7 @@ MAX_WORK = 100_000  # products of an elimination in rational numbers
 Weight = Fraction | float
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Graph:
     """Timed states in breadth-first order.
 
@@ -146,7 +147,7 @@ def _growth(
     return Growth(more=more)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Class:
     """A closed class, with its absorption probability and relative visit frequencies."""
 

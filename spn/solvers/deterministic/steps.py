@@ -11,12 +11,12 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from typing import NamedTuple
 
 from spn.core import budget
 from spn.core.expr.nodes import Exact, exact
+from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking
 from spn.solvers.deterministic.sharing import link_rates
@@ -56,7 +56,7 @@ class State(NamedTuple):
     resets: frozenset[int] = frozenset()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Branch:
     """A successor state, its probability, and the transition fired, if any."""
 
@@ -65,7 +65,7 @@ class Branch:
     fired: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Step:
     """The holding time of a state (None if absorbing), its branches, and link rates `used`."""
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.solvers.deterministic.state_graph import Graph, Weight, stationary_visits
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
 
@@ -20,7 +20,7 @@ class TooManyVisitsError(Exception):
     """The requested time is too many steps away. The argument is the time reached."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Visit:
     """An entry into `state` at `time`, with its probability."""
 
@@ -95,7 +95,7 @@ def accumulated_reward(
     return total
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class PassageTime:
     """A discrete distribution: ascending (time, probability) pairs and the mass left out."""
 

@@ -9,10 +9,10 @@ then confirms the growth. Compare R. M. Karp and R. E. Miller, J. Comput. Syst. 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 from spn.core import budget
 from spn.core.expr.nodes import places_of
+from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import ArcKind, Marking, Net
@@ -21,7 +21,7 @@ from spn.solvers.deterministic.steps import TANGIBLE, State, Steps
 SATURATED = 10**9  # more tokens than any run removes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Growth:
     """The mean growth rate of each place, in tokens per second."""
 

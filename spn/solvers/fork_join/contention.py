@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
@@ -23,6 +23,7 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.linear import linear_form
+from spn.core.immutable import immutable
 from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.net.model import INFINITE, Timed
 from spn.solvers.fork_join.lattice import Time
@@ -35,7 +36,7 @@ MAX_TOKENS = 150  # at the last station
 MAX_MINORITY = 64  # tokens on the less used of two routes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Station:
     """A shared link, or the servers of a transition."""
 
@@ -53,7 +54,7 @@ class Station:
         return work * max(tokens / self.capacity, 1 / self.token_rate)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Step:
     """Part of a stage of a branch: a delay in seconds, or work to be done at ``station``."""
 
@@ -62,7 +63,7 @@ class _Step:
     station: Station | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class _Route:
     """Branches (by index) with identical steps, and their total number of tokens."""
 
@@ -86,7 +87,7 @@ class _Route:
         return math.fsum(step.distribution.mean() for step in self.steps[self.visits[-1] + 1 :])
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Contention:
     """A phase with stations. ``station`` is the one at which tokens queue, if there is any."""
 

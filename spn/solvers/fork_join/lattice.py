@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import cache, lru_cache
 from itertools import pairwise
@@ -23,6 +22,7 @@ from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
+from spn.core.immutable import immutable
 
 # binary logarithms of the numbers of points
 FIRST = 13
@@ -37,7 +37,7 @@ NODES, WEIGHTS = np.polynomial.legendre.leggauss(4)
 LEVELS = np.concatenate([[0.0], 1 / (1 + np.exp(-np.linspace(-30, 30, 241))), [1.0]])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Sum:
     """The sum of a constant `shift` and independent `parts`."""
 
@@ -45,7 +45,7 @@ class Sum:
     shift: Exact = Fraction(0)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Largest:
     """The maximum of independent times, given as (time, count) pairs."""
 

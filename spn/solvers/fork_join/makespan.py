@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.distributions.order_statistics import integrate
+from spn.core.immutable import immutable
 
 Cdf = Callable[[Floats], Floats]
 NEGLIGIBLE = 1e-18  # smaller probabilities are dropped
@@ -30,7 +30,7 @@ LATE = 1e-4  # expected number of arrivals beyond the range of integration
 ROUNDING = 1e-13  # rounding error of a probability
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Arrivals:
     """One or two classes of tokens, each with an arrival CDF and a count.
 

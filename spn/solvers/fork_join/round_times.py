@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
@@ -17,12 +16,13 @@ from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import Exact, constant
+from spn.core.immutable import immutable
 from spn.core.net.model import Net, Timed
 from spn.solvers.fork_join.lattice import Largest, Sum, Time, mean_of_largest_time
 from spn.solvers.fork_join.rounds import BEGINNING, Join, Path, Phase
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Timing:
     """Mean times of one phase.
 

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import constant
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     ArcKind,
     Immediate,
@@ -38,7 +38,7 @@ BEGINNING = -1  # stands for the start of the phase, in place of a join index
 Tokens = Mapping[str, int]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Stage:
     """One transition on a branch; ``timed`` is None if it is immediate."""
 
@@ -47,7 +47,7 @@ class Stage:
     timed: Timed | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Branch:
     """Tokens from the join ``origin`` that pass through ``stages`` and wait in ``end``."""
 
@@ -57,7 +57,7 @@ class Branch:
     origin: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Through:
     """A path through ``join``, followed by the parallel paths ``onto``."""
 
@@ -68,7 +68,7 @@ class Through:
 Path = int | Through  # a branch, of any number of tokens, or a path through a join
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Join:
     """A transition that fires once per phase, when all its ``branches`` have arrived.
 
@@ -83,7 +83,7 @@ class Join:
     paths: tuple[Path, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Phase:
     """The branches and joins of a phase; the last join consumes the marking ``waiting``."""
 

@@ -18,6 +18,7 @@ from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.measure import (
     FiringRate,
     LinkRate,
@@ -151,7 +152,7 @@ def _check_measure(
 # --- means of a round
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Round:
     """Totals per cycle: duration, token-seconds, firings, clock-seconds and bytes sent."""
 

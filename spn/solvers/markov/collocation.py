@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import cache
 
 import numpy as np
 from numpy.polynomial import legendre
 
+from spn.core.immutable import immutable
 from spn.statespace.space import Floats
 
 FINER = 6  # extra points of the fine rule
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Rule:
     """A collocation rule with m points.
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 from numpy.typing import NDArray
 
 from spn import kernels
+from spn.core.immutable import immutable
 from spn.statespace.space import Floats, Ints, Rates
 
 Int32s = NDArray[np.int32]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class JumpChain:
     """The transposed jump matrix T of a chain without absorbing states.
 
@@ -40,7 +39,7 @@ class JumpChain:
         return self.starts, self.sources, self.values
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Solution:
     """A stationary distribution, its estimated L1 error (inf on failure) and the work done."""
 

@@ -12,12 +12,12 @@ error amplification. The reported error is the largest ratio times the final res
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
 from spn.solvers.markov.sor import symmetric_sweeps
 from spn.statespace.space import Floats, Ints
@@ -35,7 +35,7 @@ RELAXATION = 0.9
 FLOOR = 3e-16  # relative residual that rounding allows
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class System:
     """A = I - T with its incomplete factors."""
 

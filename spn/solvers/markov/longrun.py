@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
     QUICK,
@@ -22,7 +23,7 @@ from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ClosedClass:
     """A recurrent class: sorted states, absorption probability and stationary solution."""
 
@@ -31,7 +32,7 @@ class ClosedClass:
     solution: Stationary
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class LongRun:
     """The long-run fraction of time `pi` in each state.
 

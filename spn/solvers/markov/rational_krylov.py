@@ -12,12 +12,12 @@ Sources: van den Eshof and Hochbruck, SIAM J. Sci. Comput. 27 (2006) 1438; Moret
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.solvers.markov.reduction import EliminationPlan, plan_affordable_elimination
 from spn.statespace.space import Floats, Ints, Rates
 
@@ -35,7 +35,7 @@ class KrylovError(Exception):
     """The chain is too large to factorise, or the method did not converge."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class KrylovStep:
     """The final distribution, the time spent in each state, and the estimated L1 error."""
 

@@ -7,13 +7,13 @@ counted first.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 MAX_FILL = 1.5e8  # stored entries, 24 bytes each
@@ -21,7 +21,7 @@ TRIAL_DIVISORS = (64, 16, 4, 2)  # The first n / 64 states are planned first, an
 MIN_TRIAL = 1_000  # states
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class EliminationPlan:
     """A symbolic factorisation.
 

@@ -10,13 +10,14 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.errors import LimitExceededError, make_error
+from spn.core.immutable import immutable
 from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import solve_lu
@@ -59,7 +60,7 @@ RELATIVE = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Stationary:
     """A stationary distribution and its accuracy.
 
@@ -89,7 +90,7 @@ class Stationary:
     tried: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Step:
     """A method to try: its name, the reason for it, the call, and the work that it may spend."""
 

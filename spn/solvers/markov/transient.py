@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
@@ -24,6 +23,7 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import Int32s
 from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
 from spn.solvers.markov.reduction import EliminationPlan
@@ -57,7 +57,7 @@ class StiffnessError(Exception):
         self.steps = steps
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class TransientSolution:
     """The transient solution at several times.
 

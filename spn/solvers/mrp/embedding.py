@@ -14,13 +14,13 @@ import math
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.errors import LimitExceededError, SpnError, make_error
+from spn.core.immutable import immutable
 from spn.solvers.markov.direct import SUPERLU_SPEEDUP, flow_matrix, is_singular
 from spn.solvers.markov.jumps import build_jump_chain
 from spn.solvers.markov.krylov import build_system, refine_with_fallback
@@ -47,7 +47,7 @@ FLOOR = 1e-15
 Apply = Callable[[Floats], Floats]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class EmbeddedSolution:
     """Sojourn times, expiries and subsequent entries, each of shape (n,).
 

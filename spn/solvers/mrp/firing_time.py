@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 
 import numpy as np
@@ -12,13 +12,14 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.triangular import Triangular
 from spn.core.expr.nodes import exact
+from spn.core.immutable import immutable
 from spn.solvers.state_classes.race import Runner
 from spn.statespace.space import Floats
 
 HALVINGS = 50  # of panels towards a place where a density is unbounded, or its derivatives are
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class FiringTime:
     """The distribution of the time until a clock expires, unless it is preempted.
 

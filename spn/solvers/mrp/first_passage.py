@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.solvers.markov.passage import ALMOST_ONE
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import TAIL, UNDERFLOW
@@ -16,7 +17,7 @@ from spn.solvers.mrp.steady_state import SteadyState, solve_steady_state
 from spn.statespace.space import Bools
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class MeanPassage:
     """The hitting probability, the mean time (infinite unless certain) and the last solution."""
 

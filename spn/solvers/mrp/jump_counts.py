@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import lru_cache
 
 import numpy as np
@@ -27,6 +26,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.triangular import Triangular
+from spn.core.immutable import immutable
 from spn.solvers.markov.transient import poisson
 from spn.statespace.space import Floats
 
@@ -42,7 +42,7 @@ MEANS = 8.0
 MIN_COUNTS = 32.0  # jumps before which a distribution is not cut off
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class JumpCounts:
     """A truncated distribution of the jump count N.
 

@@ -7,11 +7,10 @@ decays faster than e^(-r w).
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 
 from spn.core.errors import LimitExceededError, make_error
+from spn.core.immutable import immutable
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.statespace.components import closed, members, strong_components
@@ -31,7 +30,7 @@ class InfiniteMeanError(ValueError):
         self.rate = rate
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class _Idle:
     """Sojourn times (idle, idle) and restart probabilities (idle, running) between attempts."""
 

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.statespace.space import Floats
 
 TERMS = 24  # of an exponential series at arguments up to 1
@@ -31,7 +31,7 @@ Rule = Callable[[float, float, int], tuple[Floats, Floats]]
 """Maps (growth, rate, level) to nodes and weights; see :mod:`spn.solvers.mrp.quadrature`."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class WorkAverage:
     """Completion probabilities `done` and expected work `spent`, both (start, state).
 

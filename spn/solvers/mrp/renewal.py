@@ -18,7 +18,7 @@ in them is counted.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from itertools import pairwise
 
@@ -28,6 +28,7 @@ from spn import kernels
 from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
+from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import Int32s
 from spn.solvers.mrp.jump_counts import JumpCounts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
@@ -49,7 +50,7 @@ MAX_FROZEN = 3_000  # states of one dense elimination
 MAX_ENTRIES = 50_000_000  # stored entries after eliminating frozen states
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Clock:
     """The work of a general transition: `scale` times a sample of `distribution`.
 

@@ -17,6 +17,7 @@ import numpy as np
 from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
 from spn.core.expr.nodes import Node, constant, exact
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -172,7 +173,7 @@ def _reason(model: Model) -> str:
     return f"{clocks} at a time ({listing}): Markov regenerative process"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class _Analysis:
     """An explored process and its steady state, if computed."""
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TypedDict
 
 import numpy as np
 
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
+from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
 from spn.core.net import semantics
 from spn.core.net.general_clock import GeneralClockNet
@@ -28,7 +28,7 @@ from spn.statespace.vanishing import Passages, passages
 NO_CLOCK = -1
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Triplets:
     """A sparse matrix in coordinate form, sorted by row. Duplicate entries add up."""
 
@@ -59,7 +59,7 @@ class Triplets:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Regenerative:
     """A Markov regenerative process with n states.
 

@@ -11,11 +11,12 @@ Saad, SIAM J. Sci. Comput. 14 (1993) 461, doi:10.1137/0914028).
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import TAIL, UNDERFLOW
@@ -29,7 +30,7 @@ MAX_WORK = 3e8  # multiplications allowed for forming the embedded chain
 MAX_ENTRIES = 2e7  # and its entries
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class RegenerativeClass:
     """A recurrent class with its absorption probability.
 
@@ -42,7 +43,7 @@ class RegenerativeClass:
     expiries: Floats
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class SteadyState:
     """Long-run probabilities and expiry rates of all states, mixed over the classes.
 

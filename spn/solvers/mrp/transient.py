@@ -34,6 +34,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import exact
+from spn.core.immutable import immutable
 from spn.solvers.markov.collocation import Rule, rule
 from spn.solvers.markov.transient import (
     MANY_STEPS,
@@ -71,7 +72,7 @@ SCHEDULE_WORK = 10 * budget.WORK_PER_SECOND  # about the cost of a simulation
 PERIOD_WORK = 200  # of the interpreter, for each period of a schedule
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Snapshot:
     """The solution at one time. All arrays have shape (n,).
 
@@ -86,7 +87,7 @@ class Snapshot:
     counted: Floats
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Snapshots:
     """A fine and a coarse solution, and their largest difference as the error.
 

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
 from spn.core import budget
+from spn.core.immutable import immutable
 
 Floats = NDArray[np.float64]
 BLOCK = 512  # entries convolved between checks of the time limit
@@ -25,7 +25,7 @@ MIN_SCALE = 1e-150  # of a result, relative to the largest terms
 MAX_WORK = 2e10  # multiplications of the convolutions
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Queue:
     """A station with a service demand per chain and load-dependent rates.
 

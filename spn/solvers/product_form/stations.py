@@ -29,6 +29,7 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic
 from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import Node, Number, constant, places_of
+from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
     ArcKind,
@@ -47,7 +48,7 @@ CODE = "E0655"
 MAX_TOKENS = 100_000
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Hop:
     """A routing step; the probabilities of the hops from one place sum to 1."""
 
@@ -57,7 +58,7 @@ class Hop:
     probability: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Chain:
     """A closed routing chain with a population of ``tokens``."""
 
@@ -66,7 +67,7 @@ class Chain:
     hops: tuple[Hop, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Station:
     """A queueing station or link; ``service_rates[n - 1]`` is its service rate with n tokens."""
 
@@ -75,7 +76,7 @@ class Station:
     link: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Stage:
     """The mean ``work`` of a visit to a station, or a delay in seconds if it is None."""
 
@@ -85,7 +86,7 @@ class Stage:
     work: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Network:
     """A closed queueing network, with one stage per timed place and one per latency."""
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
+from spn.core.immutable import immutable
 
 # Breakpoints of the exponential survival function, in multiples of its mean.
 RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])
@@ -23,7 +23,7 @@ TINY = 1e-300  # stands for a positive probability that underflows
 TIE = 1e-15  # relative difference below which two atoms coincide
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Runner:
     """A competitor whose time is `factor` times a sample of `distribution`."""
 
@@ -71,7 +71,7 @@ class Runner:
         return [leaf for leaf in leaves(self.distribution) if leaf.distribution.atoms() is None]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Race:
     """General clocks whose ties are decided by priority, and exponential clocks of total `rate`."""
 

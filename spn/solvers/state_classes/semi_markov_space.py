@@ -8,13 +8,14 @@ Introduction to Stochastic Processes, 1975, ch. 10).
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.expr.nodes import as_node, constant
+from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.model import Net, Timed, timed_transitions, transition_index
@@ -29,7 +30,7 @@ from spn.statespace.vanishing import passages
 CODE = "E0683"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class SemiMarkov:
     """The equivalent CTMC, the race of each state, and the quadrature error."""
 

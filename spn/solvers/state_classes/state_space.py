@@ -19,6 +19,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, NotApplicableError, SemanticsError, make_error
+from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
 from spn.core.net import semantics
 from spn.core.net.model import Memory, Net, Timed, transition_index
@@ -93,7 +94,7 @@ class AgeClass:
         return [i for i, c in enumerate(self.clocks) if not c.suspended and c.owner in self.ageing]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class AgeClasses:
     """The state classes of a net with n tangible markings.
 

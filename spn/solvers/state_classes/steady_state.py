@@ -11,13 +11,13 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import chain, pairwise
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
+from spn.core.immutable import immutable
 from spn.solvers.markov.collocation import Rule
 from spn.solvers.mrp.firing_time import FiringTime
 from spn.solvers.state_classes.state_space import (
@@ -46,7 +46,7 @@ AGE_TOLERANCE = 1e-11
 MAX_EPOCHS = 32  # in a panel, whose last Gauss point lies up to 2 % before its end
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class ClassSolution:
     """A recurrent class: its probability, distribution and expiry rates (transitions, n)."""
 
@@ -55,7 +55,7 @@ class ClassSolution:
     expiries: Floats
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class SteadyState:
     """The recurrent ``classes``; the number of ``points`` of the finite chain; its ``residual``."""
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 
 from spn.core import budget
@@ -35,6 +35,7 @@ from spn.core.expr.nodes import (
     map_expression,
     rebuild_expression,
 )
+from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, LinkRate, Reward, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import (
@@ -67,7 +68,7 @@ class NotFoldableError(Exception):
     """The replicas interact in a way that counters cannot express."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Folded:
     """A net in which counters replace one group of replicas.
 
@@ -93,7 +94,7 @@ def fold_replicas(
     return Folder(net, group, len(group.parts), late).result(rewards)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Move:
     """The enabling degree of a transition in a local state, and the successor state.
 

@@ -7,7 +7,7 @@ interned keys that ignore the order of commutative operands.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from spn.core.expr.nodes import (
     Atom,
@@ -22,6 +22,7 @@ from spn.core.expr.nodes import (
     Unary,
     walk,
 )
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Average,
     Delay,
@@ -45,7 +46,7 @@ _PARTIAL = {BinaryOp.DIV, BinaryOp.IDIV, BinaryOp.MOD, BinaryOp.POW}
 _PARTIAL_FUNCTIONS = {Function.SQRT, Function.LN}
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@immutable(eq=False)
 class Tree:
     """A tree labelled ``head``, or a leaf with a ``name``; children may be unordered."""
 
@@ -55,7 +56,7 @@ class Tree:
     name: Name | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Fact:
     """One attribute of the node ``subject`` (None for a measure), described by ``what``."""
 

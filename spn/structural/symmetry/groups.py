@@ -12,9 +12,10 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.core.measure import Measure
 from spn.core.net.model import Member, Net
 from spn.core.source import Span, position
@@ -23,7 +24,7 @@ from spn.structural.symmetry.facts import Fact, Keys, Name, facts, leaves
 MAX_REASONS = 3  # reasons given for one family
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Part:
     """The nodes of one replica, in an order common to its family."""
 
@@ -42,7 +43,7 @@ class Part:
             yield from ((kind, n) for n in names)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Group:
     """Replicas symmetric under all permutations, or under rotations by ``step`` if not 0."""
 
@@ -51,7 +52,7 @@ class Group:
     step: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Broken:
     """The reason why some members differ from the rest of their family."""
 
@@ -61,7 +62,7 @@ class Broken:
     span: Span | None = field(compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Symmetry:
     """The verified symmetry groups and the causes of broken symmetries."""
 

@@ -6,9 +6,10 @@ import math
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core import budget
+from spn.core.immutable import immutable
 from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.net.model import Immediate, Marking, Net, Timed, place_index
 from spn.core.net.phase_expansion import Expansion, running_clocks
@@ -17,7 +18,7 @@ from spn.structural.symmetry.groups import Group, Part, invariant
 from spn.structural.symmetry.orbits import Ints, canonical
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Step:
     """A group and the result of folding it."""
 
@@ -25,7 +26,7 @@ class Step:
     folded: Folded
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Reduction:
     """A reduced exponential net and its relation to the original.
 

@@ -7,15 +7,14 @@ represented by its mean, which preserves the sample mean.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.core.immutable import immutable
 from spn.traces.fitting.arrays import Ints
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Groups:
     """Representative ``values`` and the number of observations in each bin."""
 

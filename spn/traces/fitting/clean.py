@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -12,6 +11,7 @@ import numpy as np
 from spn.core.distributions.base import Floats, to_floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.independence import Independence
 from spn.traces.steps import WARMUP_RATIO, count_warmup
@@ -28,7 +28,7 @@ LARGEST = 1e100
 ZEROS = ("mass", "drop", "error")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Sample:
     """A validated sample.
 

@@ -8,10 +8,11 @@ support is two, because it adds two degrees of freedom to the likelihood-ratio s
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.mixture import Mixture
+from spn.core.immutable import immutable
 from spn.traces.fitting import bounded, estimate, hyper_erlang, mixtures, shift
 
 END = 2  # effective number of parameters per endpoint
@@ -19,7 +20,7 @@ END = 2  # effective number of parameters per endpoint
 REFIT_PRECISION = 1e-3
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Estimator:
     """Fitting routines for one family.
 

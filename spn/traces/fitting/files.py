@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
@@ -10,6 +10,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
+from spn.core.immutable import immutable
 from spn.traces.files import open_sources
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.goodness_of_fit import SAMPLES
@@ -74,7 +75,7 @@ def fit_file(  # noqa: PLR0913 (one keyword for each option)
     return _fit_cached(file, _version(file), request, tuple(sorted(options.items())))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _FitRequest:
     name: str | None
     family: str

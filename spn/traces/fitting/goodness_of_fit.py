@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
@@ -22,6 +22,7 @@ from spn.core.distributions.gamma import Gamma
 from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.shifted import Shifted
+from spn.core.immutable import immutable
 from spn.traces.fitting.arrays import Ints
 from spn.traces.fitting.density import evaluate_cdf, log_survival
 
@@ -37,7 +38,7 @@ CRITICAL_AD = 10.0
 TINY = float(np.finfo(float).tiny)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Goodness:
     """Test statistics and, if available, their p-values."""
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.core.immutable import immutable
 from spn.traces.fitting.arrays import Ints
 
 LAGS = 10
@@ -16,7 +16,7 @@ MIN_CORRELATION = 0.1  # autocorrelation below which dependence hardly matters
 SIGNIFICANCE = 1e-3
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Independence:
     """Result of the Ljung-Box test.
 

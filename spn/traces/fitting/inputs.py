@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +10,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error, suggest
+from spn.core.immutable import immutable
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.readers.registry import read
 from spn.traces.readers.table_columns import parse_column
@@ -22,7 +22,7 @@ from spn.traces.table_steps import read_table_steps
 RESOLUTION = 4e-9
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Selection:
     """Durations with their origin, their rounding error in seconds, and the defects of their file."""
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.exponential import Exponential
@@ -22,12 +21,13 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
 from spn.core.distributions.weibull import Weibull
 from spn.core.expr.nodes import exact
+from spn.core.immutable import immutable
 from spn.traces.fitting.bounded import beta_of_moments, truncated_normal_from_moments
 from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.moments import match_moments
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Sample:
     """Moments, range and size of a sample of durations."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
@@ -13,12 +12,13 @@ from spn.core.distributions.hyperexponential import balanced
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, make_error
 from spn.core.expr.nodes import exact
+from spn.core.immutable import immutable
 
 MANY_STAGES = 100  # threshold for the warning about state space size
 ROUNDING = 1e-9
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Matched:
     """A moment match, its number of stages (0 for a constant) and an optional warning."""
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.errors import DataError, make_error
+from spn.core.immutable import immutable
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
@@ -25,7 +25,7 @@ MAX_FAILURE_FRACTION = 0.1
 MIN_REPLICATES = 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Bootstrap:
     """Bootstrap replicates of a fit.
 

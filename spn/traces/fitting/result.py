@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
 
 from spn.core.display import Tabular
 from spn.core.distributions.base import Distribution, Style
 from spn.core.formatting import shorten
+from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.table import Align, Column, Table
 from spn.traces.fitting.independence import Independence
@@ -17,7 +18,7 @@ from spn.traces.fitting.independence import Independence
 _STATISTICS = ("ks", "p_value", "ad", "ad_p_value", "cross_validated")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Alternative:
     """A candidate family with its fit statistics, or a ``note`` on why it failed.
 
@@ -40,7 +41,7 @@ class Alternative:
     note: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+@immutable(kw_only=True, repr=False, enforced=True)
 class Fit(Tabular):
     """A distribution fitted to durations in seconds, as returned by :func:`spn.fit`.
 

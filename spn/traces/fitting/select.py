@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from numbers import Integral
 
 import numpy as np
@@ -19,6 +19,7 @@ from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, closest_match, make_error
 from spn.core.expr.nodes import exact
+from spn.core.immutable import immutable
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.censored import (
     CENSORED,
@@ -88,7 +89,7 @@ SUBSAMPLE_SIZE = 200_000
 NOT_BY_LIKELIHOOD = {**DISCRETE, "smooth": smooth}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class _FitOptions:
     """Validated arguments of :func:`fit`."""
 
@@ -105,7 +106,7 @@ class _FitOptions:
         return np.random.default_rng(self.seed)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Data:
     """A sample with its empirical CDF and clock resolution.
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from spn.core.errors import DataError, closest_match, make_error
+from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.files import Source, list_files, open_sources
 from spn.traces.readers import (
@@ -24,7 +24,7 @@ from spn.traces.readers import (
 from spn.traces.records import Problem, Trace
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Reader:
     """A trace format with its detector, reader and accepted options."""
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from decimal import Decimal, InvalidOperation
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.immutable import immutable
 from spn.traces.labels import MULTIPLE_OF_UNIT, UNITS, separate_unit
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, THOUSANDS, is_number
 
@@ -32,7 +33,7 @@ _IN_SECONDS = ("Wall time", "_runtime")  # as TensorBoard and Weights & Biases e
 MAX_TIME_NS = 2.0**62  # nanoseconds
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Column:
     """A column header. ``base`` omits the unit; ``scale`` is nanoseconds per unit, if any."""
 
@@ -42,7 +43,7 @@ class Column:
     index: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Layout:
     """Roles of the columns. If set, ``minus`` is subtracted from the ``duration`` column."""
 

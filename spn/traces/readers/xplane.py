@@ -20,6 +20,7 @@ import numpy as np
 from google.protobuf.message import DecodeError
 
 from spn.core.errors import DataError, make_error
+from spn.core.immutable import immutable
 from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.intervals import beyond, covers, union
@@ -91,7 +92,7 @@ _SCHEMA = Schema(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Line:
     """A thread or stream: its name, that of its plane, and its index in the table."""
 

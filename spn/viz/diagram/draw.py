@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from spn.core.errors import AnalysisError, ModelError, closest_match, make_error
 from spn.core.files import write
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net.model import Net, count_nodes
@@ -45,7 +46,7 @@ STRETCHES: Final = (1.0, 1.4, 2.0)  # of the gaps, tried until no labels overlap
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 
-@dataclass(frozen=True, repr=False)
+@immutable(slots=False, repr=False, enforced=True)
 class Drawing:
     """A diagram that can be rendered in several formats and displays inline in notebooks.
 

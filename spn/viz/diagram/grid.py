@@ -10,11 +10,11 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from functools import cache
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from spn.core.immutable import immutable
 from spn.viz.diagram.model import Diagram, FrameKind, Line, Look
 
 # Costs, in units of the distance between two columns.
@@ -49,7 +49,7 @@ class Route(NamedTuple):
     passed: int
 
 
-@dataclass(frozen=True)
+@immutable(slots=False)
 class Grid:
     """The cell of each node, and the corners of the arcs between each pair of nodes."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from fractions import Fraction
 from textwrap import wrap
 
@@ -17,10 +16,11 @@ from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimens
 from spn.core.expr.nodes import ONE, Exact, Node, Number
 from spn.core.expr.text import to_text
 from spn.core.formatting import is_short, number, quantity
+from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, Link, Memory, Place, Timed, Transfer, Transition
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Units:
     """Dimensions used to format numbers; all dimensionless under ``units none``."""
 

@@ -10,13 +10,14 @@ import json
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import pairwise
 from typing import Final
 
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
     GAP,
@@ -47,7 +48,7 @@ MAX_ELEMENTS: Final = 10_000
 Point = tuple[float, float]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Box:
     """A rectangle from (left, top) to (right, bottom)."""
 
@@ -90,7 +91,7 @@ def enclose(boxes: Sequence[Box]) -> Box:
     )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Layout:
     """Positions of all elements of a diagram.
 
@@ -112,7 +113,7 @@ class Layout:
     regions: Mapping[tuple[int, ...], Box] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Positions:
     """Graphviz output in drawing coordinates, with arcs indexed by their numeric ids."""
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from itertools import chain
 from typing import Final
 
 from spn.core.expr.nodes import ONE
 from spn.core.expr.text import to_text
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Link, Net, Timed, Transition
 from spn.viz.diagram.labels import (
     WITH_UNITS,
@@ -54,7 +55,7 @@ class FrameKind(StrEnum):
     LINK = "link"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Frame:
     """A labelled cluster.
 
@@ -69,7 +70,7 @@ class Frame:
     heat: float | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Node:
     """A place, a transition, or a closed box that contains several of them.
 
@@ -131,7 +132,7 @@ class Node:
         return len(self.places) + len(self.transitions) > 1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Line:
     """A drawn arc between the nodes that contain its transition and its place.
 
@@ -154,7 +155,7 @@ class Line:
         return self.place, self.transition
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Footnote:
     """A text below the diagram, such as the range of an index."""
 
@@ -162,7 +163,7 @@ class Footnote:
     is_added: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Legend:
     """The maxima of the overlay scales, and the solution method."""
 
@@ -171,7 +172,7 @@ class Legend:
     method: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Diagram:
     """The nodes and arcs to draw, in net order.
 

@@ -14,6 +14,7 @@ from typing import Final, Literal
 
 import numpy as np
 
+from spn.core.immutable import immutable
 from spn.statespace.space import Bools, Floats, Ints
 from spn.viz.diagram.layout import Box, Point, enclose
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
@@ -31,7 +32,7 @@ _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc
 _DISTANCE: Final = 0.02  # cost per point of displacement
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Overlap:
     """An overlap between the label ``text`` and an obstacle named ``other``."""
 
@@ -50,7 +51,7 @@ class _Block:
     moved: Point = (0.0, 0.0)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _Pieces:
     """Obstacle fragments, one per column.
 
@@ -72,7 +73,7 @@ class _Pieces:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class _SpatialIndex:
     """Spatial index of obstacles and labels.
 

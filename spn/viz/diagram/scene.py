@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
 
 from spn.core.formatting import count
+from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
     ARC_SIZE,
@@ -44,7 +45,7 @@ TOKEN_RADIUS: Final = 3.5  # radius of a token
 ASCENT: Final = 0.36  # distance from a text's centre to its baseline, relative to its size
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@immutable(kw_only=True)
 class Shape:
     """``stroke`` and ``fill`` are roles, "" for none."""
 
@@ -55,7 +56,7 @@ class Shape:
     css: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Circle(Shape):
     """A circle with centre (x, y) and radius r."""
 
@@ -64,7 +65,7 @@ class Circle(Shape):
     r: float
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Rectangle(Shape):
     """An axis-aligned rectangle with corner radius r."""
 
@@ -75,21 +76,21 @@ class Rectangle(Shape):
     r: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Spline(Shape):
     """A piecewise cubic Bezier curve, given by its control points."""
 
     points: tuple[Point, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Polygon(Shape):
     """A closed polygon, such as an arrowhead."""
 
     points: tuple[Point, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Text(Shape):
     """A line of text with baseline ``y``, centred at ``x`` or left-aligned if ``start``."""
 
@@ -101,7 +102,7 @@ class Text(Shape):
     italic: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Group:
     """Related shapes with an ID, data attributes and a tooltip (``title``)."""
 
@@ -112,7 +113,7 @@ class Group:
     data: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Scene:
     """A complete drawing, with layers ordered from back to front."""
 

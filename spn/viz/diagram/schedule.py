@@ -11,7 +11,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -19,6 +19,7 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import SharedDraw, columns_of
 from spn.core.errors import AnalysisError, ModelError, make_error
 from spn.core.expr.evaluate import fold
+from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed, count_nodes
 from spn.lang.source.outline import Key, Outline
@@ -39,7 +40,7 @@ MAX_STEPS: Final = 16  # of the fastest
 STRAGGLER: Final = 4.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Bar:
     """One operation in a Gantt chart, with its times in seconds."""
 
@@ -51,7 +52,7 @@ class Bar:
     is_cancelled: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Schedule:
     """The content of a Gantt chart, which shows the time up to ``horizon``.
 

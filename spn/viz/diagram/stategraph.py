@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from textwrap import wrap
 from typing import Final
 
@@ -17,6 +16,7 @@ import graphviz
 import numpy as np
 
 from spn.core.formatting import count, marking_text
+from spn.core.immutable import immutable
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Ints
 from spn.statespace.states import States
@@ -37,7 +37,7 @@ PAGE: Final = 1000.0  # typical page width in points
 MAX_ASPECT_RATIO: Final = 1.6
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class StateNode:
     """A marking or set of markings.
 
@@ -50,7 +50,7 @@ class StateNode:
     initial: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class StateArc:
     """The firings that lead from one node to another."""
 
@@ -67,7 +67,7 @@ class StateArc:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class StateGraph:
     """The nodes and arcs of a reachability diagram."""
 

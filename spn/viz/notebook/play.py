@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from html import escape
 from typing import Any
 
+from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.history import History
@@ -19,7 +20,7 @@ from spn.viz.tokengame.standalone import standalone
 HEIGHT = 560  # pixels
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class RecordedGame:
     """A standalone token game displayed in an iframe."""
 

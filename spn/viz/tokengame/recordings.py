@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import islice
 
 from spn.core.errors import (
@@ -15,6 +14,7 @@ from spn.core.errors import (
     closest_match,
     make_error,
 )
+from spn.core.immutable import immutable
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
@@ -30,7 +30,7 @@ CLAIMS = ("deadlock_free", "live", "bounded", "reversible")  # available without
 MAX_STATES = 2_000_000  # limit of the counterexample search
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Recording:
     """Frames from the initial state onward, with a title and a closing message."""
 

@@ -6,7 +6,6 @@ import math
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, cached_property
 
@@ -19,6 +18,7 @@ from spn.core.distributions.joint import Column
 from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE
+from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Measure, TimeAverage, measure_rewards
 from spn.core.net.model import Net, Timed
 from spn.simulation.engines.protocol import Counter, Floats
@@ -48,7 +48,7 @@ class Severity(IntEnum):
     UNRESOLVABLE = 3  # no run within the limits would resolve it
 
 
-@dataclass(frozen=True, slots=True)
+@immutable()
 class Problem:
     """A reason to doubt the estimates of some measures.
 
