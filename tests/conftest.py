@@ -33,6 +33,10 @@ def pytest_configure(config: pytest.Config) -> None:
     # Background jobs ignore SIGINT, and the commands that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     gc.set_threshold(100_000, 50)  # as in the spn command
+    if hasattr(config, "workerinput"):
+        # The other workers of pytest-xdist use the other cores, so further threads and processes
+        # would only add overhead. The tests of parallel runs set n_jobs themselves.
+        os.sched_getaffinity = lambda _: {0}
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None):
         folder = tempfile.TemporaryDirectory(prefix="spn-bytecode-", ignore_cleanup_errors=True)
         os.environ["PYTHONPYCACHEPREFIX"] = folder.name

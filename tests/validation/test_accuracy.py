@@ -44,4 +44,8 @@ def test_two_workers_of_a_small_tensorflow_model():
 
 def test_pytorch_server():
     """The synchronous job repeats best; docs/validation.md gives the larger errors of the others."""
-    assert np.abs(cluster_series("sync-ps").score(workers=[2, 4], n_jobs=1).error).max() < 0.05
+    # The error with 4 workers is 4.8 %, which the default sampling error could take over the limit.
+    score = cluster_series("sync-ps").score(
+        workers=[2, 4], n_jobs=1, precision=0.001, params={"exact": "all"}
+    )
+    assert np.abs(score.error).max() < 0.05
