@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import signal
-import tempfile
+import sys
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -29,7 +29,7 @@ providers.is_local_module_file = lambda path: False
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Share one bytecode cache among subprocesses if writing beside the sources is disabled."""
+    """Prepare this process and those that it starts."""
     # Background jobs ignore SIGINT, and the commands that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     gc.set_threshold(100_000, 50)  # as in the spn command
@@ -37,10 +37,9 @@ def pytest_configure(config: pytest.Config) -> None:
         # The other workers of pytest-xdist use the other cores, so further threads and processes
         # would only add overhead. The tests of parallel runs set n_jobs themselves.
         os.sched_getaffinity = lambda _: {0}
-    if os.environ.pop("PYTHONDONTWRITEBYTECODE", None):
-        folder = tempfile.TemporaryDirectory(prefix="spn-bytecode-", ignore_cleanup_errors=True)
-        os.environ["PYTHONPYCACHEPREFIX"] = folder.name
-        config.add_cleanup(folder.cleanup)
+    # Without cached bytecode, every worker and every command that a test starts compiles the package.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    sys.dont_write_bytecode = False
 
 
 def pytest_collection_finish() -> None:

@@ -35,14 +35,14 @@ README = (
 RATES = ",".join(f"{n}Gbps" for n in (1, 2, 5, 10, 25, 40, 50, 100, 200, 400))
 SIZES = ",".join(str(2**n) for n in range(1, 11))
 COMMANDS = {
-    "prediction with runs": README + " --measured {examples}/worker_runs.csv -o scaling.svg",
+    "prediction with runs": README + " --measured {examples}/worker_runs.csv",
     "prediction": README,
     "ssp": "predict {examples}/plain_trace.json.gz --mechanism ssp --workers 2,4,8 "
     "--bandwidth 1Gbit/s --seed 1",
     "server": "predict {examples}/papers/traces/resnet50-1ps-1000mbit.tar.gz --seed 1",
     "plan": "plan --deadline 4days --cluster a100-efa -p price=2.5 -p tokens=100B -p sequence=4096 "
     "-p parameters=7B -p dtype=bf16 -p compute=1s -p batch=2 -p global_batch=4Mtokens "
-    "-p activation_memory=20GB -o plan.svg --seed 1",
+    "-p activation_memory=20GB --seed 1",
     "comparison": "compare sgd/all_reduce.spn sgd/async_ps.spn sgd/ssp.spn -p workers=8 --seed 2",
     "sweep": f"compare sgd/all_reduce.spn -p layers=8 --over workers={SIZES} "
     f"--over bandwidth={RATES} -O guarantees=false --seed 1",

@@ -16,7 +16,8 @@ QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
 
 
 def predict_step_time(path: Path, **options: str) -> float:
-    prediction = spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK, **options)
+    params = {"size": 1, "exact": "all"}  # The intervals are not needed.
+    prediction = spn.predict(path, workers=WORKERS, params=params, **QUICK, **options)
     return WORKERS / prediction.rows[0].measures["steps"].value
 
 

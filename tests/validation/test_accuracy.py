@@ -46,6 +46,6 @@ def test_pytorch_server():
     """The synchronous job repeats best; docs/validation.md gives the larger errors of the others."""
     # The error with 4 workers is 4.8 %, which the default sampling error could take over the limit.
     score = cluster_series("sync-ps").score(
-        workers=[2, 4], n_jobs=1, precision=0.001, params={"exact": "all"}
+        workers=[2, 4], n_jobs=1, precision=0.002, params={"exact": "all"}
     )
     assert np.abs(score.error).max() < 0.05

@@ -12,10 +12,19 @@ import numpy as np
 
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import ONE, constant
 from spn.core.immutable import immutable
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Net, Timed, Transition, cached_by_net, initial_marking
+from spn.core.net.model import (
+    OUTPUT,
+    Marking,
+    Net,
+    Timed,
+    Transition,
+    cached_by_net,
+    initial_marking,
+    timed_transitions,
+)
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
 from spn.statespace.space import TINY_SPEED
@@ -75,6 +84,8 @@ def marking_graph(net: Net) -> MarkingGraph | None:
     # A live marked graph fires every transition before a marking repeats.
     if size * MIN_MARKINGS > BUDGET or (size**2 > BUDGET and is_live_marked_graph(net)):
         return None
+    if _has_free_arrivals(net):
+        return None
     r = semantics.rules(net)
     try:
         graph = _explore(r)
@@ -97,6 +108,24 @@ def marking_graph(net: Net) -> MarkingGraph | None:
         ),
         evadable=evadable,
     )
+
+
+def _has_free_arrivals(net: Net) -> bool:
+    """Return whether a timed transition can add tokens for ever, as in an open queue.
+
+    The graph is then infinite, and exploring it up to the budget would take longer than simulating
+    the queue.
+    """
+    unlimited = {place.name for place in net.places if place.capacity is None}
+    for t in timed_transitions(net):
+        is_unconditional = t.guard is None and t.speed is ONE
+        only_adds = all(
+            arc.kind is OUTPUT and arc.place in unlimited and arc.multiplicity is ONE
+            for arc in t.arcs
+        )
+        if t.arcs and is_unconditional and only_adds:
+            return True
+    return False
 
 
 def _has_bounded_race(r: Rules, m: Marking) -> bool:
