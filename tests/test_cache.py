@@ -69,6 +69,7 @@ def test_readable_cache_is_adopted_only_if_no_entry_is_writable(folder):
     assert folder.parent.stat().st_mode & 0o777 == 0o700
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("folder", ["temporary"], indirect=True)
 def test_planted_pickle_is_not_executed(folder, tmp_path):
     command = [sys.executable, "-c", "import spn; spn.parse('place p')"]

@@ -67,6 +67,7 @@ def summarise(data):
     return rows
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("command", "name", "params", "method"), REQUESTS)
 def test_equal_methods_and_values(command, name, params, method, tmp_path, capsys, client):
     bundled = name if command == "predict" else f"sgd/{name}.spn"

@@ -43,6 +43,7 @@ def test_everyday_model(folder: Path) -> None:
     check_case(folder, precision=0.1)
 
 
+@pytest.mark.heavy
 def test_tail_latency_of_two_queues_in_series() -> None:
     """The times in the two queues are independent exponentials with rates 2 and 4 (Reich 1957)."""
     model = spn.parse("""units none  place q, r  timed arrive : -> q ~ exp(rate = 8)

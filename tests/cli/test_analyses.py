@@ -17,6 +17,7 @@ def run_json(spn, line):
     return json.loads(done.out)
 
 
+@pytest.mark.heavy
 def test_compare_writes_every_format(spn):
     Path("busy.spn").write_text(MM1K.replace("= 0.5 in", "= 1.5 in"))
     data = run_json(

@@ -152,6 +152,7 @@ def test_estimates_are_judged_by_their_intervals(spn: Run) -> None:
     assert all(e["method"] == "simulate" and e["half_width"] > 0 for e in record["expectations"])
 
 
+@pytest.mark.heavy
 def test_undecided_expectation_exits_with_3(spn: Run) -> None:
     Path("cycle.spn").write_text(ESTIMATED.format(high=0.5))
     done = spn("test", "cycle.spn", "--method", "simulate", "--max-seconds", "2")

@@ -113,6 +113,7 @@ def test_flags_in_messages_exist():
     assert not wrong
 
 
+@pytest.mark.heavy
 def test_advice_does_not_spell_a_flag_as_a_keyword():
     names = "|".join({o.name for name in ("fit", "trace", "solve") for o in options(name)})
     keyword = re.compile(rf"(?<![\w-])(?<!-O )(?!name|param|lossy|explain)({names})=(?![\"'])")

@@ -8,6 +8,7 @@ import pytest
 from tests.sgd.synthetic import step_time, write_job
 
 
+@pytest.mark.heavy
 def test_json_and_files(spn):
     outputs = ["report.html", "plot.svg", "job.spn", "timeline.json"]
     done = spn(

@@ -61,6 +61,7 @@ def test_no_winner_is_named_where_a_rival_failed():
     assert table.summary[1].startswith("For x = 1.5, a") and table.details["best"] is None
 
 
+@pytest.mark.heavy
 def test_exact_crossings():
     table = spn.compare(
         [source("a", "x * x + 1"), source("b", "3 * x")], crossing=("x", 0.1, 5), n_jobs=1
@@ -128,6 +129,7 @@ def test_kim_nelson_guarantee():
     assert kim_nelson(np.ones((5, 3)), observe, 0.5, 0.9) == [0]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "data",
     ['empirical("d.csv")', pytest.param('fit("d.csv", family = gamma)', marks=pytest.mark.slow)],

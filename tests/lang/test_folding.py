@@ -158,6 +158,7 @@ def test_running_clocks(statement: str) -> None:
     compare_with_unfolded(spn.parse(MACHINES + statement))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "params"),
     [
@@ -215,6 +216,7 @@ def test_changed_import_is_checked_again(tmp_path) -> None:
         assert spn.parse('import "part.spn"', base=tmp_path).net.places[0].initial == tokens
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("params", [{"bound": 0}, {"bound": 1, "slowest": 1.5}, {"bound": 2}])
 def test_bounded_lead_is_counted(params: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("spn.structural.symmetry.tokens.LARGE_NET", 0)

@@ -62,6 +62,7 @@ def test_ssp_attains_its_bound_on_staleness(size):
     assert verdicts["within"] and not verdicts["below"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "old", "new", "claim", "workers"),
     [
@@ -129,6 +130,7 @@ def test_a_schedule_that_deadlocks():
     assert proof.holds is False and "stage[1,2].forward[3]" in proof.reason
 
 
+@pytest.mark.heavy
 def test_a_million_workers_are_not_written_out():
     model = replace(spn.load("sgd/backup_workers.spn", workers=10**6), measures=())
     assert all(spn.solve(model).properties.values())
@@ -167,6 +169,7 @@ def test_a_prediction_reports_a_deadlock():
         spn.predict(mechanism="ad-psgd", workers=[2], params=params, seed=1, n_jobs=1)
 
 
+@pytest.mark.heavy
 def test_solving_proves_that_cancelled_gradients_are_never_stale():
     result = spn.solve(spn.load("sgd/backup_workers.spn", workers=32), seed=1)
     assert result.properties["fresh"].holds

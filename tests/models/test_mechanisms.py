@@ -74,6 +74,7 @@ def test_all_barriers_agree_with_an_instant_network(name, params):
     check(solve(name, precision=0.02, step="uniform(0 s, 1 s)", update=0, **INSTANT, **params), 0.8)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "constant", "delayed", "unequal"),
     [
@@ -227,6 +228,7 @@ def test_a_parameter_without_effect_is_reported(capsys, period, warns):
     assert ("has no effect" in capsys.readouterr().err) == warns
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("workers", "update", "shape"), [(2, 0.2, 1), (16, 0.05, 9), (64, 0.012, 144)]
 )

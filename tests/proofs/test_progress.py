@@ -200,6 +200,7 @@ def stalls_with_fixed_delays(text, seed):
     return any(verdict.holds is False for _, verdict in findings)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 300), marks=pytest.mark.slow)])
 def test_verdicts_agree_with_the_definition(seeds):
     outcomes = Counter()

@@ -53,6 +53,7 @@ def test_the_smallest_failing_size_is_found(text, smallest):
     assert proof.holds is False and proof.size == {"n": smallest}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "fault",
     [

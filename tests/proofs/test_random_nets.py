@@ -165,6 +165,7 @@ def generate_counters(seed):
     property safe : always {pick(["#x != #y", f"#b == 0 or #b >= {lot}", "#down == 0 | fill"])}"""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("generate", [generate, generate_classes, generate_ring, generate_counters])
 @pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 312), marks=pytest.mark.slow)])
 def test_verdicts_agree_with_exploration(generate, seeds):

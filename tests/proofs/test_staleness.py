@@ -154,6 +154,7 @@ def generate_mechanism(rng):
     role read : r[*]  role gradient : g[*]  role {role}"""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "seeds",
     [

@@ -49,6 +49,7 @@ def check_bandwidth_bound(files, mechanism):
     assert prediction["step_time"][0] > 0.9 * multiple * 102
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("trace", "mechanism"),
     [

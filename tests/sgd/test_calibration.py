@@ -263,6 +263,7 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
     assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.notes)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("mechanism", "workers", "warns"),
     [
@@ -280,6 +281,7 @@ def test_prediction_warns_about_an_extrapolated_tail(tmp_path, mechanism, worker
     assert ("extrapolated from 12 steps" in notes) == warns and "overlap has no effect" in notes
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "step", ["det(50 ms)", "det(compute * 5 / 18)", spn.distribution("det", 0.05)], ids=str
 )

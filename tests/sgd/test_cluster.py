@@ -50,6 +50,7 @@ def test_invalid_files(tmp_path, text, message):
         spn.read_cluster(file)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("case", "bucket"), [("ddp_small", "0.25 MiB"), ("zero1", "25 MiB")])
 def test_naming_the_bucket_in_use_changes_nothing(case, bucket):
     files = sorted((DATA / "traces/torch_gloo").glob(f"{case}_w2*"))

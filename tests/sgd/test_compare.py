@@ -34,6 +34,7 @@ def conclude(text, grid, measure="steps", **params):
     return [x for x in add_ordering(table, alternatives).summary if x.startswith("Theorem")]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "grid", "params"),
     [
@@ -122,6 +123,7 @@ def bound(text):
     return describe_bound(spn.parse(text), hourly)
 
 
+@pytest.mark.heavy
 def test_a_formula_holds_at_other_values():
     """By default goal = workers, and the link and the server have the same limit."""
     cells = bound(BUFFERED)
@@ -135,6 +137,7 @@ def test_a_formula_holds_at_other_values():
         assert eval(formula, values | {"N": 7, "cycle": cycle}) == pytest.approx(expected)
 
 
+@pytest.mark.heavy
 def test_shared_tokens_delay_the_change_of_bottleneck_whatever_the_names():
     names = {
         "workers": "update",

@@ -99,6 +99,7 @@ def read_limit(claim, model):
     return math.inf if claim == "unbounded" else evaluate(claim.lstrip("≤≥ "), model)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", mark_slow(TEXTS, QUICK))
 def test_cells_agree_with_exploration(name):
     cells = get_cells(name)
@@ -136,6 +137,7 @@ def test_a_size_that_fails_comes_first():
     assert get_cells("pairs")["deadlock-free"] == "yes (these values)"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "name",
     mark_slow(["hogwild", "ssp", "backup_workers", "quorum", "delayed", "1f1b"], ["hogwild"]),

@@ -120,6 +120,7 @@ def test_given_number_of_wrapped_units(tmp_path):
         predict(layers=5)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("traced", "single"), [(1, 0.13), (2, 0.14)])
 def test_efficiency_has_one_baseline(tmp_path, traced, single):
     files = write_job(tmp_path, traced, sharded=traced > 1)

@@ -67,6 +67,7 @@ def test_hand_written_value_without_effect(tmp_path: Path) -> None:
     assert ["compute has no effect" in w.message for w in model.warnings] == [True]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("header", "line", "options"),
     [
@@ -160,6 +161,7 @@ def test_freezing_again_keeps_the_smallest_sample(table: str, earlier: int, expe
     assert spn.parse(format_model(path, freeze=True)[1]).parameters[0].value == expected
 
 
+@pytest.mark.heavy
 def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
     step = spn.fit(TIMES, "gamma", samples=0).distribution
     model = spn.load("intro/ring.spn", step=step, apply=f'fit("{table}", family = gamma)')
@@ -206,6 +208,7 @@ def test_files_that_differ(table: str) -> None:
     assert "train.log is not used" in str(spn.calibrate([trace, "train.log"]))
 
 
+@pytest.mark.heavy
 def test_a_new_step_replaces_an_exported_table(table: str) -> None:
     trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
     spn.predict(trace, workers=4, bandwidth="1000 Gbit/s", **QUICK).focus.export("job.spn")
@@ -225,6 +228,7 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
     assert not check_overrides(model, is_tested=True).warnings
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("mechanism", "params"), [("own.spn", {}), ("all-reduce", {"layers": "2"})]
 )
@@ -239,6 +243,7 @@ def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict
     assert result["steps"] == pytest.approx(prediction["steps"][0], rel=0.1)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_given", [False, True])
 def test_mechanisms_on_different_networks(table: str, is_given: bool) -> None:
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  param bandwidth : bytes/s = 1 Gbit/s')

@@ -63,6 +63,7 @@ def test_invalid_terms(params, message):
         predict(JOB | params, workers=4)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("memory", "fits"), [("40 GB", False), ("200 GB", True)])
 def test_advice_fits_in_memory(memory, fits):
     params = LARGE | {"memory": memory, "activation_memory": "5 GB"}
@@ -114,6 +115,7 @@ def test_nothing_is_feasible(options, constraint, workers, capsys):
     assert (data["violated"], data["nearest"]["workers"]) == ([constraint], workers)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("bandwidth", "memory", "spread"),
     [

@@ -33,6 +33,7 @@ def test_copies_have_the_content_of_their_original(tmp_path):
     assert equal == ["all-reduce", "ring"]
 
 
+@pytest.mark.heavy
 def test_copies_follow_the_recorded_operations(tmp_path):
     check_copies("async-ps", "graph", tmp_path, explain=False)
 
@@ -54,6 +55,7 @@ def test_own_file_gets_nothing_from_its_name(tmp_path, monkeypatch, name, line, 
     assert prediction["memory"][0] == 6 * 2.5e9
 
 
+@pytest.mark.heavy
 def test_declared_value_keeps_the_recorded_collectives(tmp_path):
     model = spn.parse('import "sgd/fsdp.spn"  param oversubscription : number = 2')
     declared = predict(read_job("fsdp"), mechanism=model, workers=2)
@@ -113,6 +115,7 @@ def test_data_frame_of_runs(tmp_path):
         assert [predicted / run.value for run, predicted in runs] == pytest.approx([1, 1])
 
 
+@pytest.mark.heavy
 def test_plan_from_arrays_and_a_copy_equals_the_command(tmp_path, capsys):
     command = """plan --mechanism zero2 --workers 2,4 --bandwidth 10Gbps,80Gbps --deadline 1d --json
         -p compute=1s -p size=1GB -p spread=0 -p layers=2 -p batch=8 -p samples=1M -p price=3,4"""
@@ -140,6 +143,7 @@ def test_batch_of_each_worker(batch):
     assert prediction["samples_per_second"][0] == pytest.approx(48 / 2.4, rel=0.002)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("mechanism", "contention"), [("all-reduce", 0), ("async-ps", 0.09)])
 def test_width_of_the_interval(mechanism, contention):
     """The errors are those in docs/theory/prediction.md. Eight workers are three doublings."""

@@ -48,6 +48,7 @@ def test_every_push_depends_on_every_trained_pull():
     assert len(pushes) == 158 and np.isfinite(distances[:, received & ~is_push]).all()
 
 
+@pytest.mark.heavy
 def test_recorded_order_is_kept_and_can_be_improved():
     job = read("vgg16-1ps-1000mbit")
     traced, ordered = (predict(job, 1, params=p) for p in ({}, {"order": "first_use"}))

@@ -65,6 +65,7 @@ def test_additional_operators_are_shared_only_if_periodic(tmp_path: Path, is_per
     assert predict_step_time(path) == pytest.approx(expected, rel=0.02)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("share", "detail"), [(0.2, "fine"), (1.0, "coarse")])
 def test_one_long_pass_in_a_step(tmp_path: Path, share: float, detail: str):
     times = np.full((STEPS, 8), 0.125)
@@ -74,6 +75,7 @@ def test_one_long_pass_in_a_step(tmp_path: Path, share: float, detail: str):
     assert predict_step_time(path, detail=detail) == pytest.approx(expected, rel=0.02)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("ranks", "combine"), [(2, np.add), (4, np.multiply)])
 def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Callable[..., Floats]):
     shared = np.random.default_rng(1).uniform(0.5, 1.5, (1000, 1))
@@ -95,6 +97,7 @@ def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):
     assert "1 of 4 ranks" in str(spn.predict(first, workers=4, bandwidth=BANDWIDTH, **QUICK))
 
 
+@pytest.mark.heavy
 def test_two_generations_of_workers(tmp_path: Path):
     """Without communication, the throughputs of asynchronous workers add up."""
     times = np.random.default_rng(0).normal(1, 0.02, (50, 4)) * [1, 1, 3, 3]
@@ -142,6 +145,7 @@ def write_unreliable_rank(folder: Path) -> Path:
     return write_table(folder, times)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("mechanism", "expected"), [("all-reduce", 4 - 3 * 0.8**8), ("async-ps", 4 / (3 + 1 / 1.6))]
 )
@@ -150,6 +154,7 @@ def test_one_unreliable_rank(tmp_path: Path, mechanism: str, expected: float):
     assert predict_step_time(path, mechanism=mechanism) == pytest.approx(expected, rel=0.04)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_periodic", [False, True])
 def test_shared_pauses_of_random_length(tmp_path: Path, is_periodic: bool):
     """The expected maximum of n exponential times is their mean times the nth harmonic number."""
@@ -187,6 +192,7 @@ def test_periodic_work_does_not_hide_behind_a_slow_rank(tmp_path: Path):
     assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=0.02)
 
 
+@pytest.mark.heavy
 def test_slow_optimizer_of_one_rank(tmp_path: Path):
     times = np.random.default_rng(0).normal(1, 0.002, (40, WORKERS))
     rows = (f"{i},{k},{x:.6f},{0.1 + (k == 0)}" for (i, k), x in np.ndenumerate(times))

@@ -200,6 +200,7 @@ def test_sweeps(kind: str, request: pytest.FixtureRequest) -> None:
     assert remote.converged and remote.to_records() == local.to_records()
 
 
+@pytest.mark.heavy
 def test_on_the_command_line(
     client: Any, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
@@ -368,6 +369,7 @@ def test_interruption_keeps_completed_units(threads: Executor) -> None:
     assert result.measures["mean"].value == pytest.approx(2.97, rel=0.2)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("address", ["tcp://127.0.0.1:9", "nonsense://x"])
 def test_unreachable_cluster_is_reported(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip(

@@ -173,6 +173,7 @@ def test_a_deterministic_net_is_exact() -> None:
     assert (v.value, v.half_width) == (pytest.approx(4.0), 0.0)
 
 
+@pytest.mark.heavy
 def test_limits_leave_it_unconverged() -> None:
     result = simulate(mm1k(), seed=1, precision=1e-6, max_firings=50_000)
     assert not result.converged

@@ -202,6 +202,7 @@ def test_a_rare_event_is_not_taken_for_impossible() -> None:
     assert result["m"] == pytest.approx(1 / 2001, rel=0.02)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(2))
 def test_periodic_rare_event_has_a_nonzero_interval(seed: int) -> None:
     """Once in 2001 s, with faster noise beside it: batches that each hold the event once say

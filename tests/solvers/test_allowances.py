@@ -50,6 +50,7 @@ def test_availability_model_needs_no_elimination() -> None:
     assert work < 0.5  # Elimination takes 18.
 
 
+@pytest.mark.heavy
 def test_availability_model_with_a_constant_delay_needs_no_factorisation() -> None:
     clock = "place clock = 1  timed audit : clock -> clock ~ det(3)"
     result, work = count_work(lambda: spn.solve(spn.parse(PARTS + clock), "mrp"))

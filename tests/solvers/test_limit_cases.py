@@ -449,6 +449,7 @@ def test_tiny_transient_probabilities_with_a_constant_repair(replicas: int) -> N
     assert spn.solve(model, "mrp")["lost[10]"] == pytest.approx(expected, rel=1e-6, abs=0)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("failures", [0, 12])
 def test_long_timer_beside_a_fast_cycle(failures: int) -> None:
     """The timer does not depend on the cycle, so the renewal-reward theorem gives its rate."""
@@ -588,6 +589,7 @@ def test_integer_roots_and_logarithms(count: str, expected: int, n: str, method:
     assert spn.solve(model, method)["x"] == pytest.approx(expected)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("method", ["ctmc", "simulate"])
 def test_remainder_of_a_rounded_integer_is_an_error(method: str) -> None:
     model = spn.parse("""units none  place n = 12345  measure x = E(#n)

@@ -95,6 +95,7 @@ def test_measures_are_printed_first(
     assert "steps" in printed[0]
 
 
+@pytest.mark.heavy
 def test_a_stuck_command_shows_progress_and_is_ended() -> None:
     script = """
 import sys, threading

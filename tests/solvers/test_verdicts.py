@@ -164,6 +164,7 @@ DEEP = """place w = 1, x, n
     timed v : x, !60000*n -> w ~ det(1.5 s)"""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("claim", "firings"),
     [

@@ -506,6 +506,7 @@ def test_phases_of_eight_ranks_in_parquet_and_in_chrome() -> None:
     )
 
 
+@pytest.mark.heavy
 def test_a_log_of_collectives() -> None:
     path = "aicb/A100_example_comm_log.csv"
     with pytest.raises(DataError, match="names no unit"):

@@ -12,6 +12,7 @@ from tests.validation.recordings import (
 )
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", DATA_PARALLEL)
 def test_data_parallel_jobs(name):
     scores = np.concatenate([s.score(workers=[6], n_jobs=1) for s in DATA_PARALLEL[name]])
@@ -23,6 +24,7 @@ def test_data_parallel_jobs(name):
     assert correct == pairs > 5  # One size saves time; docs/validation.md ranks all 36 pairs.
 
 
+@pytest.mark.heavy
 def test_sharded_jobs_and_pipelines():
     (group,) = SHARDED.values()
     assert np.abs([s.score(workers=[6], n_jobs=1).error for s in group]).mean() < 0.1
@@ -42,6 +44,7 @@ def test_two_workers_of_a_small_tensorflow_model():
     assert score.low < score.measured < score.high and abs(score.error) < 0.25
 
 
+@pytest.mark.heavy
 def test_pytorch_server():
     """The synchronous job repeats best; docs/validation.md gives the larger errors of the others."""
     # The error with 4 workers is 4.8 %, which the default sampling error could take over the limit.

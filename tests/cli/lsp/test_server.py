@@ -93,6 +93,7 @@ def talk():
         runner.run(stack.aclose())
 
 
+@pytest.mark.heavy
 def test_diagnostics_update_after_edits(talk, tmp_path: Path) -> None:
     async def conversation(s: Session) -> None:
         assert await s.diagnostics() == []

@@ -72,6 +72,7 @@ def same(fast: list[object], slow: list[object]) -> None:
             assert a == b
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("short_loops")
 @given(random_nets(), st.integers(0, 2**32), st.sampled_from([float("inf"), 3.0, 10.0]))
 def test_kernel_and_reference_agree_on_random_nets(net: Net, seed: int, horizon: float) -> None:

@@ -373,6 +373,7 @@ def test_hangs_of_a_fleet_are_waited_for() -> None:
     assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), 1024 / 1.098)
 
 
+@pytest.mark.heavy
 def test_intervals_allow_for_jobs_that_drift_apart_slowly() -> None:
     """Three workers compute 48 layers each and share a link, so mean value analysis is exact."""
     model = spn.parse("""units none  link l(capacity = 1)  place a[j in 0..48] = if(j == 0, 3, 0)
@@ -386,6 +387,7 @@ def test_intervals_allow_for_jobs_that_drift_apart_slowly() -> None:
     assert_covers(spn.simulate(model, seed=1), expected)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("replications", [None, 64])
 def test_runs_that_disagree_while_their_jobs_drift_apart(replications: int | None) -> None:
     """Shorter replications would all stay near the initial phases, and give 0.345 +- 0.002.

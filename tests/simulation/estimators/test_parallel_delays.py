@@ -12,6 +12,7 @@ ERLANG_C = 9 / 14  # probability of waiting in M/M/2 at load 0.75; the wait has 
 MM2 = (1 - ERLANG_C) * math.exp(-2) + ERLANG_C * (2 * math.exp(-1) - math.exp(-2))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("net", "expected"),
     [

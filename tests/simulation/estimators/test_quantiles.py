@@ -327,6 +327,7 @@ def test_thinning_keeps_the_quantiles_of_periodic_delays(monkeypatch) -> None:
     assert result.converged and (result["low"], result["high"]) == pytest.approx((1, 2))
 
 
+@pytest.mark.heavy
 def test_token_delays_are_the_same_in_both_engines() -> None:
     model = parse(
         "units none  place q  timed arrive : -> q ~ uniform(1, 3)  timed serve : q -> ~ uniform(0, 2)"
@@ -412,6 +413,7 @@ JUMPS = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("kind", JUMPS)
 def test_run_does_not_stop_on_the_wrong_side_of_a_jump(kind: str) -> None:
     """A run misses with probability below 0.003, so the false-alarm probability is 3e-4."""

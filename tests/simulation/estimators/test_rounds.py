@@ -67,6 +67,7 @@ def test_steps_across_a_ring(n: int) -> None:
     assert count_steps_across(spn.parse(RING.format(n=n)).net) == n
 
 
+@pytest.mark.heavy
 def test_large_ring_slows_down_long_after_its_start() -> None:
     """The reference is the max-plus recursion of the ring, whose error is about 3e-4."""
     n, warm_up, steps = 256, 5_000, 20_000

@@ -253,6 +253,7 @@ SLOW_MODE = """speed if(#ok > 0, 1, 0.2)
 timed degrade : ok -> slow ~ exp(mean = 1e7)  timed recover : slow -> ok ~ exp(mean = 100)"""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "measure", ["P(#q == 12)", pytest.param("P(time until #q == 12 <= 50)", marks=pytest.mark.slow)]
 )
@@ -295,6 +296,7 @@ immediate covered : risky -> down weight 0.9999
 UNCOVERED = "immediate uncovered : risky, flush up -> (#up + 1)*down weight 0.0001"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("text", "importance", "note"),
     [

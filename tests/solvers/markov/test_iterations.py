@@ -252,6 +252,7 @@ def test_a_deep_chain_is_cut_rather_than_iterated() -> None:
     assert solution.method == "sparse GTH" and "eliminated" in solution.reason
 
 
+@pytest.mark.heavy
 def test_a_chain_that_only_looks_deep_is_iterated() -> None:
     """A clock of 30 phases whose every turn brings a customer, and a queue apart from both: 27,000
     states. Along the rates the last customer is 900 firings away, against them 30: no few states

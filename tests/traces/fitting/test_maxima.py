@@ -51,6 +51,7 @@ def test_a_rare_straggler_is_kept():
     assert find_mismatch(match_mean(spn.fit(x[:-1], "gamma", samples=0).distribution, x.mean()), x)
 
 
+@pytest.mark.heavy
 def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
     calibration = spn.calibrate(TRACE)
     distribution = calibration.distributions["step"]

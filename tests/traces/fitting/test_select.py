@@ -30,6 +30,7 @@ DRAWN: dict[str, Floats] = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("family", "criterion"),
     [

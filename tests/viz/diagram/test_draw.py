@@ -175,6 +175,7 @@ def test_a_unitless_model_has_labels_without_units() -> None:
     assert ">exp rate 0.9<" in drawn and "0.9/s<" not in drawn
 
 
+@pytest.mark.heavy
 def test_equal_nets_give_equal_files() -> None:
     for form in ("dot", "svg", "png", "pdf"):
         assert draw(server()).render(form) == draw(server()).render(form)  # type: ignore[arg-type]

@@ -138,6 +138,7 @@ def test_the_diagrams_are_legible_on_a_page():
     assert sum(fits) >= 0.9 * len(fits)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("workers", [4, 1_000_000])
 def test_ssp_is_a_line_with_three_added_nodes(workers):
     drawing = spn.draw(spn.load("sgd/ssp.spn", workers=workers))
