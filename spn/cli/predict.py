@@ -12,7 +12,6 @@ from typer import Argument
 from spn.cli.codes import exit_code
 from spn.cli.command import (
     MaxSeconds,
-    Precision,
     Seed,
     StepTime,
     TraceCommand,
@@ -21,7 +20,7 @@ from spn.cli.command import (
     Warmup,
     option,
 )
-from spn.cli.inputs import parse_assignments, parse_values
+from spn.cli.inputs import parse_assignments, parse_fraction, parse_values
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.errors import DataError, make_error
@@ -99,7 +98,14 @@ class Predict(TraceCommand):
     layout: TracedLayout = None
     step_time: StepTime = None
     seed: Seed = None
-    precision: Precision = None
+    precision: Annotated[
+        float | None,
+        option(
+            "Simulate to this accuracy, such as 1%, with all convergence checks.",
+            "R",
+            parser=parse_fraction,
+        ),
+    ] = None
     max_seconds: MaxSeconds = None
     verbose: Verbose = False
 

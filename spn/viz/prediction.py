@@ -109,8 +109,11 @@ def _scaling_chart(prediction: Prediction) -> Chart:
     first = next(iter(curves.values()))
     ideal = tuple(row.measures[measure].value / row.measures["efficiency"].value for row in first)
     series.append(Series(name="ideal", x=series[0].x, y=ideal, kind="ideal"))
+    intervals = "90 % intervals"
+    if isinstance(prediction, Recommendation):
+        intervals = "the 90 % interval of the chosen plan"
     return Chart(
-        title="Predicted throughput with 90 % intervals",
+        title=f"Predicted throughput with {intervals}",
         x=Axis(title="workers", whole=True, low=0),
         y=Axis(title=f"{unit}, all workers", low=0),
         series=tuple(series),
@@ -152,14 +155,14 @@ def _front_chart(plans: Recommendation) -> Chart:
     deadline = plans.goal.deadline / seconds
     budget = plans.goal.budget
     times = list(filter(math.isfinite, (*front.x, deadline)))
-    top = max(filter(math.isfinite, (*front.high, budget)))
+    top = max(filter(math.isfinite, (*front.y, *front.high, budget)))
     if deadline < math.inf:
         series.append(Series(name="deadline", x=(deadline, deadline), y=(0, top), kind="ideal"))
     if budget < math.inf:
         ends = min(times), max(times)
         series.append(Series(name="budget", x=ends, y=(budget, budget), kind="ideal", colour=2))
     return Chart(
-        title="Time against cost, with 90 % intervals",
+        title="Time against cost, with the 90 % interval of the chosen plan",
         x=Axis(title=f"run time [{unit}]", log=True, whole=True),
         y=Axis(title=cost.replace("_", " "), low=0),
         series=tuple(series),

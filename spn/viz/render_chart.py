@@ -264,7 +264,7 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
             capsize=2,
             zorder=3,
         )
-    if rest and not s.labels:
+    if len(rest) > 1 and not s.labels:
         low, high = (
             [end[i] if s.estimated(i) else v for i, v in enumerate(s.y)] for end in (s.low, s.high)
         )

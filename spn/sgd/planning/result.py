@@ -194,6 +194,9 @@ class Recommendation(Prediction):
             for r in self.rows
         ]
         nearest = rows[self.rows.index(self.nearest)]
+        for row in rows:
+            if row is not nearest:  # Only the chosen plan has intervals.
+                row |= {name: None for name in row if name.endswith(("low", "high"))}
         extra = {
             "rows": rows,
             "best": self.best and nearest,

@@ -130,6 +130,7 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
     **options
         Those of :func:`spn.read_profile`, such as ``layout`` and ``step_time``; and ``seed``,
         ``precision``, ``max_seconds``, ``n_jobs`` and ``progress`` as for :func:`spn.sweep`.
+        A ``precision`` replaces the default short simulations by ones with all convergence checks.
 
     Returns
     -------
