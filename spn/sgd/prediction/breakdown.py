@@ -62,9 +62,9 @@ def explain_prediction(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
     last = {plan.mechanism: plan for plan in results}.values()
-    # If rare events made a row long, its variants need a comparable length.
+    # If rare events or a given precision made a row long, a variant may need as much and more.
     longest_row = max(result.details.get("firings", 0) for result in results.values())
-    max_firings = max(MAX_TRIAL_FIRINGS, longest_row)
+    max_firings = max(MAX_TRIAL_FIRINGS, 4 * longest_row)
     simulate = partial(try_plans, inputs, context=context, max_firings=max_firings)
     cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
     try:
