@@ -21,6 +21,14 @@ COMPARE = (
 )
 RESNET = ROOT.parent / "shared/traces/kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz"
 EXAMPLE = "examples/plain_trace.json.gz"
+PIPELINE = (
+    "--mechanism 1f1b --workers 3 --bandwidth 2Gbit/s -p size=434MB -p stages=3 -p microbatches=64 "
+    "-p activation=6MiB -p delay=5ms --measured tests/bench/pipeline_runs.csv"
+)
+SERVERS = (
+    "--mechanism sync-ps --workers 64 --bandwidth 10Gbit/s -p size=95MB -p compute=2.1s "
+    "-p per_node=8 -p local_bandwidth=16GB/s -p colocated=true -p shards=8"
+)
 FAMILIES = ("all-reduce", "local-sgd", "fsdp", "1f1b", "async-ps", "sync-ps", "ssp", "gossip")
 PYTHONS = {}  # by checkout: the environment that has its dependencies
 WORKLOADS = {
@@ -121,6 +129,8 @@ def list_predictions():
     for label, (arguments, file) in pairs.items():
         yield f"{label}, 1 to 64 workers", arguments
         yield "the same with two runs", [*arguments, "--measured", file]
+    yield "1F1B with 3 stages and 64 micro-batches, with two runs", PIPELINE.split()
+    yield "sync-ps with 64 GPUs on 8 nodes and 8 servers", SERVERS.split()
     inception = ROOT / "examples/papers/traces/inceptionv3-1ps-800mbit.tar.gz"
     yield "InceptionV3 on a TensorFlow server, 1 to 64 workers", [inception]
     if RESNET.exists():  # third-party

@@ -1,6 +1,8 @@
 """The outputs of the predict command."""
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -32,3 +34,15 @@ def test_a_timeline_never_replaces_a_trace(spn):
     before = trace.read_bytes()
     assert spn("predict", trace, "-o", trace).code == 2
     assert trace.read_bytes() == before
+
+
+@pytest.mark.heavy
+def test_another_process_resumes_a_plan(tmp_path: Path) -> None:
+    job = "-p compute=1s -p size=1GB -p batch=10 -p samples=100000 --bandwidth 100Gbps"
+    checkpoint = tmp_path / "search.jsonl"
+    command = f"plan --deadline 1h --workers 4 --mechanism ddp {job} --checkpoint {checkpoint}"
+    saved = []
+    for _ in range(2):
+        subprocess.run([sys.executable, "-m", "spn", *command.split()], check=True)
+        saved.append(checkpoint.read_text())
+    assert saved[0] and saved[1] == saved[0]

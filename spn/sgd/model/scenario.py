@@ -11,8 +11,6 @@ import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
-from typing import NamedTuple
 
 import numpy as np
 
@@ -44,11 +42,19 @@ MIN_STEPS = 600
 MIN_STEPS_PER_WORKER = 30
 
 
-class Effort(NamedTuple):
+@immutable()
+class Effort:
     """The independent short runs that simulate a plan, and the relative precision that they reach."""
 
     runs: int
     precision: float
+
+    def __call__(self, estimates: Estimates) -> bool:
+        """Return whether the throughput meets its target, which is wider on a loaded server link."""
+        load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
+        target = self.precision * (1 + (SATURATED - 1) * load)
+        steps = estimates["steps"]
+        return (steps.error or 0.0) <= target * steps.value
 
 
 ROW = Effort(runs=4, precision=PRECISION)
@@ -147,8 +153,7 @@ def simulate_configurations(
         variant = repr((configuration.key, effort, precision))
         point = replace(configuration.point(), variant=variant)
         if precision is None:
-            is_precise = partial(_is_precise, effort.precision)
-            until = ShortRuns(effort.runs, "steps", _choose_min_steps(configuration), is_precise)
+            until = ShortRuns(effort.runs, "steps", _choose_min_steps(configuration), effort)
             point = replace(point, options={"until": until})
         points.append(point)
     table = run(points, SIMULATION, context)
@@ -165,13 +170,6 @@ def _choose_min_steps(configuration: Configuration) -> int:
         # Each round starts afresh, so one round is enough for each batch of the estimate.
         per_worker = GROUPS
     return max(MIN_STEPS, per_worker * configuration.workers)
-
-
-def _is_precise(precision: float, estimates: Estimates) -> bool:
-    """Return whether the throughput meets its target, which is wider on a loaded server link."""
-    load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
-    steps = estimates["steps"]
-    return (steps.error or 0.0) <= precision * (1 + (SATURATED - 1) * load) * steps.value
 
 
 def list_throughputs(results: Sequence[Result | None]) -> Floats:

@@ -57,10 +57,9 @@ class Search:
         context = self.context
         if context.options.get("precision") is not None:
             context = replace(context, options={**context.options, "precision": precision})
+        effort = replace(ROW, precision=precision)
         try:
-            rows = simulate_configurations(
-                configurations, ROW._replace(precision=precision), context
-            ).rows
+            rows = simulate_configurations(configurations, effort, context).rows
         except RunInterruptedError:
             raise
         except SpnError as error:  # All points failed, but other candidates may not.

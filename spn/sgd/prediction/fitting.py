@@ -216,8 +216,7 @@ class _Fit:
 
     `times` are those of the net at `scores`, and `outcomes` describe its last simulation of each
     run. `slopes` has shape (n, k), and `noise` holds the standard deviation of each run's log step
-    time. An input that is not `free` has its stated value
-    at a score of 0.
+    time. An input that is not `free` has its stated value at a score of 0.
     """
 
     def __init__(

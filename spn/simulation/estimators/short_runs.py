@@ -41,7 +41,8 @@ class ShortRuns:
     min_events : float
         The fewest of these events that each run observes after its warm-up.
     is_precise : callable
-        Receives the estimates by name, and returns whether their intervals are narrow enough.
+        Receives the estimates by name, and returns whether their intervals are narrow enough. A
+        checkpoint recognises a dataclass by its fields, but no function in another process.
     """
 
     count: int
