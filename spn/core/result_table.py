@@ -299,7 +299,7 @@ class ResultTable(Tabular):
     def warnings(self) -> Iterator[str]:
         """Yield each caveat once, with the points that it concerns."""
         if self.interrupted:
-            yield "interrupted; only the finished points are shown"
+            yield "interrupted; only what was finished is shown"
         yield from self.notes
         affected: dict[str, list[Row]] = {}
         examples: dict[str, str] = {}

@@ -276,10 +276,24 @@ def _estimate_folded(
             control.record.select_part(-1)  # The other estimators may still take over.
         with suppress(NoRecursionError, NotFoldableError):
             linear = average_over_replicas(replace(folded, properties=()))
-            return MaxPlusEstimation(
+            return _run_recursion(
                 substitute_constant_averages(linear), options, control, until, engine
-            ).result()
+            )
     return None
+
+
+def _run_recursion(
+    model: Model,
+    options: SimulationOptions,
+    control: Control,
+    until: Callable[[Estimates], bool] | None,
+    engine: EngineChoice,
+) -> Result:
+    """Estimate the measures by the max-plus recursion, or raise NoRecursionError."""
+    if isinstance(until, ShortRuns):  # The recursion is fast enough to keep all its rules.
+        options = replace(options, precision=until.choose_precision({}))
+        until = None
+    return MaxPlusEstimation(model, options, control, until, engine).result()
 
 
 def _prepare(model: Model, options: SimulationOptions) -> Model:
@@ -344,7 +358,7 @@ def _estimate(
     has_joins = any(count_inputs(t) > 1 for t in model.net.transitions)
     if kind == LONG_RUN and has_joins and _may_use_recursion(options, engine):
         try:
-            return MaxPlusEstimation(model, options, control, until, engine).result()
+            return _run_recursion(model, options, control, until, engine)
         except NoRecursionError:
             control.firings = 0
     estimation = _estimation_class(kind, until)(model, options, control, until, engine)

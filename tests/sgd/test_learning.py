@@ -138,6 +138,15 @@ def test_a_run_with_other_passes_gives_the_time_of_a_pass():
     assert prediction["step_time"][0] == pytest.approx(2 * 0.3, rel=0.01)
 
 
+@pytest.mark.heavy
+def test_runs_far_from_saturation_do_not_determine_the_update():
+    """An update of 30 ms would hardly show with 2 workers, but allows only 33 steps/s in all."""
+    options = {"mechanism": "async-ps", "params": {"size": "2 MB"}, "measured": {1: 0.22, 2: 0.22}}
+    steps = spn.predict(workers=16, **options, **QUICK).rows[0].measures["steps"]
+    assert steps.value == pytest.approx(16 / 0.22, rel=0.05)
+    assert steps.low < 0.7 * steps.value
+
+
 def test_runs_of_another_tensor_degree_are_rejected(tmp_path):
     (runs := tmp_path / "runs.csv").write_text("workers,tensor,step_time\n8,1,0.5\n8,2,0.4")
     with pytest.raises(spn.DataError, match="has tensor 2"):

@@ -74,3 +74,5 @@ def test_a_given_precision_outlasts_a_slow_start():
     trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
     table = spn.predict(trace, params={"exact": "all"}, precision=0.01, seed=1, **options)
     assert table["steps"][0] == pytest.approx(31.5, rel=0.025)
+    assert "had not settled" not in str(table)
+    assert "had not settled" in str(spn.predict(trace, params={"exact": "all"}, seed=1, **options))

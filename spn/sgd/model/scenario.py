@@ -49,12 +49,10 @@ class Effort:
     runs: int
     precision: float
 
-    def __call__(self, estimates: Estimates) -> bool:
-        """Return whether the throughput meets its target, which is wider on a loaded server link."""
+    def __call__(self, estimates: Estimates) -> float:
+        """Return the precision for the throughput, which is coarser on a loaded server link."""
         load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
-        target = self.precision * (1 + (SATURATED - 1) * load)
-        steps = estimates["steps"]
-        return (steps.error or 0.0) <= target * steps.value
+        return self.precision * (1 + (SATURATED - 1) * load)
 
 
 ROW = Effort(runs=4, precision=PRECISION)

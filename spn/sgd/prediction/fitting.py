@@ -22,14 +22,13 @@ from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
-from spn.sgd.mechanism import Mechanism
+from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
     Plan,
     evaluate,
     list_parameters,
     list_throughputs,
-    local_time,
     read_values,
     try_plans,
 )
@@ -48,6 +47,7 @@ MOVED = 0.25  # or if they move its score further than this.
 MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the model
 MIN_RATE_SHARE = 0.01  # of a nominal rate; less suggests that the runs have the wrong unit
 STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
+MAX_STEP = 4.0
 SMALL_CHANGE = 0.1  # of a step time, for which the linear model predicts a run that is left out
 SMALL_MOVE = 0.05  # of a step time, for which a move of the fit is accepted without a simulation
 NARROW = 0.15  # relative change of an input whose effect is estimated without a simulation
@@ -242,15 +242,14 @@ class _Fit:
     def _choose_start(self, prior: Prior) -> float:
         """Return the score from which the search begins. A good one saves a round of slopes.
 
-        The prior of an unknown ``compute`` lies near the time of a step. But with 4 passes in a
-        step, one pass takes a quarter of that, and 3 pipeline stages share three times as much.
+        The prior of an unknown ``compute`` lies near the time of a step. But the 3 stages of a
+        pipeline share that work, so it is three times as large.
         """
         if prior.name != "compute" or prior.deviation != UNKNOWN:
             return 0.0
         shortest = min(self.runs, key=lambda run: run.step_time)
-        values = read_values(self.inputs, shortest.plan)
-        passes = shortest.work * local_time(values | {"compute": 1.0, "update": 0.0})
-        return -math.log(passes) / prior.deviation
+        stages = read_values(self.inputs, shortest.plan).get("stages", 1)
+        return math.log(stages) / prior.deviation
 
     def label_scores(self, scores: Floats) -> dict[Prior, float]:
         """Return the scores of the inputs that do not have their stated values."""
@@ -431,7 +430,8 @@ class _Fit:
                 if (slope := _estimate_slope(prior, value, self.outcomes[k])) is not None:
                     self.slopes[cell] = slope
                     continue
-                other = _choose_neighbour(prior, scores[prior])
+                step = _choose_step(prior, value, plan, self.outcomes[k])
+                other = _choose_neighbour(prior, scores[prior], step)
                 work = self.runs[k].work if prior.name == "compute" else 1
                 trials[cell] = plan, {prior.name: work * other}
                 distances[cell] = _to_demand(prior, other) - _to_demand(prior, value)
@@ -501,12 +501,32 @@ def _to_demand(prior: Prior, value: float) -> float:
     return 1 / value if prior.is_rate else value
 
 
-def _choose_neighbour(prior: Prior, score: float) -> float:
+def _choose_step(prior: Prior, value: float, plan: Plan, outcome: Outcome) -> float:
+    """Return the factor on a demand from which its slope is measured.
+
+    Two trials of a server do not share their random numbers. If the update takes 2 % of a step, a
+    quarter more of it is lost in their noise, and the runs would seem to determine the update. Such
+    a demand is therefore raised until it lengthens the step by about 5 %.
+    """
+    if Trait.SERVER not in plan.mechanism.traits:
+        return STEP
+    if prior.is_rate:
+        share = 1 - outcome.efficiency
+    elif prior.name == "update":
+        share = value / outcome.step_time
+    else:
+        return STEP
+    if share <= 0:
+        return MAX_STEP
+    return float(np.clip(1 + SMALL_MOVE / share, STEP, MAX_STEP))
+
+
+def _choose_neighbour(prior: Prior, score: float, step: float) -> float:
     """Return the second value for a slope. Shares have small effects, and so take long steps."""
     value = prior.compute_value(score)
     if prior.shape == "share" and not prior.is_rate:
         return prior.compute_value(score + 1 if value <= prior.scale / 2 else score - 1)
-    factor = 1 / STEP if prior.is_rate else STEP
+    factor = 1 / step if prior.is_rate else step
     slower = prior.clip(value * factor)
     return slower if slower != value else prior.clip(value / factor)
 

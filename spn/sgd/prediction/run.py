@@ -55,6 +55,7 @@ from spn.sgd.prediction.result import (
     format_time,
 )
 from spn.sgd.prediction.sensitivity import (
+    MIN_LOAD,
     Effects,
     estimate_drift,
     measure_effects,
@@ -471,6 +472,7 @@ def predict_plans(
         outcomes = {p.configure(inputs): summaries[p] for p in last}
         assumptions = tuple(list_assumptions(inputs, last, tuning))
         caveats = find_caveats(inputs, assumptions, outcomes)
+        warnings += [_warn_unsettled(p) for p in last if _is_unsettled(results[p], summaries[p])]
         memory = estimate_memory(inputs, last[0].mechanism, parameter_values(results[last[0]]))
         prediction = Prediction(
             rows=tuple(rows.values()),
@@ -494,6 +496,24 @@ def predict_plans(
         )
     notes = *basis.warnings, *_check_memory(inputs, rows), *verdicts.check_shape(inputs), *warnings
     return prediction.with_notes(*notes, *caveats, *violations), results
+
+
+def _is_unsettled(result: Result, outcome: intervals.Outcome) -> bool:
+    """Return whether the workers may yet fall into a slower pattern on a server's link.
+
+    With SSP on a busy link that takes thousands of steps. On an idle link, the leads of the workers
+    wander too, but the throughput hardly changes.
+    """
+    return bool(result.details.get("may_drift")) and outcome.load > MIN_LOAD
+
+
+def _warn_unsettled(plan: Plan) -> Caveat:
+    message = (
+        f"{plan.mechanism} with {count(plan.workers, 'worker')} had not settled when its short "
+        "simulation ended, so it may be a few percent too fast, and the gains of changes too small: "
+        "add --precision 1% for a long simulation"
+    )
+    return Caveat(message)
 
 
 def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:

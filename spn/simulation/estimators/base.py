@@ -304,7 +304,7 @@ class Estimation:
         is_worth_extending = sample.forgets_slowly and state.effort < LONG_RUN
         if self.until is not None:
             self.settled = steady and self.until(state.estimates())
-            return [1.0 if self.settled and not is_worth_extending else 1.6]
+            return [1.0 if self.settled and not is_worth_extending else self._plan_own_growth()]
         enough = not state.unseen.keys() & set(state.relevant()) or state.effort >= MIN_EFFORT
         self.settled = state.worst() <= 1 and steady and enough
         if self.settled:
@@ -316,6 +316,10 @@ class Estimation:
             # Without this limit, round robin with 256 workers often runs twice as long as needed.
             return [min(factor, 2.0) for factor in factors]
         return factors
+
+    def _plan_own_growth(self) -> float:
+        """Return the factor by which a sample grows while the caller's rule is not satisfied."""
+        return 1.6
 
     def _has_forgotten_start(self, sample: Outcome) -> bool:
         """Return whether the warm-up has ended, and the batches are nearly independent."""

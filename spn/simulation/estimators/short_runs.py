@@ -13,18 +13,25 @@ that forgets its initial marking slowly can therefore be off by a few percent.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from typing import Any
+
+import numpy as np
 
 from spn.core.immutable import immutable
 from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.assessment import MARGIN
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimates
 from spn.simulation.estimators.batch_means import GROUPS, Batches, Outcome, Sample
+from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.convergence.rules import check_short_runs
 
 WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
+MIN_GROWTH = 1.2
 ENOUGH = 0.99  # of the events that are asked for; their number is itself an estimate
 
 
@@ -40,19 +47,27 @@ class ShortRuns:
         The name of a measure that is a number of events per second, such as training steps.
     min_events : float
         The fewest of these events that each run observes after its warm-up.
-    is_precise : callable
-        Receives the estimates by name, and returns whether their intervals are narrow enough. A
-        checkpoint recognises a dataclass by its fields, but no function in another process.
+    choose_precision : callable
+        Receives the estimates so far by name, and returns the relative half-width that the rate
+        must reach. A checkpoint recognises a dataclass by its fields, but no plain function.
     """
 
     count: int
     rate: str
     min_events: float
-    is_precise: Callable[[Estimates], bool]
+    choose_precision: Callable[[Estimates], float]
 
     def __call__(self, estimates: Estimates) -> bool:
-        """Return whether the intervals are narrow enough."""
-        return self.is_precise(estimates)
+        """Return whether the interval of the rate is narrow enough."""
+        return self.measure_excess(estimates) <= 1
+
+    def measure_excess(self, estimates: Estimates) -> float:
+        """Return the ratio of the rate's half-width to its target."""
+        rate = estimates[self.rate]
+        if not rate.error:
+            return 0.0
+        target = self.choose_precision(estimates) * rate.value
+        return rate.error / target if target > 0 else math.inf
 
 
 class _ShortBatches(Batches):
@@ -92,6 +107,21 @@ class ShortRunEstimation(AverageEstimation):
         if sample.batches and 0 < events < ENOUGH * self.until.min_events:
             return [max(1.05, self.until.min_events / events)]
         return super()._judge(sample)
+
+    def _plan_own_growth(self) -> float:
+        excess = self.until.measure_excess(self.assessment.estimates())
+        return max(MIN_GROWTH, MARGIN * excess**2)
+
+    def _details(self, sample: Outcome) -> dict[str, Any]:
+        """Add whether the full rules would have continued the runs because of a drift."""
+        drifts = any(
+            problem.severity >= Severity.UNSAMPLED
+            for runs in sample.activity
+            for problem in check_drift(
+                self.facts, runs, np.sum([run.counters for run in runs], axis=0)
+            )
+        )
+        return super()._details(sample) | {"may_drift": drifts or not sample.warmed}
 
     def _has_forgotten_start(self, sample: Outcome) -> bool:
         return True

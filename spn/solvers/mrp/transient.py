@@ -111,9 +111,15 @@ def solve_transient(
     """
     firing_times = [_firing_time(p, k, clock) for k, clock in enumerate(clocks)]
     if durations := _find_schedule(p, firing_times):
-        with suppress(budget.WorkLimitError), budget.allow(SCHEDULE_WORK):
+        # A schedule is followed only if its estimated work is within SCHEDULE_WORK. The allowance
+        # is larger, since giving up shortly before the end would waste nearly all of that work.
+        with suppress(budget.WorkLimitError), budget.allow(3 * SCHEDULE_WORK):
             if followed := _follow_schedule(p, durations, times):
                 return followed
+        if p.n > MAX_STATES:
+            raise unsupported_transient(
+                f"following {p.n:,} markings for that long takes too much work"
+            )
     if p.n > MAX_STATES:
         raise unsupported_transient(f"the net has {p.n:,} markings, more than {MAX_STATES}")
     best: Snapshots | None = None
