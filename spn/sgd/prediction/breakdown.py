@@ -62,10 +62,12 @@ def explain_prediction(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
     last = {plan.mechanism: plan for plan in results}.values()
-    # If rare events or a given precision made a row long, a variant may need as much and more.
+    # Rare events or a given precision can make a row long. The parts of a step need less accuracy
+    # than that row, but the variants of the advice may take several times as long to converge.
     longest_row = max(result.details.get("firings", 0) for result in results.values())
-    max_firings = max(MAX_TRIAL_FIRINGS, 4 * longest_row)
-    simulate = partial(try_plans, inputs, context=context, max_firings=max_firings)
+    try_within = partial(try_plans, inputs, context=context)
+    simulate = partial(try_within, max_firings=max(MAX_TRIAL_FIRINGS, longest_row // 4))
+    simulate_change = partial(try_within, max_firings=max(MAX_TRIAL_FIRINGS, 4 * longest_row))
     cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
     try:
         with budget.limit(None):  # turns the deadline into an error here
@@ -73,7 +75,7 @@ def explain_prediction(
                 prediction,
                 breakdowns=break_down(inputs, cases, simulate, context, percentiles=percentiles),
             )
-            trials = try_changes(inputs, prediction, results, simulate)
+            trials = try_changes(inputs, prediction, results, simulate_change)
             changes, unconverged = select_changes(trials)
     except budget.TimeLimitError:
         return replace(

@@ -510,8 +510,8 @@ def _is_unsettled(result: Result, outcome: intervals.Outcome) -> bool:
 def _warn_unsettled(plan: Plan) -> Caveat:
     message = (
         f"{plan.mechanism} with {count(plan.workers, 'worker')} had not settled when its short "
-        "simulation ended, so it may be a few percent too fast, and the gains of changes too small: "
-        "add --precision 1% for a long simulation"
+        "simulation ended, so its throughput may be overestimated by a few percent, and the gains of "
+        "changes underestimated: add --precision 1% for a long simulation"
     )
     return Caveat(message)
 
