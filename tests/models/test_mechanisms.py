@@ -255,9 +255,11 @@ def test_a_large_barrier_needs_few_rounds():
 @pytest.mark.slow
 def test_a_large_pipeline_is_exact_and_proved():
     params = PIPELINE | {"workers": 32, "microbatches": 256, "compute": 3 * 32 * 256}
-    result = spn.solve(spn.load("sgd/1f1b.spn", params=params))
+    model = spn.load("sgd/1f1b.spn", params=params)
+    result = spn.solve(model)
     assert result["step_time"] == (256 + 31) * 3 and result.method == "deterministic"
-    assert all(p.holds for p in result.properties.values())
+    assert all("`spn prove`" in p.reason for p in result.properties.values() if not p.holds)
+    assert all(p.holds for p in spn.prove(model).properties.values())
 
 
 def test_the_backward_pass_of_frozen_layers_hides_the_all_reduce():

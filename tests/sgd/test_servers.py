@@ -84,7 +84,8 @@ def test_two_traced_servers():
 @pytest.mark.slow
 def test_uneven_placement_is_reported():
     """Round-robin placement puts all kernels on one server, so a second one can at most double."""
-    prediction = predict(read("inceptionv3-2ps-1000mbit"), 16, explain=True)
+    # The gain is about 0.52, and a short trial on a full link is only known to 9 %.
+    prediction = predict(read("inceptionv3-2ps-1000mbit"), 16, explain=True, precision=0.01)
     (fault,) = (change for change in prediction.changes if change.kind == "fault")
     assert "holds 99." in fault.description and 0.5 < fault.gain < 1.05
 
@@ -102,10 +103,9 @@ def test_a_run_with_two_workers_settles_the_pattern(measured, tmp_path):
     """Two workers with 2 MB were measured at 97 % of their link, and at 54 % of a slower one."""
     job = {"compute": "2 ms", "size": "2 MB", "bandwidth": "24 MB/s"}
     (runs := tmp_path / "runs.csv").write_text(f"workers,steps_per_s\n2,{measured}")
-    before, after = (
-        predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=m)
-        for m in (None, runs)
-    )
+    # The interval ends within 1 % of the faster run, which a short trial cannot resolve.
+    before = predict((), 2, mechanism="async-ps", params=job | {"update": 0}, precision=0.01)
+    after = predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=runs)
     steps = before.rows[0].measures["steps"]
     assert steps.low < measured < steps.high and "take turns" in str(before)
     assert after["steps"][0] == pytest.approx(measured, rel=0.12)
