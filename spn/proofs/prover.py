@@ -212,8 +212,7 @@ class Prover:
         """Return the facts from which a condition follows, or None if no proof is found."""
         if condition in self._proofs:  # `progress` often comes down to `deadlock_free`.
             return self._proofs[condition]
-        failure = self._failures.get((condition, is_quick))
-        if failure is not None and failure == len(self.invariants):
+        if self._failures.get((condition, is_quick)) == len(self.invariants):
             return None
         text = format_formula(condition) if RECORD.get() else ""
         with explain(f"In every reachable marking: {text}"):
@@ -354,9 +353,9 @@ class Prover:
                     effects[name][is_empty] = changes[name]
         known = set(self.invariants)
         equations = []
-        if effects != self._effects or len(quantities) > len(
-            self.net.places
-        ):  # Else all are known.
+        # With the same effects and quantities as before, all equations are already known.
+        has_new_quantities = len(quantities) > len(self.net.places)
+        if effects != self._effects or has_new_quantities:
             found = find_invariants(self.family, quantities, effects)
             equations = [x for x in found if x not in known]
         own = [p.name for p in self.net.places if p.name in self.family.replicated]

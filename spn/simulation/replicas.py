@@ -145,9 +145,8 @@ class _Copier:
             return True
         if id(node) not in self._shared:
             has_aggregate = any(isinstance(part, Aggregate) for part in walk(node))
-            self._shared[id(node)] = not has_aggregate and self.copies.keys().isdisjoint(
-                places_of(node)
-            )
+            reads_replica = not self.copies.keys().isdisjoint(places_of(node))
+            self._shared[id(node)] = not (has_aggregate or reads_replica)
         return self._shared[id(node)]
 
     def _copy_expression(self, node: Node, replica: int | None) -> Node:

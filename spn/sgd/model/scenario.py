@@ -34,7 +34,7 @@ from spn.solvers import Simulation
 SIMULATION = Simulation()
 # The prediction interval on a full server link is about 15 %, so a simulation error of three times
 # the usual 1 % hardly widens it.
-SATURATED = 3
+SATURATED_ERROR_FACTOR = 3
 # A fit makes dozens of trials. Only those of a net with rare events come near this limit.
 MAX_TRIAL_FIRINGS = 10_000_000
 # The least that one run measures. With 600 steps, the README's server is known to about 4 %.
@@ -52,7 +52,7 @@ class Effort:
     def __call__(self, estimates: Estimates) -> float:
         """Return the precision for the throughput, which is coarser on a loaded server link."""
         load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
-        return self.precision * (1 + (SATURATED - 1) * load)
+        return self.precision * (1 + (SATURATED_ERROR_FACTOR - 1) * load)
 
 
 ROW = Effort(runs=4, precision=PRECISION)

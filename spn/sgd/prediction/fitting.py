@@ -570,6 +570,5 @@ def _has_same_values(inputs: Inputs, run: Run) -> bool:
     if not run.params:
         return True
     predicted = Plan(run.plan.mechanism, run.workers)
-    return read_values(inputs, predicted) == read_values(
-        inputs, predicted.with_params(dict(run.params))
-    )
+    measured = predicted.with_params(dict(run.params))
+    return read_values(inputs, predicted) == read_values(inputs, measured)

@@ -32,7 +32,7 @@ from spn.simulation.estimators.convergence.rules import check_short_runs
 
 WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
 MIN_GROWTH = 1.2
-ENOUGH = 0.99  # of the events that are asked for; their number is itself an estimate
+MIN_EVENT_SHARE = 0.99  # of the events that are asked for; their number is itself an estimate
 
 
 @immutable()
@@ -104,7 +104,7 @@ class ShortRunEstimation(AverageEstimation):
     def _judge(self, sample: Outcome) -> Sequence[float]:
         rate = self.functions[self.until.rate](sample.averages())
         events = rate * sample.exposure / sample.streams
-        if sample.batches and 0 < events < ENOUGH * self.until.min_events:
+        if sample.batches and 0 < events < MIN_EVENT_SHARE * self.until.min_events:
             return [max(1.05, self.until.min_events / events)]
         return super()._judge(sample)
 

@@ -53,7 +53,9 @@ def aggregates(rates: Rates, *, directed: bool = True) -> list[Ints]:
         rows = sources[fast]
         columns = rates.columns[fast]
         if not directed:
-            rows, columns = np.r_[rows, columns], np.r_[columns, rows]
+            both_ends = np.r_[rows, columns]
+            columns = np.r_[columns, rows]
+            rows = both_ends
         fast_rates = compressed(rates.n, rows, columns, np.ones(len(rows)))
         count, label = strong_components(fast_rates.indptr, fast_rates.columns)
         if 1 < count < rates.n:

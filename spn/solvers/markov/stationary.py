@@ -55,9 +55,8 @@ ROUNDING = 2.3e-16
 AGREEMENT = 100  # tolerances by which the results from two starting vectors may differ
 
 METHODS = ("gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power")
-RELATIVE = (
-    "relative"  # a choice like "auto", among the fast methods that resolve tiny probabilities
-)
+# Like "auto", but chooses only among the fast methods that resolve tiny probabilities.
+RELATIVE = "relative"
 
 
 @immutable(kw_only=True)
