@@ -30,6 +30,10 @@ from spn.core.net.folding import Unfoldable
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 from spn.core.source import Span
 
+# The name of the mean staleness as a measure, and of one gradient's staleness within P, E and quantile.
+STALENESS = "staleness"
+DISCARDED = "discarded"  # as in P(discarded)
+
 
 @reject_numbers
 @immutable(enforced=True)
@@ -175,6 +179,27 @@ class Quantile(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
+@immutable(enforced=True)
+class Staleness(Atom):
+    """Mean of an expression over the applied gradients, or a ``quantile`` of their staleness.
+
+    In ``value``, the variable ``Tokens(STALENESS)`` is the number of updates between the read of a
+    gradient and the update that applies it. See :mod:`spn.structural.gradient_flow`.
+    """
+
+    value: Node = Tokens(STALENESS)
+    quantile: Exact | None = None
+    span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
+
+
+@immutable(enforced=True)
+class Discarded(Atom):
+    """Share of the reads whose gradient is never applied."""
+
+    span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
+
+
 # Atoms that solvers compute directly, since they are not ratios of long-run averages.
 Special = Horizon | Passage | Delay | Quantile
 
@@ -276,7 +301,23 @@ class LinkRate:
     link: str
 
 
-Reward = TimeAverage | FiringRate | RunningClocks | LinkRate | Horizon | Passage | Delay | Quantile
+@immutable(enforced=True)
+class GradientRate:
+    """Impulse reward per second; each applied gradient earns ``value``, as in :class:`Staleness`."""
+
+    value: Node = ONE
+
+
+@immutable(enforced=True)
+class ReadRate:
+    """Reads per second whose gradients are discarded, or else applied."""
+
+    is_discarded: bool
+
+
+# The rewards that only a simulation can compute, by following each gradient.
+StampReward = GradientRate | ReadRate | Staleness
+Reward = TimeAverage | FiringRate | RunningClocks | LinkRate | Special | StampReward
 
 
 @immutable()
@@ -308,7 +349,11 @@ def ratio(atom: Atom, net: Net) -> Ratio:
             return _utilisation(name, net)
         case Sojourn(place=p):
             return Ratio((TimeAverage(Tokens(p)),), _inflow(p, net))
-        case Horizon() | Passage() | Delay() | Quantile():
+        case Staleness(value=v, quantile=None):
+            return Ratio((GradientRate(v),), (GradientRate(),))
+        case Discarded():
+            return Ratio((ReadRate(True),), (ReadRate(True), ReadRate(False)))
+        case Horizon() | Passage() | Delay() | Quantile() | Staleness():
             return Ratio((atom,))
     raise TypeError(f"not a measure: {atom!r}")
 
@@ -342,6 +387,24 @@ def reject_passage_rewards(measures: Iterable[Measure]) -> list[Diagnostic]:
         )
         for m in measures
         if any(isinstance(a, Passage) and a.reward != ONE for a in atoms(m.body))
+    ]
+
+
+def follows_gradients(measure: Measure) -> bool:
+    """Return whether a measure needs a simulation that follows each gradient."""
+    body = (measure.folded or measure).body
+    return any(isinstance(atom, Staleness | Discarded) for atom in atoms(body))
+
+
+def reject_gradient_measures(measures: Iterable[Measure]) -> list[Diagnostic]:
+    """Return a diagnostic for each measure that :func:`follows_gradients`."""
+    return [
+        Diagnostic(
+            code="E0623",
+            message=f"{m.name} follows single gradients, which needs an ordinary simulation",
+            span=m.span,
+        )
+        for m in filter(follows_gradients, measures)
     ]
 
 

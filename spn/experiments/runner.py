@@ -26,6 +26,7 @@ from spn.core.errors import (
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import common_unit, quantity
 from spn.core.immutable import immutable
+from spn.core.measure import STALENESS
 from spn.core.model import (
     FileSetting,
     Model,
@@ -50,7 +51,7 @@ from spn.simulation.streams import fresh_seed
 from spn.solvers import Simulation, Solver, solve
 from spn.solvers.methods import AUTO
 from spn.solvers.selection import resolve_method
-from spn.structural.gradients import STALENESS, explain_missing_mean
+from spn.structural.gradient_flow import explain_missing_staleness
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 
@@ -112,7 +113,7 @@ class Point:
             if name not in declared:
                 message = f"{model.name} has no measure {name}"
                 help = (
-                    explain_missing_mean(model.net)
+                    explain_missing_staleness(model.net)
                     if name == STALENESS
                     else suggest(name, declared)
                 )

@@ -23,6 +23,11 @@ from spn.kernels.sampling import sample as sample
 from spn.kernels.simulator import Trajectory as Trajectory
 from spn.kernels.simulator import replay as replay
 from spn.kernels.splitting import Splitter as Splitter
+from spn.kernels.stamps import Carrier as Carrier
+from spn.kernels.stamps import Move as Move
+from spn.kernels.stamps import Parameters as Parameters
+from spn.kernels.stamps import Rule as Rule
+from spn.kernels.stamps import StampObserver as StampObserver
 from spn.kernels.state_space import Explorer as Explorer
 from spn.kernels.state_table import fill_hash_table as fill_hash_table
 

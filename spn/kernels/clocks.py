@@ -396,6 +396,10 @@ def expire_clock(sim: pointer[Simulation], t: Index) -> void:
     sim.expired.work = clocks.running[slot].work
     sim.expired.clock = clocks.running[slot].number
     sim.expired_token = clocks.running[slot].token
+    if sim.ranks_clocks:
+        sim.expired.rank = 0
+        for other in range(count_running(sim, t)):
+            sim.expired.rank += clocks.running[other].number < sim.expired.clock
     if transition.group >= 0:
         change_workload(sim, transition.group, -1)
     remove_clock(sim, t, slot)

@@ -186,11 +186,16 @@ class Trajectory:
         self.sim.log.size = 0
         return self.sim.log.data[:size] if size else b""
 
-    def clock_origins(self) -> set[int]:
-        """Return the firing numbers that future log entries can name as an earlier origin."""
+    def rank_clocks(self) -> None:
+        """Log how many older clocks of its transition each expiring clock has overtaken."""
+        self.sim.ranks_clocks = True
+
+    def clock_origins(self, transitions: Any) -> set[int]:
+        """Return the firing numbers that future log entries of some transitions can name."""
         sim = address(self.sim)
         origins = set()
-        for t in range(sim.net.size.transitions):
+        t: Index
+        for t in transitions:
             origins.add(sim.transitions[t].origin)
             for slot in range(count_running(sim, t)):
                 origins.add(clocks_of(sim, t).running[slot].origin)

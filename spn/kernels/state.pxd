@@ -143,6 +143,7 @@ cdef struct Firing:  # an entry of the log
     int64_t origin  # of the clock that expired, if any
     double work  # of a transfer: bytes times ticks per second
     int64_t clock  # Clock.number, if the transition has several servers
+    int64_t rank  # of that clock among the running ones, the oldest first; see `ranks_clocks`
 
 cdef struct Tape:  # values of a leaf that Python has drawn in advance
     double* values
@@ -189,6 +190,7 @@ cdef struct Simulation:
     Tape* tapes  # NULL, or one per leaf
     void* owner  # the Trajectory, which refills the tapes
     bint logging
+    bint ranks_clocks  # whether the log has ranks, which take time in proportion to the clocks
     Buffer log
     Firing expired
     int expired_token

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
@@ -20,6 +20,7 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, children, constant
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import (
+    STALENESS,
     Delay,
     Expectation,
     Horizon,
@@ -27,7 +28,7 @@ from spn.core.measure import (
     Passage,
     Quantile,
     Sojourn,
-    Throughput,
+    Staleness,
     Utilisation,
     atoms,
     expressions_in,
@@ -68,12 +69,14 @@ from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 from spn.lang.syntax.parse import parse
 from spn.lang.template import check_file
 from spn.lang.unused import warn_isolated
-from spn.structural.gradients import STALENESS, Gradients
+from spn.structural.gradient_flow import GradientFlow
+from spn.structural.gradients import Gradients
 from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
 
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
 MAX_DEPTH = 150
+STALENESS_DOC = "Mean number of other updates between a read and the update with its gradient."
 QUERIES = (ast.Measure, ast.Expect, ast.Property, ast.Sweep)
 
 
@@ -141,6 +144,7 @@ class Builder:
         self.sizes: dict[int, tuple[int, int]] = {}  # of the bodies of measures, by id
         self.explicit_servers: set[str] = set()  # transitions with an explicit server count
         self.varying: set[str] = set()  # places whose initial tokens are computed
+        self._gradient_warnings: list[Diagnostic] = []
 
     def run(self) -> Self:
         """Expand and evaluate all valid statements. A folded run may end early to split a class."""
@@ -175,30 +179,55 @@ class Builder:
                 self.report.has_skipped = True
 
     def _derive_staleness(self) -> None:
-        """Add the mean staleness as a measure, if it follows from the roles."""
-        statement = self.scope.derived_measure
-        if statement is None or self.report.errors:
+        """Prepare the measures about gradients, and add the mean staleness if the roles give it."""
+        if self.report.errors:
+            return
+        self.evaluator.trace_gradients = lambda: self._gradient_flow
+        if not self.expander.roles.gradient:
             return
         names = self.evaluator.names
         names.verify()
         if self.report.errors:
+            self.evaluator.trace_gradients = None
             return
+        statement = self.scope.derived_measure
         try:
-            # In a folded measure, a sum of averages is a multiple of one replica's average.
-            body = assume_equal_markings(self._gradients.derive_mean())
+            body = self._derive_mean_staleness()
         except UnsupportedError as error:
-            if (Kind.MEASURE, STALENESS) in self.scope.used:
-                self.report.error(
-                    "E0430",
-                    f"the mean staleness does not follow from the roles, because {error}",
-                    statement.span,
-                    help="define it: measure staleness = …",
-                )
+            if statement is not None:
+                self._report_missing_staleness(statement, str(error))
             return
-        names.declared[Kind.MEASURE, STALENESS] = statement
-        self.evaluator.measures[STALENESS] = body
-        doc = "Mean number of other updates between a read and the update with its gradient."
-        self.measures.append(Measure(name=STALENESS, body=body, doc=doc, span=statement.span))
+        if statement is not None:
+            names.declared[Kind.MEASURE, STALENESS] = statement
+            self.evaluator.measures[STALENESS] = body
+            self.measures.append(
+                Measure(name=STALENESS, body=body, doc=STALENESS_DOC, span=statement.span)
+            )
+
+    def _derive_mean_staleness(self) -> Node:
+        """Return the mean by Little's law, which every solver can use, or else from stamps."""
+        with suppress(UnsupportedError):
+            # In a folded measure, a sum of averages is a multiple of one replica's average.
+            return assume_equal_markings(Gradients(self._net()).derive_mean())
+        # Little's law holds only if nothing is discarded, so only now can `applied` matter.
+        self.evaluator.count_applied = self._gradient_flow.count_applied
+        return Staleness()
+
+    def _report_missing_staleness(self, statement: ast.Measure, explanation: str) -> None:
+        reason, _, advice = explanation.partition("; ")
+        if (Kind.MEASURE, STALENESS) in self.scope.used:
+            message = f"gradients cannot be followed, because {reason}"
+            self.report.error("E0432", message, statement.span, help=advice)
+            return
+        self._gradient_warnings = [
+            Diagnostic(
+                code="W0312",
+                message=f"staleness and discarded gradients are not measured, because {reason}",
+                span=statement.span,
+                severity=Severity.WARNING,
+                help=advice,
+            )
+        ]
 
     def _add(self, element: Element) -> None:
         """Build one element."""
@@ -586,34 +615,13 @@ class Builder:
             *self.source.template.warnings,
             *lint(net, hints),
             *self.distributions.warnings,
-            *self._warn_discarded_steps(),
+            *self._gradient_warnings,
         )
         return tuple(deduplicate(found))
 
-    def _warn_discarded_steps(self) -> Iterator[Diagnostic]:
-        """Warn if one file discards gradients that the `steps` of another file has counted."""
-        steps = next((m for m in self.measures if m.name == "steps"), None)
-        if steps is None or steps.span is None:
-            return
-        reads = set(map(Throughput, self.expander.roles.read))
-        if not reads or not reads.issuperset(atoms(steps.body)):
-            return
-        with suppress(UnsupportedError):
-            discarders = self._gradients.discarders
-            for t in self.transitions:
-                if t.name in discarders and t.span and t.span.source is not steps.span.source:
-                    yield Diagnostic(
-                        code="W0311",
-                        message=f"steps includes the gradients that {t.name.partition('[')[0]} discards",
-                        span=t.span,
-                        severity=Severity.WARNING,
-                        help="count the applied ones in this file: measure steps = throughput(…)",
-                    )
-                    return
-
     @cached_property
-    def _gradients(self) -> Gradients:
-        return Gradients(self._net())
+    def _gradient_flow(self) -> GradientFlow:
+        return GradientFlow(self._net())
 
     def _position(self, d: Diagnostic) -> tuple[bool, int]:
         """Return a sort key that lists diagnostics in source order, with imports last."""
@@ -635,7 +643,7 @@ class Builder:
                     self._check_utilisation(target, span, net)
                 case Sojourn(place=place, span=span):
                     self._check_sojourn(place, span, net)
-                case Horizon() | Passage() | Delay() | Quantile():
+                case Horizon() | Passage() | Delay() | Quantile() | Staleness():
                     check_query(atom, self.report)
 
     def _check_utilisation(self, target: str, span: Span | None, net: Net) -> None:

@@ -13,6 +13,7 @@ from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.expr.units import UNITS
 from spn.core.immutable import immutable
+from spn.core.measure import DISCARDED, STALENESS
 from spn.core.source import Span
 from spn.lang.arithmetic import calculate
 from spn.lang.scope import Kind, Report, Scope, Symbol
@@ -44,6 +45,7 @@ class Context:
     markings: bool = False
     measures: bool = False
     transfer: bool = False
+    gradient: bool = False  # whether `staleness` is that of one gradient
     hint: str = "only parameters and numbers are allowed here"
 
 
@@ -239,6 +241,8 @@ class Inference:
             return None
         if name.text in UNITS and not name.in_quotes:
             return self._unit(name, name.span)
+        if where.gradient and name.text == STALENESS:
+            return Type()
         symbol = self.scope.value(name, self.report)
         if symbol is None:
             return None
@@ -558,14 +562,18 @@ class Inference:
         if len(node.arguments) != 1 or node.arguments[0].name or node.arguments[0].weight:
             self.report.error("E0207", f"{name}(…) takes one argument: {USAGE[name]}", node.span)
             return None
-        return (
-            self._average(node, node.arguments[0])
-            if name in ("P", "E")
-            else self._of_node(node, node.arguments[0])
-        )
+        (argument,) = node.arguments
+        if name in ("P", "E"):
+            return self._average(node, argument)
+        if name == "applied" and not argument.given:
+            return as_number(self.infer(argument.value, where))
+        return self._of_node(node, argument)
 
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
-        inside = Context(f"the inside of {node.function.text}(…)", markings=True)
+        if is_discarded_share(node):
+            return Type()
+        what = f"the inside of {node.function.text}(…)"
+        inside = Context(what, markings=True, gradient=is_about_staleness(argument))
         resolved = argument.given is None or self.scope.use(
             Kind.TRANSITION, argument.given, self.report
         )
@@ -612,6 +620,7 @@ USAGE = {
     "utilisation": "utilisation(transition) or utilisation(link)",
     "sojourn": "sojourn(place)",
     "quantile": "quantile(0.99, time until #queue > 5) or quantile(0.9, #queue | transition)",
+    "applied": "applied(throughput(transition))",
 }
 ALIASES = {
     "sec": "s",
@@ -638,6 +647,21 @@ ALIASES = {
     "kb": "kbit",
     "Hz": "1/s",
 }
+
+
+def is_about_staleness(argument: ast.Argument) -> bool:
+    """Return whether the argument of P, E or quantile concerns a gradient and not the marking."""
+    parts = list(ast.walk(argument.value))
+    if argument.given or any(isinstance(part, ast.Marking) for part in parts):
+        return False
+    return any(isinstance(part, ast.Name) and part.text == STALENESS for part in parts)
+
+
+def is_discarded_share(node: ast.Call) -> bool:
+    """Return whether a call is ``P(discarded)``."""
+    argument = node.arguments[0]
+    is_bare_name = isinstance(argument.value, ast.Name) and not argument.given
+    return node.function.text == "P" and is_bare_name and argument.value.span.text == DISCARDED
 
 
 def as_number(actual: Type | None) -> Type | None:

@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import replace
 
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, Tokens
+from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import (
+    STALENESS,
     Average,
     Delay,
     Horizon,
     Passage,
     Quantile,
     Sojourn,
+    Staleness,
     Throughput,
     Utilisation,
 )
 from spn.core.net.folding import ReplicaClass
 from spn.lang.arithmetic import to_exact, to_scalar
-from spn.lang.evaluate import Evaluator, Frame, Value
+from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, Value
+from spn.lang.infer import is_about_staleness, is_discarded_share
 from spn.lang.names import Names
 from spn.lang.replicas import Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
+from spn.structural.gradient_flow import GradientFlow
 
 TARGETS = {
     "throughput": (Kind.TRANSITION,),
@@ -39,6 +44,9 @@ class Lowering(Evaluator):
         super().__init__(report, partition)
         self.names = Names(self)
         self.measures: dict[str, Node] = {}
+        # The builder sets these once the net is complete, since they are derived from it.
+        self.trace_gradients: Callable[[], GradientFlow] | None = None
+        self.count_applied: Callable[[Node], Node] = lambda rate: rate
         self._rules |= {ast.Marking: self._marking, ast.Timed: self._transient}
         self._variables: dict[int, list[str]] = {}
         self._expressions: dict[Hashable, Node] = {}
@@ -94,8 +102,16 @@ class Lowering(Evaluator):
         if name in TARGETS:
             atom = {"throughput": Throughput, "sojourn": Sojourn, "utilisation": Utilisation}[name]
             return atom(self.find_target(node, frame), span=node.span)
-        level = self._constant(node.arguments[0].value, frame) if name == "quantile" else None
         argument = node.arguments[-1]
+        if name == "applied":
+            return self.count_applied(self._tree(argument.value, frame))
+        if is_discarded_share(node):
+            return self._require_gradients(node).derive_discarded_share()
+        level = self._constant(node.arguments[0].value, frame) if name == "quantile" else None
+        if is_about_staleness(argument):
+            self._require_gradients(node)
+            inside = replace(frame, indices={**frame.indices, STALENESS: Tokens(STALENESS)})
+            return Staleness(self._tree(argument.value, inside), level, span=node.span)
         if isinstance(argument.value, ast.Until | ast.FromTo):
             return self._passage(node, argument.value, level, frame)
         value = self._tree(argument.value, frame)
@@ -105,6 +121,17 @@ class Lowering(Evaluator):
         if level is None:
             return Average(value, given, span=node.span)
         return Quantile(level, value, given, span=node.span)
+
+    def _require_gradients(self, node: ast.Call) -> GradientFlow:
+        """Return the ways of the gradients for a measure that needs them, or report why not."""
+        if self.trace_gradients is None:  # The net has errors, which are already reported.
+            raise EvaluationError
+        try:
+            return self.trace_gradients()
+        except UnsupportedError as error:
+            reason, _, advice = str(error).partition("; ")
+            message = f"gradients cannot be followed, because {reason}"
+            raise InvalidValueError("E0432", message, node.span, advice) from None
 
     def _passage(
         self, node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, frame: Frame

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import COMPARISONS, BinaryOp
-from spn.lang.infer import USAGE, Context, Inference, Type, as_number, excerpt
+from spn.lang.infer import USAGE, Context, Inference, Type, as_number, excerpt, is_about_staleness
 from spn.lang.scope import Kind, Symbol
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import CLAIMS, COUNT_CLAIMS, PLAIN_CLAIMS, quoted
@@ -153,6 +153,13 @@ class QueryChecker(Inference):
                 )
                 return None
             return Type(self.dimension(TIME)) if self._time(node, of.value) and valid else None
+        if is_about_staleness(of):
+            if not isinstance(of.value, ast.Name):
+                message = "a quantile of staleness takes no further arithmetic inside it"
+                help = "compute with the result, as in quantile(0.99, staleness) / workers"
+                self.report.error("E0207", message, of.span, help=help)
+                return None
+            return Type() if valid else None
         resolved = of.given is None or self.scope.use(Kind.TRANSITION, of.given, self.report)
         inferred = self.infer(of.value, Context("the inside of quantile(…)", markings=True))
         return as_number(inferred) if valid and resolved else None

@@ -17,11 +17,11 @@ from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.units import UNITS
 from spn.core.immutable import immutable
+from spn.core.measure import STALENESS
 from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
 from spn.lang.syntax.units import is_unit
-from spn.structural.gradients import STALENESS
 
 
 class Kind(StrEnum):

@@ -9,7 +9,7 @@ from fractions import Fraction
 
 from spn.core.expr.nodes import Exact
 from spn.core.immutable import immutable
-from spn.core.measure import Delay, Horizon, Passage, Quantile, Special
+from spn.core.measure import Delay, Horizon, Passage, Quantile, Special, Staleness
 from spn.core.model import Parameter
 from spn.lang.arithmetic import LARGEST
 from spn.lang.constants import define_constant
@@ -184,7 +184,7 @@ def _has_names(node: ast.Expr) -> bool:
     return any(not is_unit(n.text) for n in ast.names(node))
 
 
-def check_query(atom: Special, report: Report) -> None:
+def check_query(atom: Special | Staleness, report: Report) -> None:
     """Check that times are non-negative and ordered, and quantile levels are in (0, 1)."""
     match atom:
         case Horizon(start=start, end=end):
@@ -203,7 +203,7 @@ def check_query(atom: Special, report: Report) -> None:
         if isinstance(atom, Quantile)
         else getattr(atom, "quantile", None)
     )
-    if isinstance(atom, Quantile | Passage | Delay) and level is not None and not 0 < level < 1:
+    if level is not None and not 0 < level < 1:
         help = "the median is quantile(0.5, …)"
         report.error(
             "E0420",

@@ -21,6 +21,7 @@ import numpy as np
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
+from spn.core.measure import atoms
 from spn.core.model import Model
 from spn.core.net.model import timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -29,7 +30,7 @@ from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
-from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
+from spn.simulation.estimators.transient import LONG_RUN, is_quantile, measure_kinds
 from spn.simulation.streams import EngineChoice, Simulator
 
 # Numbers are inverted in growing blocks, which is cheap for short and long runs alike.
@@ -93,8 +94,7 @@ class SynchronisedSimulator(Simulator):
 
     first = 0
 
-    def trajectory(self, stream: int) -> Engine:
-        """See :meth:`Simulator.trajectory`."""
+    def _create_compiled(self, stream: int) -> CompiledTrajectory:
         engine = synchronised_trajectory(self.compiled, (self.seed, self.first + stream))
         engine.check = self.control.check
         return engine
@@ -154,7 +154,8 @@ class PairedEstimation(AverageEstimation):
 def check_time_averages(model: Model) -> None:
     """Raise AnalysisError E0624 unless all measures are time averages."""
     for m in model.measures:
-        if any(kind != LONG_RUN for kind in measure_kinds(m.body)):
+        has_quantile = any(map(is_quantile, atoms(m.body)))
+        if has_quantile or any(kind != LONG_RUN for kind in measure_kinds(m.body)):
             message = (
                 f"measure {m.name} is not a time average; differences are estimated only for time "
                 "averages"

@@ -48,7 +48,7 @@ def _extend_within_allowances(simulator: Simulator, streams: Sequence[Stream], c
     for s in streams:
         s.extend(count, simulate=False)
     waiting = [s for s in streams if s.can_extend(count)]
-    if _is_remote(simulator) and all(s.TRACED for s in waiting):
+    if _is_remote(simulator) and all(s.track is not None for s in waiting):
         _extend_remotely(simulator, waiting, count)
     elif simulator.control.n_jobs < len(waiting):
         _take_turns(simulator, waiting, count)

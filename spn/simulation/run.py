@@ -16,7 +16,7 @@ from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
-from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
+from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
@@ -37,6 +37,7 @@ from spn.simulation.estimators.base import (
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
+from spn.simulation.estimators.staleness import StalenessEstimation, find_quantile_levels
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
@@ -290,6 +291,8 @@ def _run_recursion(
     engine: EngineChoice,
 ) -> Result:
     """Estimate the measures by the max-plus recursion, or raise NoRecursionError."""
+    if any(map(follows_gradients, model.measures)):
+        raise NoRecursionError("it does not follow single gradients")
     if isinstance(until, ShortRuns):  # The recursion is fast enough to keep all its rules.
         options = replace(options, precision=until.choose_precision({}))
         until = None
@@ -361,7 +364,7 @@ def _estimate(
             return _run_recursion(model, options, control, until, engine)
         except NoRecursionError:
             control.firings = 0
-    estimation = _estimation_class(kind, until)(model, options, control, until, engine)
+    estimation = _estimation_class(kind, model, until)(model, options, control, until, engine)
     result = estimation.result()
     if not (estimation.terminating and result.converged):
         return result
@@ -449,7 +452,9 @@ def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[
     return tuple(names) if names else None
 
 
-def _estimation_class(kind: MeasureKind, until: object) -> type[Estimation]:
+def _estimation_class(kind: MeasureKind, model: Model, until: object) -> type[Estimation]:
+    if find_quantile_levels(model.measures):
+        return StalenessEstimation
     if kind == LONG_RUN and isinstance(until, ShortRuns):
         return ShortRunEstimation
     if isinstance(kind, str):

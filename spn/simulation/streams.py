@@ -11,16 +11,18 @@ import numpy as np
 
 from spn.core.compiled import compile_net
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import Reward
+from spn.core.measure import Reward, StampReward
 from spn.core.net.model import Marking, Net, with_marking
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle, slower
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.reference import Trajectory
+from spn.simulation.engines.stamps import StampRewards
 from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
 from spn.simulation.record import BatchBoundary, RunLog, observe
+from spn.structural.gradient_flow import GradientFlow
 
 T = TypeVar("T")
 EngineChoice = Literal["auto", "python", "compiled"]
@@ -54,14 +56,22 @@ class Simulator:
         engine: EngineChoice = "auto",
     ) -> None:
         self.net = net
-        self.compiled = compile_net(net, rewards)
+        self.compiled = compile_net(net, [p for p in rewards if not isinstance(p, StampReward)])
         self.rewards = tuple(rewards)
         self.seed = seed
         self.control = control
         self.engine = engine
-        obstruction = (
-            "reference engine" if engine == "python" else obstacle(net) or slower(self.compiled)
-        )
+        self.stamps = None
+        if len(self.compiled.rewards) < len(rewards):
+            if engine == "python":
+                message = "the python engine does not follow gradients, as staleness requires"
+                raise make_error(AnalysisError, "E0705", message, help="use the default engine")
+            self.stamps = StampRewards(GradientFlow(net), self.rewards)
+            obstruction = "gradients are followed"  # The direct method has no clocks to rank.
+        elif engine == "python":
+            obstruction = "reference engine"
+        else:
+            obstruction = obstacle(net) or slower(self.compiled)
         self.clock_rates = None if obstruction else clock_rates(self.compiled)
         self.method = (
             f"event queue ({obstruction})"
@@ -72,6 +82,8 @@ class Simulator:
 
     def track(self) -> RunLog | None:
         """Return the log for the next long run, or None without a checkpoint or an executor."""
+        if self.stamps is not None:  # A log cannot store stamps, so the run stays in this process.
+            return None
         if self.control.record is not None:
             return self.control.record.track()
         return RunLog() if self.control.backend is not None else None
@@ -83,9 +95,15 @@ class Simulator:
 
     def trajectory(self, stream: int) -> Engine:
         """Create the trajectory for a random stream."""
-        rng = generator(self.seed, stream)
         if self.engine == "python":
-            return Trajectory(self.compiled, self.rewards, rng)
+            return Trajectory(self.compiled, self.rewards, generator(self.seed, stream))
+        engine = self._create_compiled(stream)
+        if self.stamps is not None:
+            engine.follow_gradients(self.stamps, f"{self.seed} {stream}")
+        return engine
+
+    def _create_compiled(self, stream: int) -> CompiledTrajectory:
+        rng = generator(self.seed, stream)
         return CompiledTrajectory(self.compiled, rng, self.clock_rates, self.control.check)
 
     def drew(self, engine: Engine, stream: int) -> bool:

@@ -227,7 +227,7 @@ class Recording(CompiledTrajectory):
             now = nanoseconds(time)
             self._add_firing(t, now, origin, work)
             self._origins[number] = now, self._cause
-        needed = self.kernel.clock_origins()
+        needed = self.kernel.clock_origins(range(len(self.compiled.net.transitions)))
         self._origins = {k: origin for k, origin in self._origins.items() if k in needed}
         events = self.events
         self.events = []

@@ -18,7 +18,7 @@ from spn.core.errors import (
     closest_match,
     make_error,
 )
-from spn.core.measure import reject_passage_rewards
+from spn.core.measure import reject_gradient_measures, reject_passage_rewards
 from spn.core.model import Model
 from spn.core.provenance import provenance
 from spn.core.result import Result
@@ -65,7 +65,9 @@ class Solver(ABC):
 
         An empty list is no guarantee: unboundedness, for example, shows only in :meth:`solve`.
         """
-        unsupported = [] if self.passage_rewards else reject_passage_rewards(model.measures)
+        unsupported = reject_gradient_measures(model.measures)
+        if not self.passage_rewards:
+            unsupported += reject_passage_rewards(model.measures)
         return check_independence(model) or unsupported or self._check(model)
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:

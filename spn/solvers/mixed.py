@@ -9,6 +9,7 @@ from spn.core.result import Result
 from spn.solvers import simulation
 
 EXACT = "exact"
+SIMULATION_TOTALS = ("simulated_time", "firings")
 
 
 def collect_truncations(results: Sequence[Result]) -> dict[str, object]:
@@ -50,6 +51,10 @@ def merge_results(first: Result, second: Result, names: list[str]) -> Result:
     if second.method == simulation.NAME != first.method:
         return with_exact(second, first, names)
     values = {**first.measures, **second.measures}
+    details = {**first.details, **collect_truncations([first, second])}
+    if second.method == simulation.NAME:
+        totals = {name: first.details[name] + second.details[name] for name in SIMULATION_TOTALS}
+        details = {**second.details, **details, **totals, "interrupted": second.interrupted}
     return replace(
         first,
         reason=first.reason
@@ -58,7 +63,7 @@ def merge_results(first: Result, second: Result, names: list[str]) -> Result:
         measures={name: values[name] for name in names},
         residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
         converged=first.converged and second.converged,
-        details={**first.details, **collect_truncations([first, second])},
+        details=details,
         notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
         seconds=first.seconds + second.seconds,
     )

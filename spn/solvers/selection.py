@@ -19,13 +19,15 @@ from spn.core.errors import (
     RunInterruptedError,
     make_error,
 )
+from spn.core.formatting import join_names
 from spn.core.keywords import check_keywords
-from spn.core.measure import Measure
+from spn.core.measure import STALENESS, Measure, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, validate_model
 from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
 from spn.core.provenance import digest
 from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
+from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
@@ -64,6 +66,7 @@ MANY_TRANSITIONS = 5_000
 # Of a time limit, converted to counted work. A machine of half the speed still has time to simulate.
 EXACT_SHARE = 0.3
 MIN_EXACT_SECONDS = 0.2  # A simulation would not be faster.
+SINGLE_RUN_OPTIONS = ("horizon", "until", "checkpoint")  # They refer to one run with all measures.
 MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterwards
 
 
@@ -165,6 +168,11 @@ def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any
     with budget.share(MEASURES_SHARE if model.properties else 1):
         check_precise_for(model, options)
         check_targets(options)
+        followed = [m.name for m in model.measures if follows_gradients(m)]
+        is_one_run = solver_type is Simulation or any(map(options.get, SINGLE_RUN_OPTIONS))
+        may_separate = not is_one_run and (solver_type is None or followed == [STALENESS])
+        if may_separate and 0 < len(followed) < len(model.measures):
+            return _solve_beside_gradients(model, followed, method, options)
         folded = get_folded(model)
         if folded and solver_type is Simulation:
             return with_notes(
@@ -186,6 +194,43 @@ def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any
     if folded and result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     return result
+
+
+def _solve_beside_gradients(
+    model: Model, followed: Sequence[str], method: str | Solver, options: Mapping[str, Any]
+) -> Result:
+    """Simulate the measures that follow single gradients, and solve the others as usual.
+
+    Following gradients needs every worker of the net, and rules out all faster methods. The other
+    measures should not lose those, least of all to a mean staleness that the roles have added.
+    """
+    names = [m.name for m in model.measures]
+
+    def solve_only(chosen: Sequence[str], own_options: dict[str, Any]) -> Result:
+        if precise_for := own_options.get("precise_for"):
+            own_options["precise_for"] = [name for name in precise_for if name in chosen] or None
+        measures = tuple(m for m in model.measures if m.name in chosen)
+        result = solve_measures(replace(model, measures=measures), method, own_options)
+        assert result is not None
+        return result
+
+    result = solve_only([name for name in names if name not in followed], dict(options))
+    if result.interrupted:
+        return result
+    if method != AUTO:
+        obstacle = "it follows single gradients, which only a simulation can do"
+    elif sum(count_nodes(model.net.folded or model.net)) > MAX_STATEMENTS:
+        obstacle = "the net is too large to follow single gradients; use fewer workers"
+    else:
+        seeded = _select_options(options, SIMULATION_OPTIONS)
+        if result.seed is not None:  # One seed must reproduce both runs.
+            seeded["seed"] = result.seed
+        try:
+            return merge_results(result, solve_only(followed, seeded), names)
+        except budget.TimeLimitError:
+            return with_missing(result, names)
+    note = f"{join_names(followed)} is left out: {obstacle}"
+    return replace(result, notes=(*result.notes, note))
 
 
 def without_replicas(model: Model) -> Model:

@@ -36,7 +36,6 @@ from spn.core.net.model import (
     transition_index,
 )
 
-STALENESS = "staleness"  # the name of the measure
 FRESH = "each update takes the only gradient of its workers"
 MAX_TERMS = 2000  # in the mean, in which each update transition counts all gradients
 TRACING_WORK = 25  # per transition
@@ -164,9 +163,9 @@ class Gradients:
             if not self._inputs[t]:
                 raise UnsupportedError(f"{t} fills {end}, but does not follow a read")
             best = min(self._inputs[t], key=self._rank_input)
-            array = [p for p in self._inputs[t] if _INDEX.sub("", p) == _INDEX.sub("", best)]
-            self._choices[t] = {_get_worker(p): p for p in reversed(array)} | {"": best}
-        return self._choices[t].get(_get_worker(end), self._choices[t][""])
+            array = [p for p in self._inputs[t] if get_array(p) == get_array(best)]
+            self._choices[t] = {get_worker(p): p for p in reversed(array)} | {"": best}
+        return self._choices[t].get(get_worker(end), self._choices[t][""])
 
     def _rank_input(self, place: str) -> tuple[bool, bool, bool]:
         is_marked = self._initial[place] != ZERO
@@ -216,11 +215,11 @@ class Gradients:
         updates: dict[str, tuple[str, ...]] = dict.fromkeys(ends, ())
         by_worker = defaultdict(list)
         for place in ends:
-            by_worker[_get_worker(place)].append(place)
+            by_worker[get_worker(place)].append(place)
         for t in self.net.roles.local_update:
             places = [place for place in self._inputs[t] if place in updates]
             if not places:
-                places = by_worker[_get_worker(t)]
+                places = by_worker[get_worker(t)]
                 if len(places) != 1:
                     raise UnsupportedError(f"the index of {t} does not identify one gradient place")
             for place in places:
@@ -263,7 +262,7 @@ class Gradients:
         """Reject levels of servers, of which the first may only add up gradients for the second."""
         arrays = defaultdict(list)
         for t in self.net.roles.update:
-            arrays[_INDEX.sub("", t)].append(t)
+            arrays[get_array(t)].append(t)
         for array, updates in arrays.items():
             earlier = _search(updates, self._list_predecessors, self._ends) & self._updates
             if others := earlier.difference(updates):
@@ -563,17 +562,6 @@ class Gradients:
         return True
 
 
-def explain_missing_mean(net: Net) -> str:
-    """Say why a net has no derived mean staleness, and what to do."""
-    try:
-        Gradients(net.folded or net).derive_mean()
-    except UnsupportedError as error:
-        return (
-            f"it does not follow from the roles, because {error}; define it: measure staleness = …"
-        )
-    return ""
-
-
 def _search(
     start: Collection[str], follow: Callable[[str], Iterable[str]], ends: Collection[str]
 ) -> set[str]:
@@ -593,6 +581,11 @@ def _add_up(arcs: dict[str, Node], places: Collection[str]) -> Node:
     return counts[0] if len(counts) == 1 else fold(add_all(counts))
 
 
-def _get_worker(name: str) -> str:
+def get_worker(name: str) -> str:
     """Return the last index in a name, which says to which worker a node belongs."""
     return name[name.rfind("[") : name.rfind("]")]
+
+
+def get_array(name: str) -> str:
+    """Return a name without its indices, such as ``worker.idle`` for ``worker[3].idle``."""
+    return _INDEX.sub("", name)

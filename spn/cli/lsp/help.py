@@ -89,7 +89,10 @@ MEASURES = {
     "utilisation": "of a transition: running clocks over servers; of a link: rate used over "
     "capacity",
     "sojourn": "mean time that a token stays in a place: sojourn(p)",
-    "quantile": "quantile(0.99, time until condition), quantile(0.9, #queue | t)",
+    "quantile": "quantile(0.99, time until condition), quantile(0.9, #queue | t), "
+    "quantile(0.99, staleness)",
+    "applied": "the part of a rate of steps whose gradients are not discarded: "
+    "applied(throughput(start))",
 }
 CLAIMS = {
     "always": "holds in every reachable marking: always #a + #b <= n",

@@ -66,7 +66,7 @@ CONTEXTUAL = (
 
 TYPES = ("count", "number", "probability", "bool", "time", "bytes")
 FUNCTIONS = ("abs", "floor", "ceil", "min", "max", "sqrt", "ln", "exp")
-MEASURES = ("P", "E", "throughput", "utilisation", "sojourn", "quantile")
+MEASURES = ("P", "E", "throughput", "utilisation", "sojourn", "quantile", "applied")
 PLAIN_CLAIMS = ("live", "bounded", "deadlock_free", "reversible", "progress")
 COUNT_CLAIMS = ("survives", "max_staleness")
 CLAIMS = ("always", "invariant", *PLAIN_CLAIMS, "home", "leads", *COUNT_CLAIMS)

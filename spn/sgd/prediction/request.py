@@ -475,10 +475,10 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator
 
 
 def _describe_unused_declarations(configuration: Configuration) -> list[str]:
-    """Return the warnings about declarations without effect, and discarded steps, in a model."""
+    """Return the warnings about declarations without effect in a model."""
     model = configuration.load()
     replaced = configuration.replaced_names | {"weights"}
-    unused = [w for w in model.warnings if w.code in ("W0202", "W0311")]
+    unused = [w for w in model.warnings if w.code == "W0202"]
     unused = [w for w in unused if w.span and w.span.text not in replaced]
     reported = replaced | {w.span.text for w in unused if w.span}
     unused += override_warnings([o] for o in model.overrides if o.name not in reported)

@@ -18,6 +18,7 @@ from spn.simulation.engines.errors import explain
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
 from spn.simulation.engines.protocol import FIRING, Counter, Floats, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
+from spn.simulation.engines.stamps import GradientObserver, StampRewards
 
 STOP_REASONS = {
     Status.DONE: StopReason.FIRINGS,
@@ -27,6 +28,7 @@ STOP_REASONS = {
 }
 MAX_FIRINGS = 2**62
 LOOP_FIRINGS = 1000  # firings observed to identify a zero-time loop
+LOGGED_FIRINGS = 4000  # that an observer gets at a time, so that the log stays in the cache
 
 
 class CompiledTrajectory:
@@ -58,6 +60,12 @@ class CompiledTrajectory:
         self._limit = min(zero_time_limit(compiled.net, compiled.tokens), MAX_FIRINGS)
         self.kernel.limit_firings_at_instant(self._limit)
         self.reseed(rng)
+        self.observer: GradientObserver | None = None
+
+    def follow_gradients(self, rewards: StampRewards, seed: str) -> None:
+        """Observe the rewards of stamps too. The trajectory must be new, and cannot be restored."""
+        self.run(0, np.inf)  # The log leaves out the firings that resolve the initial marking.
+        self.observer = GradientObserver(rewards, self.compiled, self.kernel, seed)
 
     def reseed(self, rng: np.random.Generator) -> None:
         self._seed = seeds_of(rng)
@@ -86,7 +94,14 @@ class CompiledTrajectory:
         return tuple(self.kernel.marking())
 
     def run(self, firings: int, horizon: float) -> StopReason:
-        return self.stop_reason(self._run(min(self.firings + firings, MAX_FIRINGS), horizon))
+        end = min(self.firings + firings, MAX_FIRINGS)
+        if self.observer is None:
+            return self.stop_reason(self._run(end, horizon))
+        while True:
+            reason = self.stop_reason(self._run(min(self.firings + LOGGED_FIRINGS, end), horizon))
+            self.observer.catch_up()
+            if reason is not StopReason.FIRINGS or self.firings >= end:
+                return reason
 
     def _run(self, max_firings: int, horizon: float) -> int:
         while (status := self.kernel.run(max_firings, horizon)) == Status.PAUSED:
@@ -125,10 +140,12 @@ class CompiledTrajectory:
         raise explain(net, self.marking, culprit, self.compiled.rewards)
 
     def totals(self) -> Floats:
-        return self._read_rewards()[0]
+        totals, _ = self._read_rewards()
+        return self.observer.complete_totals(totals) if self.observer else totals
 
     def rates(self) -> Floats:
-        return self._read_rewards()[1]
+        _, rates = self._read_rewards()
+        return self.observer.rewards.insert(rates) if self.observer else rates
 
     def _read_rewards(self) -> tuple[Floats, Floats]:
         values = np.empty((2, len(self.compiled.rewards)))

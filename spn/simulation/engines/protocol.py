@@ -28,6 +28,7 @@ FIRING = np.dtype(
         ("origin", "i8"),
         ("work", "f8"),
         ("clock", "i8"),
+        ("rank", "i8"),
     ]
 )
 

@@ -214,7 +214,7 @@ class Trajectory:
         ]
         self.meter = RewardAccumulator(self.rules, rewards)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
-        self._log: list[tuple[float, Instant, int, int, float, int]] = []
+        self._log: list[tuple[float, Instant, int, int, float, int, int]] = []
         self.expired: Clock | None = None  # the clock whose transition fired last
         self._clocks: dict[Marking, dict[int, int]] = {}
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
@@ -260,7 +260,7 @@ class Trajectory:
 
     def _log_firing(self, t: int, _: Marking, time: float) -> None:
         number = self.expired.number if self.expired else 0
-        self._log.append((time, self.now, t, -1, math.nan, number))
+        self._log.append((time, self.now, t, -1, math.nan, number, 0))
 
     def totals(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""

@@ -9,7 +9,18 @@ from dataclasses import replace
 from spn.core.expr.deficit import deficit
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node
-from spn.core.measure import Average, Delay, Horizon, Measure, Passage, Reward, Utilisation, atoms
+from spn.core.measure import (
+    Average,
+    Delay,
+    Discarded,
+    Horizon,
+    Measure,
+    Passage,
+    Reward,
+    Staleness,
+    Utilisation,
+    atoms,
+)
 from spn.core.result import NOT_CONVERGED, Estimate
 from spn.simulation.estimators.convergence.facts import LONG_RUN, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
@@ -28,9 +39,9 @@ def _is_fraction(atom: Node, *, means: bool = True) -> bool:
     """Return whether an atom is a probability, a utilisation or, with `means`, any ``E(…)``."""
     if isinstance(atom, Horizon):
         return not atom.total and _is_fraction(atom.measure, means=means)
-    if isinstance(atom, Average):
+    if isinstance(atom, Average | Staleness):
         return means or deficit(atom.value) is not None
-    return isinstance(atom, Utilisation) or (
+    return isinstance(atom, Utilisation | Discarded) or (
         isinstance(atom, Passage | Delay) and atom.within is not None
     )
 

@@ -25,6 +25,7 @@ from spn.core.measure import (
     Measure,
     Passage,
     Reward,
+    StampReward,
     TimeAverage,
     atoms,
     measure_rewards,
@@ -253,6 +254,8 @@ class Estimation:
 
     def _count_repeats(self) -> int:
         """Return how many trajectories up to the end of a replication should share one set-up."""
+        if self.simulator.stamps is not None:  # They cannot be restored with the trajectory.
+            return 1
         trial = self.simulator.trajectory(0)
         if trial.run(SHORT_TRAJECTORY, self._replication_end()) is StopReason.FIRINGS:
             return 1
@@ -607,7 +610,9 @@ class Estimation:
 
     def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
         """Bound the error of a reward that was constant in the sample."""
-        counts = isinstance(p, FiringRate) and constant(p.value) == 1
+        counts = isinstance(p, StampReward) or (
+            isinstance(p, FiringRate) and constant(p.value) == 1
+        )
         return (
             unobserved_rate_bound(self.options.confidence, sample.exposure, sample.streams)
             if counts

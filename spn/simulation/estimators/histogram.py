@@ -1,32 +1,39 @@
-"""Histograms of a marking expression, over time or at the firings of a transition."""
+"""Histograms of a marking expression, over time or at firings, and of the staleness of gradients."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
-from spn.core.expr.nodes import Binary, BinaryOp, Number, Operators, exact
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Operators, exact
 from spn.core.expr.text import to_text
 from spn.core.formatting import number
 from spn.core.immutable import immutable
-from spn.core.measure import Average, Measure
+from spn.core.measure import Average, Measure, Staleness
 from spn.core.model import Model, validate_model
 from spn.core.result_table import ResultTable, split_result
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control
+from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import marking_graph
+from spn.simulation.estimators.staleness import list_staleness_measures, sample_staleness
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.run import resolve_seed, simulate
 
 DEFAULT_BINS = 40
 PRECISION = 0.002  # target half-width of the confidence interval of each probability
+# The order of the workers changes slowly, so successive values of staleness are strongly correlated.
+# For SSP with 16 workers, a half-width of 0.002 can take more than 100 million firings.
+STALENESS_PRECISION = 0.01
 TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
@@ -35,10 +42,10 @@ def histogram(
     of: str | Operators,
     *,
     bins: Sequence[float] | int | None = None,
-    precision: float = PRECISION,
+    precision: float | None = None,
     **options: Any,
 ) -> ResultTable:
-    """Estimate the distribution of a marking expression by simulation.
+    """Estimate the distribution of a marking expression, or of staleness, by simulation.
 
     Parameters
     ----------
@@ -46,12 +53,14 @@ def histogram(
         The model.
     of : str or expression
         For example ``"#q + 2*#r"``, ``spn.tokens("q")``, or ``"#q | serve"`` for the markings in
-        which ``serve`` fires.
+        which ``serve`` fires. ``"staleness"`` gives that of the applied gradients. Its mean, its
+        99th percentile and the discarded share are then in ``summary`` and in ``details``.
     bins : int or sequence of float, optional
         The maximum number of bins (default 40), or their edges. Each value gets its own bin if
         there are few enough. Values outside the edges get two further bins.
-    precision : float, default 0.002
-        Absolute target half-width of each probability.
+    precision : float, optional
+        Absolute target half-width of each probability. The default is 0.002, and 0.01 for
+        staleness.
     **options
         Passed to :func:`spn.simulate`.
 
@@ -78,24 +87,48 @@ def histogram(
     _check_bins(bins)
     average, text = _parse_expression(validate_model(model), of)
     options = {**options, "seed": resolve_seed(options.get("seed"), options.get("checkpoint"))}
-    ranges = _choose_bins(model, average, bins, options)
+    control = Control(n_jobs=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
+    statistics: tuple[Measure, ...] = ()
+    if isinstance(average, Staleness):
+        if precision is None:
+            precision = STALENESS_PRECISION
+        pilot = sample_staleness(model.net, average, options["seed"], control)
+        observed = tuple(np.unique(pilot).tolist()) or (0.0,)
+        support = Support(observed, is_integer_valued(average.value), complete=False)
+        ranges = _choose_bins(bins, lambda: support)
+        options["precise_for"] = _list_common_bins(ranges, pilot, precision) or None
+        if average == Staleness():
+            is_long_run = options.get("horizon") is None and options.get("replications") is None
+            statistics = list_staleness_measures(model.net, with_quantile=is_long_run)
+    else:
+        if precision is None:
+            precision = PRECISION
+        ranges = _choose_bins(bins, partial(_find_support, model, average, options, control))
     measures = tuple(
         Measure(name=f"bin {k}", body=_share(average, r)) for k, r in enumerate(ranges)
     )
-    result = simulate(
-        replace(model, measures=measures, properties=()), absolute=precision, **options
-    )
-    estimates = list(result.measures.values())
+    binned = replace(model, measures=(*measures, *statistics), properties=())
+    result = simulate(binned, absolute=precision, **options)
+    estimates = [result.measures[m.name] for m in measures]
     filled = [k for k, e in enumerate(estimates) if e.value != 0] or [0, len(ranges) - 1]
     used = range(filled[0], filled[-1] + 1)
     result = replace(result, notes=tuple(n for n in result.notes if not n.startswith("bin ")))
     table = split_result(
         result, "probability", {f"bin {k}": {text: _label(ranges[k])} for k in used}
     )
+    if isinstance(average, Staleness):
+        given = None
+        population = "the applied gradients"
+    else:
+        given = average.given
+        population = f"the firings of {given}" if given else "time"
+    summary = {m.name: result.measures[m.name] for m in statistics}
     return table.annotate(
-        f"Distribution of {text} over {f'the firings of {average.given}' if average.given else 'time'}.",
+        f"Distribution of {text} over {population}.",
+        *(f"{m.doc}: {summary[m.name]}." for m in statistics),
+        **{name: {"value": e.value, "half_width": e.error} for name, e in summary.items()},
         expression=text,
-        given=average.given,
+        given=given,
         bins=[
             asdict(ranges[k]) | {"share": estimates[k].value, "half_width": estimates[k].error}
             for k in used
@@ -116,10 +149,10 @@ def _check_bins(bins: object) -> None:
         )
 
 
-def _parse_expression(model: Model, of: str | Operators) -> tuple[Average, str]:
+def _parse_expression(model: Model, of: str | Operators) -> tuple[Average | Staleness, str]:
     """Return the mean of the requested expression, and its text."""
     body = mean_of(model, of)
-    if not isinstance(body, Average):
+    if not isinstance(body, Average | Staleness):
         raise make_error(
             AnalysisError,
             "E0705",
@@ -140,20 +173,36 @@ class _Range:
     single: bool = False
 
 
-def _choose_bins(
-    model: Model, average: Average, bins: Sequence[float] | int | None, options: dict[str, Any]
-) -> list[_Range]:
-    """Choose the bins: from the given edges, one per value, or of equal width."""
-    if isinstance(bins, Sequence):
-        return [_Range(a, b) for a, b in pairwise([-math.inf, *map(float, bins), math.inf])]
-    max_bins = bins or DEFAULT_BINS
-    control = Control(n_jobs=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
+def _find_support(
+    model: Model, average: Average, options: dict[str, Any], control: Control
+) -> Support:
     horizon = options.get("horizon")
     engine = options.get("engine", "auto")
     trial = SupportFinder(
         model.net, average.value, average.given, options["seed"], horizon, control, engine
     )
-    support = trial.support(marking_graph(model.net))
+    return trial.support(marking_graph(model.net))
+
+
+def _list_common_bins(ranges: Sequence[_Range], pilot: Floats, precision: float) -> list[str]:
+    """Name the bins that decide the length of the run.
+
+    A bin whose share is about the target half-width cannot miss that target by much. But staleness
+    has many such bins in its tail, and the run would wait until each has filled in many episodes.
+    """
+    edges = [r.low for r in ranges]
+    counts = np.bincount(np.searchsorted(edges, pilot, side="right") - 1)
+    return [f"bin {k}" for k in np.flatnonzero(counts > 2 * precision * len(pilot))]
+
+
+def _choose_bins(
+    bins: Sequence[float] | int | None, find_support: Callable[[], Support]
+) -> list[_Range]:
+    """Choose the bins: from the given edges, one per value, or of equal width."""
+    if isinstance(bins, Sequence):
+        return [_Range(a, b) for a, b in pairwise([-math.inf, *map(float, bins), math.inf])]
+    max_bins = bins or DEFAULT_BINS
+    support = find_support()
     low = support.values[0]
     high = support.values[-1]
     values = (
@@ -177,26 +226,24 @@ def _choose_bins(
     return [_Range(a, b) for a, b in pairwise([-math.inf, *edges, math.inf])]
 
 
-def _share(average: Average, r: _Range) -> Average:
+def _share(average: Average | Staleness, r: _Range) -> Average | Staleness:
     """Build the measure P(low <= expression < high), or P(expression = low) if ``r.single``."""
-    e = average.value
+    return replace(average, value=_build_condition(average.value, r))
+
+
+def _build_condition(e: Node, r: _Range) -> Node:
+    if r.single and r.low.is_integer():
+        return Binary(BinaryOp.EQ, e, _number(r.low))
     if r.single:
-        slack = 0.0 if r.low.is_integer() else TOLERANCE * abs(r.low)
+        slack = TOLERANCE * abs(r.low)
         low = Binary(BinaryOp.GE, e, _number(r.low - slack))
         high = Binary(BinaryOp.LE, e, _number(r.low + slack))
-        return Average(
-            Binary(BinaryOp.EQ, e, _number(r.low))
-            if not slack
-            else Binary(BinaryOp.AND, low, high),
-            average.given,
-        )
+        return Binary(BinaryOp.AND, low, high)
     above = Binary(BinaryOp.GE, e, _number(r.low))
     below = Binary(BinaryOp.LT, e, _number(r.high))
     if math.isinf(r.low):
-        return Average(below, average.given)
-    return Average(
-        above if math.isinf(r.high) else Binary(BinaryOp.AND, above, below), average.given
-    )
+        return below
+    return above if math.isinf(r.high) else Binary(BinaryOp.AND, above, below)
 
 
 def _number(x: float) -> Number:

@@ -24,6 +24,7 @@ from spn.core.measure import (
     Passage,
     Quantile,
     Reward,
+    Staleness,
     Throughput,
     atoms,
     ratio,
@@ -137,7 +138,7 @@ def _check_atom(atom: Node) -> Iterator[Diagnostic]:
 def is_quantile(atom: Node) -> bool:
     """Return whether an atom is a quantile of a time or of an expression."""
     return isinstance(atom, Quantile) or (
-        isinstance(atom, Passage | Delay) and atom.quantile is not None
+        isinstance(atom, Passage | Delay | Staleness) and atom.quantile is not None
     )
 
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import constant
-from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
+from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, StampReward, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, transition_index
 from spn.simulation.engines.rewards import evaluate_reward
@@ -38,6 +38,8 @@ class ValueRanges:
 
     def unseen(self, p: Reward, value: float) -> bool:
         """Return whether a reward that was always ``value`` could have taken other values."""
+        if isinstance(p, StampReward):
+            return value == 0
         if isinstance(p, FiringRate):
             return value == 0 and self.range(p) != (0, 0)
         limits = self.range(p)

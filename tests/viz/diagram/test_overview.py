@@ -31,7 +31,6 @@ VARIANTS = [
     ("quorum", {"loading": 0.1, "slow_every": 9}),
     ("fsdp", {"layers": 4, "contention": 0.2}),
     ("gossip", {"neighbours": "adjacent", "overlap": True}),
-    ("k_async", {"ages": 3}),
     ("1f1b", {"workers": 4, "stages": 2}),
     ("async_ps", {"workers": 1}),
 ]

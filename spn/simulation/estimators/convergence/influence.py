@@ -23,12 +23,15 @@ from spn.core.expr.nodes import (
 from spn.core.measure import (
     Delay,
     FiringRate,
+    GradientRate,
     Horizon,
     LinkRate,
     Passage,
     Quantile,
+    ReadRate,
     Reward,
     RunningClocks,
+    Staleness,
     TimeAverage,
     measure_rewards,
 )
@@ -70,6 +73,10 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
                 yield "link", link
             case Horizon(measure=measure):
                 yield from measured_elements(measure_rewards(measure, net), net)
+            case GradientRate() | ReadRate() | Staleness():
+                roles = net.roles
+                yield from (("transition", t) for t in (*roles.update, *roles.local_update))
+                yield from (("transition", t) for t in roles.read)
             case Delay(first=first, second=second):
                 yield "transition", first
                 yield "transition", second

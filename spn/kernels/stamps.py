@@ -1,0 +1,394 @@
+"""Follows gradients through the log of a run, and counts how stale they are when applied.
+
+:mod:`spn.structural.gradient_flow` explains stamps, and decides which arcs pass them on. Here each
+token of a carrier place is the frozenset of its stamps. Tokens that have the same stamps usually
+share one set, so most firings only move a reference.
+"""
+
+from typing import Any
+
+from cython import address, bint, cast, cclass, cfunc, declare, final, p_char, pointer, sizeof, void
+from cython.cimports.libc.stdint import int64_t
+from cython.cimports.spn.kernels.common import Index
+from cython.cimports.spn.kernels.state import Firing
+from cython.cimports.spn.kernels.tables import ArcType, Context
+
+from spn.kernels.firing import arc_multiplicity, move_tokens
+from spn.kernels.memory import Arena
+from spn.kernels.net import NetTables, new_context
+
+NO_STAMPS = declare(object, frozenset())
+
+
+@final
+@cclass
+class TokenQueue:
+    """Tokens in order of arrival, which are the first ``size`` of ``items``.
+
+    A plain list would free and allocate its memory at nearly every firing.
+    """
+
+    items: list[Any]
+    size: Index
+
+    def __init__(self, size: Index) -> None:
+        self.items = [NO_STAMPS] * size
+        self.size = size
+
+    @cfunc
+    def append(self, token: Any) -> void:
+        """Add a token at the end."""
+        if self.size < len(self.items):
+            self.items[self.size] = token
+        else:
+            self.items.append(token)
+        self.size += 1
+
+    @cfunc
+    def pop(self, position: Index) -> Any:
+        """Remove and return a token."""
+        token = self.items[position]
+        del self.items[position]
+        self.size -= 1
+        return token
+
+    @cfunc
+    def add_stamped(self, other: TokenQueue) -> void:  # noqa: F821 (Cython knows the class)
+        """Append those tokens of another queue that have stamps."""
+        for position in range(other.size):
+            if other.items[position] is not NO_STAMPS:
+                self.append(other.items[position])
+
+    @cfunc
+    def merge(self) -> Any:
+        """Return the stamps of all tokens, and reuse the set of the first if it has them all."""
+        if self.size == 0:
+            return NO_STAMPS
+        first = self.items[0]
+        for position in range(1, self.size):
+            if self.items[position] is not first:
+                merged = first.union(*self.items[1 : self.size])
+                return first if len(merged) == len(first) else merged
+        return first
+
+
+@final
+@cclass
+class Parameters:
+    """The shared parameters or one worker's copy, with the firing numbers of their updates."""
+
+    updates: list[int]
+
+    def __init__(self) -> None:
+        self.updates = []
+
+    @cfunc
+    def count_updates(self, firing: int64_t) -> int64_t:
+        """Return the number of updates after a firing, by binary search."""
+        low: Index = 0
+        high: Index = len(self.updates)
+        while low < high:
+            middle: Index = (low + high) // 2
+            if cast(int64_t, self.updates[middle]) <= firing:
+                low = middle + 1
+            else:
+                high = middle
+        return len(self.updates) - low
+
+
+@final
+@cclass
+class Read:
+    """The stamp of an unfinished gradient. ``start`` is the number of firings before its read."""
+
+    start: int64_t
+    worker: Index
+    applied_to: tuple[Any, ...]  # the Parameters that have applied it
+
+
+@final
+@cclass
+class Gradient:
+    """The stamp of a finished gradient, which is meant for some parameters."""
+
+    read: Read
+    parameters: Parameters
+
+
+@final
+@cclass
+class Carrier:
+    """A place with its tokens, the oldest first.
+
+    A gradient place has ``parameters``. If ``worker`` is not -1, it keeps only that worker's stamps.
+    ``choose`` returns a random position below its argument, if the place has ``order random``.
+    """
+
+    index: Index
+    tokens: TokenQueue
+    parameters: Parameters
+    worker: Index
+    choose: Any
+
+    def __init__(
+        self, index: Index, n_tokens: Index, parameters: Any, worker: Index, choose: Any
+    ) -> None:
+        self.index = index
+        self.tokens = TokenQueue(n_tokens)
+        self.parameters = parameters
+        self.worker = worker
+        self.choose = choose
+
+
+@final
+@cclass
+class Move:
+    """An arc at a carrier. ``count`` is -1 if the multiplicity depends on the marking."""
+
+    place: Carrier
+    count: int64_t
+    passes_stamps: bint
+
+    def __init__(self, place: Carrier, count: int64_t, passes_stamps: bint) -> None:
+        self.place = place
+        self.count = count
+        self.passes_stamps = passes_stamps
+
+
+@final
+@cclass
+class Rule:
+    """What the firing of one transition does to stamps.
+
+    ``updated`` holds the Parameters that an update changes, and ``worker`` is -1 unless the
+    transition is a read.
+    """
+
+    inputs: list[Move]
+    flushes: list[Move]
+    tests: list[Move]
+    outputs: list[Move]
+    updated: list[Parameters]
+    worker: Index
+    is_timed: bint
+    has_many_servers: bint
+
+    def __init__(
+        self, moves: Any, updated: Any, worker: Index, is_timed: bint, has_many_servers: bint
+    ) -> None:
+        self.inputs, self.flushes, self.tests, self.outputs = moves
+        self.updated = updated
+        self.worker = worker
+        self.is_timed = is_timed
+        self.has_many_servers = has_many_servers
+
+
+@final
+@cclass
+class StampObserver:
+    """Moves the stamps of one trajectory.
+
+    ``rules`` has a Rule for each transition, or None if it touches no stamp. With ``splits_batches``,
+    a firing that takes n gradients and puts n tokens into a place gives one gradient to each.
+    """
+
+    tables: NetTables
+    arena: Arena
+    context: Context
+    carriers: list[Carrier]
+    rules: list[Any]
+    splits_batches: bint
+    taken: TokenQueue  # the tokens with stamps that the current firing has taken
+    firings: int64_t
+    n_reads: int64_t
+    n_applied_reads: int64_t
+    counts: list[int]  # of the applied gradients, by staleness
+
+    def __init__(
+        self, tables: NetTables, marking: Any, carriers: Any, rules: Any, splits_batches: bint
+    ) -> None:
+        self.tables = tables
+        self.arena = Arena()
+        self.context = new_context(self.arena, address(tables.net))
+        for place in range(len(marking)):
+            self.context.marking[place] = marking[place]
+        self.carriers = carriers
+        self.rules = rules
+        self.splits_batches = splits_batches
+        self.taken = TokenQueue(0)
+        self.counts = []
+
+    def follow(self, log: bytes) -> None:
+        """Process the ``Firing`` records that follow those of the previous call."""
+        data: p_char = log
+        for i in range(cast(Index, len(log) // sizeof(Firing))):
+            firing = cast(pointer[Firing], data) + i
+            self.firings += 1
+            rule = self.rules[firing.transition]
+            if rule is not None:
+                self.fire(rule, firing)
+            move_tokens(address(self.context), self.context.net.transitions + firing.transition)
+
+    def get_counts(self) -> list[int]:
+        """Return the number of gradients that were applied with each staleness, from 0."""
+        return self.counts
+
+    def count_reads(self) -> tuple[int, int]:
+        """Return the numbers of reads that have been applied and that have been discarded."""
+        read: Read
+        n_pending: int64_t = 0
+        for read in self.find_reads():
+            if not read.applied_to:
+                n_pending += 1
+        return self.n_applied_reads, self.n_reads - self.n_applied_reads - n_pending
+
+    def forget_updates(self, all_parameters: Any, oldest: int64_t) -> None:
+        """Free the updates that precede the firing `oldest` and the reads of all tokens."""
+        read: Read
+        parameters: Parameters
+        for read in self.find_reads():
+            oldest = min(oldest, read.start)
+        for parameters in all_parameters:
+            del parameters.updates[: len(parameters.updates) - parameters.count_updates(oldest)]
+
+    @cfunc
+    def find_reads(self) -> set[Any]:
+        """Return the reads whose stamps are on some token."""
+        place: Carrier
+        tokens = set()
+        for place in self.carriers:
+            tokens.update(place.tokens.items[: place.tokens.size])
+        reads = set()
+        for token in tokens:
+            for stamp in token:
+                reads.add(get_read(stamp))
+        return reads
+
+    @cfunc
+    def fire(self, rule: Rule, firing: pointer[Firing]) -> void:
+        """Take the stamps of the inputs, apply or replace them, and give them to the outputs."""
+        move: Move
+        self.take_inputs(rule, firing)
+        stamps = self.taken.merge()
+        if len(rule.updated) > 0:
+            stamps = self.apply_gradients(stamps, rule.updated)
+        if rule.worker >= 0:
+            read: Read = Read.__new__(Read)
+            read.start = firing.origin if rule.is_timed else self.firings
+            read.worker = rule.worker
+            read.applied_to = ()
+            stamps = frozenset((read,))
+            self.n_reads += 1
+        may_split: bint = self.splits_batches and rule.worker < 0 and len(rule.updated) == 0
+        for move in rule.outputs:
+            count = self.count_tokens(move, ArcType.OUTPUT, firing)
+            if may_split and count > 1 and count == self.taken.size:
+                for token in self.taken.items[:count]:
+                    put_tokens(move, token, 1)
+            else:
+                put_tokens(move, stamps, count)
+        self.taken.size = 0
+
+    @cfunc
+    def take_inputs(self, rule: Rule, firing: pointer[Firing]) -> void:
+        """Remove the tokens that a firing consumes, and collect their stamps in ``taken``."""
+        move: Move
+        # The places without a choice come first, because their stamps guide the other choices.
+        for move in rule.inputs:
+            if move.place.tokens.size == self.count_tokens(move, ArcType.INPUT, firing):
+                self.taken.add_stamped(move.place.tokens)
+                move.place.tokens.size = 0
+        for move in rule.inputs:
+            if move.place.tokens.size > 0:
+                count = self.count_tokens(move, ArcType.INPUT, firing)
+                for _ in range(count):
+                    token = move.place.tokens.pop(self.choose_token(rule, move, count, firing))
+                    if token is not NO_STAMPS:
+                        self.taken.append(token)
+        for move in rule.flushes:
+            if move.passes_stamps:
+                self.taken.add_stamped(move.place.tokens)
+            move.place.tokens.size = 0
+        # A quorum acts on the members that it tests. For a firing that moves a gradient of its
+        # own, a test is only a condition.
+        if self.taken.size == 0:
+            for move in rule.tests:
+                self.taken.add_stamped(move.place.tokens)
+
+    @cfunc
+    def choose_token(self, rule: Rule, move: Move, count: Index, firing: pointer[Firing]) -> Index:
+        """Return the position of the next token that a firing takes from a place with a choice."""
+        tokens = move.place.tokens
+        if self.taken.size > 0 and count == 1:
+            # A place such as `n_waiting` counts the gradients that wait in other places. The firing
+            # must remove the token of its own gradient, and not that of the oldest.
+            own = self.taken.items[0]
+            for position in range(tokens.size):
+                if tokens.items[position] is own:
+                    return position
+        if rule.has_many_servers:
+            return min(firing.rank * count, tokens.size - 1)
+        if move.place.choose is not None:
+            return move.place.choose(tokens.size)
+        return 0
+
+    @cfunc
+    def count_tokens(self, move: Move, arc_type: Index, firing: pointer[Firing]) -> int64_t:
+        """Return the multiplicity of an arc in the marking before a firing."""
+        if move.count >= 0:
+            return move.count
+        arcs = self.context.net.transitions[firing.transition].arcs
+        for i in range(arcs.begin, arcs.end):
+            arc = self.context.net.arcs + i
+            if arc.type == arc_type and arc.place == move.place.index:
+                return arc_multiplicity(address(self.context), arc)
+        return 0
+
+    @cfunc
+    def apply_gradients(self, stamps: Any, updated: list[Parameters]) -> Any:
+        """Count the finished gradients that an update takes, and return the unfinished ones."""
+        parameters: Parameters
+        unfinished = []
+        for stamp in stamps:
+            if type(stamp) is Read:
+                unfinished.append(stamp)
+                continue
+            read = cast(Gradient, stamp).read
+            parameters = cast(Gradient, stamp).parameters
+            if parameters in updated and parameters not in read.applied_to:
+                if not read.applied_to:
+                    self.n_applied_reads += 1
+                read.applied_to += (parameters,)
+                staleness: Index = parameters.count_updates(read.start)
+                while len(self.counts) <= staleness:
+                    self.counts.append(0)
+                self.counts[staleness] += 1
+        for parameters in updated:
+            parameters.updates.append(self.firings)
+        return frozenset(unfinished) if unfinished else NO_STAMPS
+
+
+@cfunc
+def get_read(stamp: Any) -> Read:
+    """Return the read that a finished or unfinished stamp stands for."""
+    return stamp if type(stamp) is Read else cast(Gradient, stamp).read
+
+
+@cfunc
+def put_tokens(move: Move, stamps: Any, count: int64_t) -> void:
+    """Add tokens to a place. A gradient place finishes their stamps."""
+    place = move.place
+    if not move.passes_stamps:
+        stamps = NO_STAMPS
+    elif place.parameters is not None:
+        finished = []
+        for stamp in stamps:
+            read = get_read(stamp)
+            if place.worker < 0 or place.worker == read.worker:
+                gradient: Gradient = Gradient.__new__(Gradient)
+                gradient.read = read
+                gradient.parameters = place.parameters
+                finished.append(gradient)
+        stamps = frozenset(finished) if finished else NO_STAMPS
+    for _ in range(count):
+        place.tokens.append(stamps)

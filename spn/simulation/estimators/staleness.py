@@ -1,0 +1,245 @@
+"""Long-run quantiles of the staleness of gradients.
+
+Means and probabilities of staleness are ratios of rewards, like any other average. A quantile needs
+the whole distribution, so here each batch also keeps a histogram. As for token delays, the interval
+of a quantile inverts the interval of the empirical distribution function (Woodruff, JASA 47, 1952).
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from fractions import Fraction
+from functools import cached_property, partial
+from typing import Any
+
+import numpy as np
+
+from spn.core.errors import AnalysisError, make_error
+from spn.core.expr.nodes import Node
+from spn.core.expr.symbols import ZERO
+from spn.core.measure import (
+    DISCARDED,
+    STALENESS,
+    Discarded,
+    GradientRate,
+    Measure,
+    Staleness,
+    atoms,
+    evaluate_measure,
+)
+from spn.core.net.model import Net
+from spn.simulation.control import Control
+from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.averages import AverageEstimation
+from spn.simulation.estimators.batch_means import (
+    FIRST_BATCH,
+    GROUPS,
+    STREAMS,
+    Batches,
+    Outcome,
+    Sample,
+)
+from spn.simulation.estimators.intervals import regroup
+from spn.simulation.estimators.quantiles import (
+    SLACK,
+    QuantileInterval,
+    confirm_single_value,
+    spanning_interval,
+)
+from spn.simulation.estimators.value_ranges import MIN_EFFORT
+from spn.simulation.streams import Simulator, Stream
+from spn.structural.gradient_flow import GradientFlow
+
+# Staleness is a whole number. If the level lies near a jump of the distribution function, telling
+# two neighbours apart can take any number of gradients, as for SSP with 16 workers. After MIN_EFFORT
+# firings, an interval such as "16 to 17" is therefore accepted if the share beyond the quantile is
+# known to this many times the requested precision: by default, to 1 % ± 0.5 %.
+NEIGHBOUR_TOLERANCE = 50
+PERCENTILE = "staleness_p99"  # the name of that measure in comparisons and histograms
+# A pilot run has this many firings, plus enough for every worker to send about 100 gradients.
+PILOT_FIRINGS = 50_000
+PILOT_ROUNDS = 100
+
+
+def list_staleness_measures(net: Net, *, with_quantile: bool = True) -> tuple[Measure, ...]:
+    """Return the mean staleness, its 99th percentile and the discarded share, all from stamps.
+
+    Raises UnsupportedError if the gradients of the net cannot be followed.
+    """
+    discarded = Discarded() if GradientFlow(net.folded or net).may_discard else ZERO
+    measures = (
+        Measure(name=STALENESS, body=Staleness(), doc="Mean staleness"),
+        Measure(name=PERCENTILE, body=Staleness(quantile=Fraction(99, 100)), doc="99th percentile"),
+        Measure(
+            name=DISCARDED, body=discarded, unit="%", unit_factor=0.01, doc="Discarded gradients"
+        ),
+    )
+    return tuple(m for m in measures if with_quantile or m.name != PERCENTILE)
+
+
+def sample_staleness(net: Net, atom: Staleness, seed: int, control: Control) -> Floats:
+    """Return the value of an expression of staleness for each gradient of a short pilot run."""
+    simulator = Simulator(net, [GradientRate()], seed, control)
+    engine = simulator.trajectory(STREAMS)  # The runs of the estimate have lower numbers.
+    assert isinstance(engine, CompiledTrajectory) and engine.observer
+    simulator.run(engine, PILOT_FIRINGS + PILOT_ROUNDS * len(net.transitions), np.inf)
+    counts = engine.observer.get_counts().astype(int)
+    values = [evaluate_measure(atom.value, partial(_get_constant, k)) for k in range(len(counts))]
+    sample = np.repeat(values, counts)
+    return sample[np.isfinite(sample)]
+
+
+def _get_constant(value: float, _: Node) -> float:
+    return value
+
+
+def find_quantile_levels(measures: Sequence[Measure]) -> dict[str, float]:
+    """Return the level of each measure that is a quantile of staleness, by its name."""
+    return {
+        m.name: float(atom.quantile)
+        for m in measures
+        for atom in atoms(m.body)
+        if isinstance(atom, Staleness) and atom.quantile is not None
+    }
+
+
+class HistogramStream(Stream):
+    """A long run that keeps, at the end of each batch, the gradients so far by their staleness."""
+
+    def __init__(self, simulator: Simulator, number: int, batch: int) -> None:
+        super().__init__(simulator, number, batch)
+        self.counts: list[Floats] = [np.zeros(0)]
+
+    def extend(self, count: int, *, simulate: bool = True) -> None:
+        """See :meth:`Stream.extend`."""
+        assert isinstance(self.engine, CompiledTrajectory) and self.engine.observer
+        while simulate and self.can_extend(count):
+            super().extend(len(self.rows) + 1)
+            if len(self.rows) == len(self.counts):
+                self.counts.append(self.engine.observer.get_counts())
+
+    def merge(self) -> None:
+        """See :meth:`Stream.merge`."""
+        super().merge()
+        self.counts = self.counts[::2]
+
+
+class StalenessEstimation(AverageEstimation):
+    """Estimates quantiles of staleness, together with any long-run averages.
+
+    ``details["staleness"]`` of the result lists the share of the gradients with each staleness.
+    """
+
+    _streams: Sequence[HistogramStream] = ()
+
+    @cached_property
+    def _levels(self) -> dict[str, float]:
+        return find_quantile_levels(self.model.measures)
+
+    def _list_extra_terms(self) -> list[Node]:
+        return [*super()._list_extra_terms(), Staleness()]
+
+    def _watched(self) -> list[list[int]]:
+        """Let the mean staleness show the end of the warm-up for the quantiles."""
+        return [*super()._watched(), [self.rewards.index(GradientRate(Staleness().value))]]
+
+    def _sample(self) -> Outcome | None:
+        if self.options.horizon is not None or self.options.replications is not None:
+            raise make_error(
+                AnalysisError,
+                "E0705",
+                "a quantile of staleness is a long-run measure, and takes no horizon or number "
+                "of replications",
+                help="leave them out, or measure a probability such as P(staleness > 10)",
+            )
+        return super()._sample()
+
+    def _one_long_run(self) -> Outcome | None:
+        self.reason = "long-run averages and staleness, by batches of independent long runs"
+        batch = max(FIRST_BATCH, len(self.model.net.transitions) // GROUPS)
+        self._streams = [HistogramStream(self.simulator, k, batch) for k in range(STREAMS)]
+        batches = Batches(self.simulator, self.options.warmup, self._streams, self._watched)
+        return self._collect(batches)
+
+    def _count_gradients(self, sample: Outcome) -> Floats:
+        """Return the gradients in each row of a sample by their staleness, shape (rows, values)."""
+        if not (self._streams and sample.batches):  # The net ends in a deadlock.
+            return np.zeros((0, 0))
+        end = min(len(s.rows) for s in self._streams)
+        n_values = max(len(s.counts[end]) for s in self._streams)
+        groups = []
+        for stream in self._streams:
+            totals = np.zeros((sample.batches + 1, n_values))
+            for row, counts in zip(totals, stream.counts[end - sample.batches :], strict=False):
+                row[: len(counts)] = counts
+            groups.append(regroup(np.diff(totals, axis=0), GROUPS))
+        return np.concatenate(groups)
+
+    def _estimate(self, sample: Outcome) -> None:
+        super()._estimate(sample)
+        self._counts = self._count_gradients(sample)
+        for m in self.model.measures:
+            if m.name in self._levels:
+                estimate = partial(self._estimate_quantile, m, sample)
+                self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
+                self.assessment.unseen.pop(m.name, None)
+
+    def _estimate_quantile(
+        self, measure: Measure, sample: Outcome, confidence: float
+    ) -> QuantileInterval:
+        if not self._counts.any():
+            return spanning_interval(math.nan, [], confidence=confidence, samples=0)
+        level = self._levels[measure.name]
+        at_most = self._counts.cumsum(axis=1)
+        distribution = at_most.sum(axis=0) / self._counts.sum()
+
+        def invert(share: float) -> int:
+            return int(np.searchsorted(distribution, np.clip(share - SLACK, SLACK, 1 - SLACK)))
+
+        def transform(staleness: int) -> float:
+            return evaluate_measure(measure.body, lambda _: staleness)
+
+        middle = invert(level)
+        # The distribution function can cross the level on either side of its jump.
+        shares = []
+        for value in range(max(0, middle - 1), middle + 1):
+            rows = np.column_stack([np.ones(len(at_most)), at_most[:, value], at_most[:, -1]])
+            gradients = Sample(rows=rows, streams=STREAMS, replications=STREAMS)
+            gradients = replace(gradients, forgets_slowly=sample.forgets_slowly)
+            shares.append(gradients.interval(_divide, confidence))
+        share = max(shares, key=lambda interval: interval.half_width)
+        low = invert(level - share.half_width)
+        high = invert(level + share.half_width)
+        relative_error = math.inf
+        if np.count_nonzero(self._counts[:, low : high + 1].sum(axis=0)) == 2:
+            relative_error = share.half_width / min(level, 1 - level) / NEIGHBOUR_TOLERANCE
+            # This term meets the target at MIN_EFFORT, and so plans a run of that length.
+            too_short = (self.options.precision or 0) * math.sqrt(
+                MIN_EFFORT / self.assessment.effort
+            )
+            relative_error = max(relative_error, too_short)
+        return spanning_interval(
+            transform(middle),
+            [transform(low), transform(high)],
+            confidence=confidence,
+            samples=share.samples,
+            share=relative_error,
+            source=share,
+        )
+
+    def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
+        if observed := float(self._counts.sum()):
+            possible = observed * self.control.max_firings / self.control.firings
+            for name, level in self._levels.items():
+                yield name, level, observed, possible
+
+    def _details(self, sample: Outcome) -> dict[str, Any]:
+        counts = np.trim_zeros(self._counts.sum(axis=0), "b")
+        return {**super()._details(sample), STALENESS: (counts / counts.sum()).tolist()}
+
+
+def _divide(means: Floats) -> float:
+    return float(means[0] / means[1]) if means[1] else math.nan
