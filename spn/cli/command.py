@@ -333,9 +333,11 @@ class AnalysisCommand(ModelCommand):
     def describe_inputs(self, model: Model) -> Iterator[str]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
         from spn.core.model import describe_layers
+        from spn.structural.gradient_flow import describe_missing_roles
 
         yield from describe_layers({model.name: model})
         yield from (f"fitted: {fit}" for fit in model.fits)
+        yield from describe_missing_roles(model)
         if self.verbose:
             yield from repr(model).splitlines()[:2]
 

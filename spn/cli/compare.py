@@ -35,7 +35,8 @@ class Compare(AnalysisCommand):
 
     Examples:
       spn compare sgd/async_ps.spn sgd/ring.spn --over workers=1..16 -o scaling.svg
-      spn compare sgd/ssp.spn sgd/async_ps.spn --over bound=0..3 -O x=staleness -o trade.svg
+      spn compare sgd/ssp.spn sgd/async_ps.spn sgd/k_async.spn --staleness -o staleness.svg
+      spn compare sgd/ssp.spn sgd/async_ps.spn --over bound=0..3 -O x=staleness_p99 -o trade.svg
       spn compare net.spn --over buffer=8,9 --difference -O 'horizon=10 min'
       spn compare a.spn b.spn --crossing 'bandwidth=1 Gbit/s..100 Gbit/s'
     """
@@ -50,6 +51,12 @@ class Compare(AnalysisCommand):
     ] = None
     difference: Annotated[
         bool, flag("--difference", "Add differences from the first model or value.")
+    ] = False
+    staleness: Annotated[
+        bool,
+        flag(
+            "--staleness", "Add the mean and 99th percentile of staleness, and the discarded share."
+        ),
     ] = False
     crossing: Annotated[
         str | None, option("Find where one model overtakes another.", "NAME=LOW..HIGH")
@@ -87,6 +94,11 @@ class Compare(AnalysisCommand):
         lossy = self.values("lossy")
         # Workers read a file again for each point, which a pipe does not allow.
         sources = [load(p, **lossy) if lossy or p == STDIN or p.is_fifo() else p for p in paths]
+        has_report = any(path.lower().endswith(".html") for path in self.output or ())
+        if self.staleness:
+            options["staleness"] = True
+        elif has_report:
+            options["staleness"] = None
         shown: list[str | Table] = []
 
         def print_measures(table: ResultTable) -> None:
@@ -108,7 +120,7 @@ class Compare(AnalysisCommand):
             **options,
         )
         models = []
-        if any(path.lower().endswith(".html") for path in self.output or ()):
+        if has_report:
             with budget.suspended():
                 points, _ = grid_points(sources, grid, params, is_shared=not table.x)
                 models = [replace(m, name=n) for n, m in first_models(points).items()]

@@ -65,8 +65,9 @@ class Tabular(NotebookDisplay, ABC):
     def to_latex(self, command: str = "") -> str:
         r"""Return a LaTeX file that compiles alone, and that a paper can ``\input``.
 
-        The captions give the parameter values, the version of spn and `command`, which for a
-        sweep or a comparison defaults to the Python call.
+        A caption takes at most three lines. A note under each table gives the parameter values if
+        they do not fit there, the version of spn and `command`, which for a sweep or a comparison
+        defaults to the Python call.
         """
         from spn.core.latex import format_document
 

@@ -13,6 +13,7 @@ from spn.core.version import __version__
 LINE_WIDTH = 104  # characters; the text in a wider table is wrapped
 MIN_WRAPPED_WIDTH = 16
 EM_PER_CHARACTER = 0.5
+MAX_CAPTION = 170  # characters; three lines in the standard article class, with "Table 1:"
 PAGE_LINES = 30  # a longer table is continued in another float
 
 _OPENING = r"""% Compile this file alone, or \input it in a paper.
@@ -108,12 +109,27 @@ def format_document(blocks: Iterable[str | Table], parameters: str, command: str
     origin = f"Computed by spn {__version__}"
     if command:
         origin += f" with {_format_code(command)}"
-    parts = [] if tables else [*notes[0], format_text(parameters), f"{origin}."]
+    origin += "."
+    parts = [] if tables else [*notes[0], format_text(parameters), origin]
     for table, sentences in zip(tables, notes, strict=False):
-        parts += _format_floats(table, f"{format_text(parameters)} {origin}.", sentences)
+        caption, rest = _split_caption(parameters, MAX_CAPTION - len(table.title))
+        remarks = [*sentences, *map(format_text, rest), origin]
+        parts += _format_floats(table, format_text(caption), remarks)
         if parameters:
             parameters = "Parameters as in the previous table."
     return "\n\n".join([_OPENING, *parts, r"\spnend"])
+
+
+def _split_caption(parameters: str, room: int) -> tuple[str, list[str]]:
+    """Return the parameters that fit into a caption, and a note with the others if there are any."""
+    if len(parameters) <= room:
+        return parameters, []
+    # A semicolon begins the values of particular models, which must stay with their names.
+    shared, _, _ = parameters[:room].partition("; ")
+    ends = [match.start() for match in re.finditer(r", (?=\w+ = )", shared)]
+    if not ends or ": in " in shared:
+        return "", [parameters]
+    return f"{parameters[: ends[-1]]}.", [f"Further parameters: {parameters[ends[-1] + 2 :]}"]
 
 
 def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator[str]:
@@ -130,9 +146,10 @@ def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator
             columns += "l" if column.align is Align.LEFT else "r"
     pages = _split_rows(table, widths)
     for rows in pages:
+        heading = f"{title}. {caption if rows is pages[0] else 'Continued.'}".strip()
         lines = [
             r"\begin{table*}[!htbp]",
-            rf"\caption[{{{title}}}]{{{title}. {caption if rows is pages[0] else 'Continued.'}}}",
+            rf"\caption[{{{title}}}]{{{heading}}}",
             r"\smallskip\centering\small\renewcommand{\arraystretch}{1.15}",
             r"\providecommand{\resizebox}[3]{#3}",
             r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",

@@ -33,6 +33,7 @@ from spn.core.source import Span
 # The name of the mean staleness as a measure, and of one gradient's staleness within P, E and quantile.
 STALENESS = "staleness"
 DISCARDED = "discarded"  # as in P(discarded)
+STALENESS_P99 = "staleness_p99"  # the name of quantile(0.99, staleness) in tables
 
 
 @reject_numbers

@@ -144,7 +144,7 @@ class Model(NotebookDisplay):
     variant: Callable[[Mapping[str, Exact]], Model] | None = field(
         default=None, compare=False, repr=False
     )
-    reader: Callable[[str], Node] | None = field(default=None, compare=False, repr=False)
+    reader: Callable[[str], Measure] | None = field(default=None, compare=False, repr=False)
     instantiate: Callable[[], Any] | None = field(default=None, compare=False, repr=False)
     overridable: tuple[str, ...] = field(default=(), compare=False, repr=False)
     resample: Callable[[int], Model] | None = field(default=None, compare=False, repr=False)

@@ -19,6 +19,7 @@ from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.runner import Context, Point, describe_unused, run
+from spn.experiments.staleness import add_staleness
 from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import Setting
@@ -41,6 +42,7 @@ class Analyses:
     properties: bool = False
     uncertainty: int | None = None
     x: str | None = None
+    staleness: bool | None = False  # None adds the columns only if there is a training mechanism
 
     def check(self, points: list[Point], context: Context) -> None:
         """Reject requests that cannot be met, before any point is solved."""
@@ -48,6 +50,7 @@ class Analyses:
         require(self.best in (None, "max", "min"), "best", "max or min", self.best)
         for name, value in (("difference", self.difference), ("properties", self.properties)):
             require(isinstance(value, bool), name, "true or false", value)
+        require(self.staleness in (None, True, False), "staleness", "true or false", self.staleness)
         if self.crossing or self.difference:
             require(not self.x, "x", "left out for a crossing or a difference", self.x)
         if self.crossing:
@@ -81,6 +84,14 @@ class Analyses:
         if over in (sizes or MACHINE_COUNTS) and derived.is_scaling(table, over):
             table = derived.add_efficiency(table, over)
         return derived.add_cost(table, self.prices) if self.prices else table
+
+    def add_staleness(
+        self, table: ResultTable, points: list[Point], context: Context
+    ) -> ResultTable:
+        """Add the staleness columns, if that is requested."""
+        if self.staleness is False or table.interrupted:
+            return table
+        return add_staleness(table, points, context, is_requested=bool(self.staleness))
 
     def rank(
         self, table: ResultTable, points: list[Point], context: Context, sign: int
@@ -146,7 +157,7 @@ def run_comparison(
                 table = add_crossovers(table, points, over, method, context)
             table = analyses.rank(table, points, context, sign)
             if MODEL in table.varying and has_common_grid:
-                table = table.annotate(*derived.describe_leaders(table, over, sign))
+                table = derived.add_leaders(table, over, sign)
             if over:
                 table = derived.describe_curves(table, over)
             solved = table.rows
@@ -155,6 +166,7 @@ def run_comparison(
                     table, points, method, context, analyses.uncertainty, derive
                 )
                 caveats.append("these conclusions ignore the input uncertainty shown in the table")
+            table = analyses.add_staleness(table, points, context)
             if preview is not None:
                 preview(_add_caveats(table, caveats))
             if not table.interrupted:

@@ -156,21 +156,31 @@ def _is_estimated(row: Row, measure: str) -> bool:
     return estimate.error != math.inf and not estimate.is_provisional
 
 
-def describe_leaders(table: ResultTable, over: str, sign: int) -> Iterator[str]:
-    """Say which model is best in each range of a coordinate, wherever all have a result."""
-    best = f"the {'highest' if sign > 0 else 'lowest'} value of {table.measure}"
+def add_leaders(table: ResultTable, over: str, sign: int) -> ResultTable:
+    """Name the best models at each point of the grid, in sentences and in ``details["leaders"]``.
+
+    Several models are named if they tie, and none if one of them has no result.
+    """
     n_models = len(set(table[MODEL]))
+    found = []
+    for point, rows in table.along(MODEL):
+        best = []
+        if sum(_is_estimated(row, table.measure) for row in rows) == n_models:
+            best = leaders(rows, table.measure, sign, len(table.rows) // n_models)
+        found.append({"parameters": point, "models": [row.coordinates[MODEL] for row in best]})
+    return table.annotate(*_describe_leaders(table, found, over, sign), leaders=found)
+
+
+def _describe_leaders(
+    table: ResultTable, found: Sequence[Mapping[str, Any]], over: str, sign: int
+) -> Iterator[str]:
+    """Say which model is best in each range of a coordinate."""
+    best = f"the {'highest' if sign > 0 else 'lowest'} value of {table.measure}"
     ranges: dict[str, list[tuple[Any, list[str]]]] = {}
-    for others, rows in table.along(MODEL):
+    for entry in found:
+        others = dict(entry["parameters"])
         x = others.pop(over, None)
-        ahead = (
-            leaders(rows, table.measure, sign, len(table.rows) // n_models)
-            if sum(_is_estimated(r, table.measure) for r in rows) == n_models
-            else []
-        )
-        ranges.setdefault(table.label(others), []).append(
-            (x, [r.coordinates[MODEL] for r in ahead])
-        )
+        ranges.setdefault(table.label(others), []).append((x, entry["models"]))
     for fixed, points in ranges.items():
         if numeric := all(isinstance(x, int | float) for x, _ in points):
             points.sort()

@@ -26,7 +26,7 @@ from spn.core.errors import (
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import common_unit, quantity
 from spn.core.immutable import immutable
-from spn.core.measure import STALENESS
+from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
 from spn.core.model import (
     FileSetting,
     Model,
@@ -54,6 +54,7 @@ from spn.solvers.selection import resolve_method
 from spn.structural.gradient_flow import explain_missing_staleness
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
+STALENESS_COLUMNS = {STALENESS_P99: "quantile(0.99, staleness)", DISCARDED: "P(discarded)"}
 
 
 @immutable()
@@ -70,7 +71,8 @@ class Point:
     params : mapping
         Parameter overrides, as for :func:`spn.load`.
     measures : sequence of str, optional
-        The measures to compute; by default all.
+        The measures to compute; by default all. An expression such as ``"P(staleness > 3)"`` adds
+        a measure of that name.
     properties : bool
         Whether to check the model's properties.
     transform : callable, optional
@@ -101,6 +103,7 @@ class Point:
             model = self.model(**self.params)
         else:
             model = load(self.model, params=self.params)
+        model = _add_expressions(model, self.measures or ())
         if self.transform:
             model = self.transform(model)
         if not (self.properties and model.properties):
@@ -125,6 +128,17 @@ class Point:
         return replace(
             self, coordinates={**self.coordinates, **values}, params={**self.params, **values}
         )
+
+
+def _add_expressions(model: Model, names: Sequence[str]) -> Model:
+    """Add a measure for each name that is an expression, or a staleness column of a comparison."""
+    declared = {m.name for m in model.measures}
+    added = []
+    for name in names:
+        text = STALENESS_COLUMNS.get(name, name)
+        if model.reader and name not in declared and "(" in text:
+            added.append(replace(model.reader(text), name=name))
+    return replace(model, measures=(*model.measures, *added)) if added else model
 
 
 @immutable(kw_only=True)

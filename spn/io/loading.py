@@ -28,8 +28,9 @@ from spn.core.errors import (
     closest_match,
     make_error,
 )
-from spn.core.expr.nodes import Exact, Node
+from spn.core.expr.nodes import Exact
 from spn.core.keywords import convert_mapping, strict_keywords
+from spn.core.measure import Measure
 from spn.core.model import (
     RECORDED_STEPS,
     UNKNOWN_PASSES,
@@ -506,8 +507,8 @@ def _list_overrides(instance: Instantiation, settings: Mapping[str, Setting]) ->
 
 def _parse_query(
     file: File, name: str, base: Path, settings: Mapping[str, Setting], text: str
-) -> Node:
-    """Parse a measure expression in the scope of the model."""
+) -> Measure:
+    """Parse a measure expression in the scope of the model. The text is its name."""
     unique_name = "query"
     while unique_name in file.source.text:
         unique_name += "_"
@@ -517,7 +518,7 @@ def _parse_query(
     files = Files(base, overrides=settings)
     extended = replace(file, statements=(*file.statements, *query.statements))
     model = elaborate(Instantiation(extended, name, settings, files, files))
-    return next(m.body for m in model.measures if m.name == unique_name)
+    return replace(next(m for m in model.measures if m.name == unique_name), name=text)
 
 
 def _variant(

@@ -23,8 +23,9 @@ from spn.core.expr.nodes import Node, Tokens, as_node, constant
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
-from spn.core.measure import Discarded, Throughput, map_atoms
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Memory, Net, Timed, Transition
+from spn.core.measure import STALENESS, Discarded, Throughput, map_atoms
+from spn.core.model import Model
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Memory, Net, Roles, Timed, Transition
 from spn.structural.gradients import Gradients, get_array, get_worker
 
 # A place, and whether the stamps in it are finished.
@@ -381,10 +382,27 @@ def explain_missing_staleness(net: Net) -> str:
     return ""
 
 
+def describe_missing_roles(model: Model) -> Iterator[str]:
+    """Yield a note if a model has reads, but lacks the role with which staleness is measured."""
+    roles = (model.net.folded or model.net).roles
+    is_undeclared = not roles.gradient and "gradient" not in roles.absent
+    if roles.read and is_undeclared and all(m.name != STALENESS for m in model.measures):
+        yield f"note: {STALENESS} is not measured, since {_name_missing_roles(roles)}"
+
+
+def _name_missing_roles(roles: Roles) -> str:
+    missing = roles.list_missing("max_staleness")
+    names = ["update (or local_update)" if role == "update" else role for role in missing]
+    if len(names) == 1:
+        return f"the role {names[0]} is not declared"
+    return f"the roles {join_names(names)} are not declared"
+
+
 def _check_roles(net: Net) -> None:
     if missing := net.roles.list_missing("max_staleness"):
-        statements = join_names([f"`role {role} : …`" for role in missing])
-        raise UnsupportedError(f"a role is missing; declare {statements}")
+        raise UnsupportedError(
+            f"{_name_missing_roles(net.roles)}; add a statement such as `role {missing[0]} : …`"
+        )
     if net.roles.update and net.roles.local_update:
         raise UnsupportedError("the model has the roles update and local_update; declare only one")
 

@@ -10,7 +10,19 @@ from spn.core.formatting import estimate, number
 from spn.core.immutable import immutable
 from spn.core.table import Align, Column, Table
 
-Kind = Literal["line", "step", "curve", "points", "band", "ideal", "bars", "spans", "measured"]
+Kind = Literal[
+    "line",
+    "step",
+    "cumulative",
+    "curve",
+    "points",
+    "band",
+    "ideal",
+    "bars",
+    "spans",
+    "measured",
+    "cells",
+]
 
 
 @immutable(kw_only=True)
@@ -18,10 +30,11 @@ class Axis:
     """An axis whose ``title`` includes the unit, as in ``steps [1/s]``.
 
     ``whole`` restricts ticks to integers. The limits ``low`` and ``high`` default to the data
-    range.
+    range. On a map, ``ticks`` names the positions 0, 1, 2 and so on.
     """
 
     title: str
+    ticks: tuple[str, ...] = ()
     log: bool = False
     whole: bool = False
     low: float | None = None
@@ -41,7 +54,8 @@ class Series:
     kind : str
         "line" (markers and an interval band), "measured" (large markers),
         "curve", "step", "points", "band" (from ``low`` to
-        ``high``), "ideal" (dashed reference line) or "bars" (``x`` holds category indices).
+        ``high``), "ideal" (dashed reference line), "bars" (``x`` holds category indices),
+        "cumulative" (a distribution function) or "cells" (positions on a map, with ``labels``).
     colour : int, optional
         Index into the palette; by default the position in the chart.
     """
@@ -99,6 +113,14 @@ def table(chart: Chart) -> Table:
             (chart.categories[int(x)], name, number(a, 4), number(b, 4)) for name, x, a, b in spans
         )
         return Table(tuple(map(Column, ("", "activity", "from", "to"))), listed, chart.title)
+    if chart.x.ticks:
+        cells_of_map = tuple(
+            (chart.x.ticks[int(x)], chart.y.ticks[int(y)], s.name, label)
+            for s in chart.series
+            for x, y, label in zip(s.x, s.y, s.labels, strict=True)
+        )
+        headings = chart.x.title, chart.y.title, "best", "lead"
+        return Table(tuple(map(Column, headings)), cells_of_map, chart.title)
     if points := tuple(
         (s.name, label, number(x, 4), y)
         for s in chart.series

@@ -19,6 +19,7 @@ from spn.core.keywords import list_names
 from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series, subsample_indices
+from spn.viz.comparison import list_maps, list_staleness_charts
 from spn.viz.diagram.draw import choose_format
 
 if TYPE_CHECKING:
@@ -105,7 +106,8 @@ def plot(
     Exact values have filled markers, and estimates hollow ones with a band for their interval. Points
     that failed or have no finite interval are crosses on the axis. A coordinate that is
     not numeric gives a bar chart. Without `x`, `y` and `measured`, a prediction or a plan gives the
-    chart that its command writes. The axes use the display units of the printed table.
+    chart that its command writes, a comparison of models over two parameters gives a map of the best
+    one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the display units of the printed table.
 
     Parameters
     ----------
@@ -170,7 +172,8 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
     is_over_bandwidth = "bandwidth" in table.varying and "workers" not in table.varying
     if isinstance(table, Prediction) and not is_over_bandwidth:
         return tuple(list_charts(table) or table_charts(table, "mechanism", ["steps"]))[:1]
-    return table_charts(table)
+    main = list_maps(table) or table_charts(table)
+    return (*main, *list_staleness_charts(table))
 
 
 def _plot_on_axes(charts: tuple[Chart, ...], title: str, ax: Axes | Iterable[Axes]) -> Plot:

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import io
 import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from spn.viz.chart import Axis, Chart, Series
@@ -27,6 +29,8 @@ if TYPE_CHECKING:
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
 MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
 HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
+LINE_STYLES: Final = ("-", (0, (4, 2)), (0, (1, 1.5)), (0, (6, 2, 1, 2)))
+MAX_LABELLED_COLUMNS: Final = 8  # of a map; narrower cells have no room for their lead
 MAX_COLUMNS: Final = 3  # charts in a row
 CORNERS: Final = ((5, -4), (-5, 4), (5, 4), (-5, -4), (5, -14), (-5, 14))  # of labels, in points
 GREY: Final = "#999999"
@@ -109,6 +113,8 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
         default=0,
     )
     width, height = (6.4, 4.2) if len(charts) == 1 else (4.2, 3.8)
+    if any(s.kind == "cumulative" for chart in charts for s in chart.series):
+        width = 6.4  # for the legend beside it
     if flat:
         height = max(2.0, 1.2 + 0.28 * flat)
     return width * min(len(charts), MAX_COLUMNS), height * -(-len(charts) // MAX_COLUMNS)
@@ -128,7 +134,9 @@ def _escape_math(text: str) -> str:
 
 
 def _draw(axes: Axes, chart: Chart) -> None:
-    if chart.categories:
+    if chart.x.ticks:
+        _draw_map(axes, chart)
+    elif chart.categories:
         _bars(axes, chart)
     else:
         for i, s in enumerate(chart.series):
@@ -156,9 +164,49 @@ def _draw(axes: Axes, chart: Chart) -> None:
     ):
         (axes.set_xlabel if side == "x" else axes.set_ylabel)(_escape_math(axis.title))
         _configure_axis(axes, axis, side)
-    if any(s.labels for s in chart.series):
+    if any(s.labels for s in chart.series) and not chart.x.ticks:
         _label_points(axes, chart)
     _legend(axes, chart)
+
+
+def _draw_map(axes: Axes, chart: Chart) -> None:
+    """Fill each cell with the colour of its series. Series that tie share it in stripes."""
+    from matplotlib.colors import to_rgba
+
+    sharers = Counter(cell for s in chart.series for cell in zip(s.x, s.y, strict=True))
+    filled = Counter[tuple[float, float]]()
+    for i, s in enumerate(chart.series):
+        cells = list(zip(s.x, s.y, strict=True))
+        widths = [1 / sharers[cell] for cell in cells]
+        lefts = [cell[0] - 0.5 + filled[cell] / sharers[cell] for cell in cells]
+        filled.update(cells)
+        colour = i if s.colour is None else s.colour
+        bars = axes.bar(
+            lefts,
+            1,
+            widths,
+            [y - 0.5 for y in s.y],
+            align="edge",
+            color=to_rgba(COLOURS[colour % len(COLOURS)], 0.6),
+            hatch=HATCHES[colour % len(HATCHES)],
+            edgecolor="white",
+            label=_escape_math(s.name),
+        )
+        for k, bar in enumerate(bars):
+            bar.set_gid(f"series-{i}.{k}")
+    labels = {
+        (x, y): text for s in chart.series for x, y, text in zip(s.x, s.y, s.labels, strict=True)
+    }
+    for x, y in product(range(len(chart.x.ticks)), range(len(chart.y.ticks))):
+        text = labels.get((x, y), "?")
+        if len(chart.x.ticks) > MAX_LABELLED_COLUMNS and "%" in text:
+            continue
+        box = {"facecolor": "white", "edgecolor": "none", "alpha": 0.8, "pad": 1.5}
+        axes.text(x, y, text, ha="center", va="center", fontsize=8, bbox=box)
+    axes.set_xticks(range(len(chart.x.ticks)), map(_escape_math, chart.x.ticks))
+    axes.set_yticks(range(len(chart.y.ticks)), map(_escape_math, chart.y.ticks))
+    axes.set(xlim=(-0.5, len(chart.x.ticks) - 0.5), ylim=(-0.5, len(chart.y.ticks) - 0.5))
+    axes.grid(visible=False)
 
 
 def _label_points(axes: Axes, chart: Chart) -> None:
@@ -205,6 +253,9 @@ def _series(axes: Axes, s: Series, i: int) -> None:
             )
         case "step":
             axes.step(s.x, s.y, where="post", color=colour, label=name)
+        case "cumulative":  # These overlap on their way to 1, so they differ in style too.
+            style = LINE_STYLES[i % len(LINE_STYLES)]
+            axes.step(s.x, s.y, where="post", color=colour, linestyle=style, label=name)
         case "curve":
             axes.plot(s.x, s.y, color=colour, linestyle=(0, (5, 2)) if i else "-", label=name)
         case "points":
@@ -380,7 +431,8 @@ def _legend(axes: Axes, chart: Chart) -> None:
         if chart.flat and chart.stacked and is_alone:  # The bars leave no room inside.
             axes.figure.legend(loc="outside upper center", ncols=len(names), fontsize=9)
             return
-        if any(s.labels for s in chart.series):  # Inside, its markers would look like points.
+        # Inside, its markers would look like points. Distribution functions fill both corners.
+        if any(s.labels or s.kind == "cumulative" for s in chart.series):
             legend = axes.legend(loc="upper left", bbox_to_anchor=(1, 1), fontsize=9)
         else:
             legend = axes.legend(loc="best", fontsize=9)

@@ -19,6 +19,7 @@ from spn.core.version import __version__
 from spn.sgd.planning.result import Recommendation
 from spn.sgd.prediction.result import Prediction
 from spn.viz.chart import Chart
+from spn.viz.comparison import list_maps, list_staleness_charts
 from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.document import Block, Document, Folded, Net, Prose, Section, Verbatim
 from spn.viz.plot import table_charts
@@ -43,9 +44,11 @@ def build_report(
     """
     table = result if isinstance(result, ResultTable) else ResultTable(rows=(Row({}, result),))
     if charts is None:
-        charts = table_charts(table) if table.varying else ()
+        measures = table_charts(table) if table.varying else ()
+        charts = (*measures, *list_staleness_charts(table))
     content = [_to_block(block) for block in result.blocks(verbose)]
     content[len(table.summary) : len(table.summary)] = charts
+    content[:0] = list_maps(table)  # It says at a glance what takes many sentences.
     lead: tuple[Block, ...] = ()
     if title:
         lead = (Prose("\n\n".join(table.summary), "lead"),)

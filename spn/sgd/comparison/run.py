@@ -67,9 +67,14 @@ def compare(
         measures ``steps`` and ``step_time``.
     properties : bool
         Also check the declared properties at each point.
+    staleness : bool or None
+        Add the columns ``staleness`` (the mean), ``staleness_p99`` and ``discarded``. Plots and
+        reports then show the distributions, which are in ``details["staleness"]`` of each row's
+        result. None adds them only if a model has the role ``read``. The default is False.
     x : str
-        A second measure, such as ``"staleness"``, against which plots show the first. Each model is
-        then varied only over those parameters of the grid that it has.
+        A second measure, such as ``"staleness"`` or ``"quantile(0.99, staleness)"``, against which
+        plots show the first. Each model is then varied only over those parameters of the grid that
+        it has.
     prices : mapping of str to float
         Hourly prices of parameters or measures, such as ``{"workers": 3.06}``. Adds ``cost``.
 
@@ -77,7 +82,7 @@ def compare(
     -------
     ResultTable
         ``summary`` states the conclusions, and ``details`` holds ``saturation``, ``crossings``,
-        ``best``, ``guarantees`` with their ``footnotes``, ``bounds`` and ``dominance``.
+        ``leaders``, ``best``, ``guarantees`` with their ``footnotes``, ``bounds`` and ``dominance``.
         A rate over the declared size or, without one, over ``workers``, ``nodes``, ``gpus``,
         ``servers`` or ``processors`` also gets the column ``efficiency``.
 
@@ -170,7 +175,7 @@ def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> 
     points = (
         replace(row, guarantees=proved.cells.get(label(row.coordinates), {})) for row in table
     )
-    table = replace(table, rows=tuple(points), appendix=tuple(proved.blocks))
+    table = replace(table, rows=tuple(points), appendix=(*table.appendix, *proved.blocks))
     if proved.interrupted:
         table = replace(table, complete=False, interrupted=True)
     rows = [{MODEL: name, **cells} for name, cells in proved.cells.items()]

@@ -22,6 +22,7 @@ from spn.core.expr.symbols import ZERO
 from spn.core.measure import (
     DISCARDED,
     STALENESS,
+    STALENESS_P99,
     Discarded,
     GradientRate,
     Measure,
@@ -58,7 +59,6 @@ from spn.structural.gradient_flow import GradientFlow
 # firings, an interval such as "16 to 17" is therefore accepted if the share beyond the quantile is
 # known to this many times the requested precision: by default, to 1 % ± 0.5 %.
 NEIGHBOUR_TOLERANCE = 50
-PERCENTILE = "staleness_p99"  # the name of that measure in comparisons and histograms
 # A pilot run has this many firings, plus enough for every worker to send about 100 gradients.
 PILOT_FIRINGS = 50_000
 PILOT_ROUNDS = 100
@@ -72,12 +72,14 @@ def list_staleness_measures(net: Net, *, with_quantile: bool = True) -> tuple[Me
     discarded = Discarded() if GradientFlow(net.folded or net).may_discard else ZERO
     measures = (
         Measure(name=STALENESS, body=Staleness(), doc="Mean staleness"),
-        Measure(name=PERCENTILE, body=Staleness(quantile=Fraction(99, 100)), doc="99th percentile"),
+        Measure(
+            name=STALENESS_P99, body=Staleness(quantile=Fraction(99, 100)), doc="99th percentile"
+        ),
         Measure(
             name=DISCARDED, body=discarded, unit="%", unit_factor=0.01, doc="Discarded gradients"
         ),
     )
-    return tuple(m for m in measures if with_quantile or m.name != PERCENTILE)
+    return tuple(m for m in measures if with_quantile or m.name != STALENESS_P99)
 
 
 def sample_staleness(net: Net, atom: Staleness, seed: int, control: Control) -> Floats:
@@ -88,8 +90,8 @@ def sample_staleness(net: Net, atom: Staleness, seed: int, control: Control) -> 
     simulator.run(engine, PILOT_FIRINGS + PILOT_ROUNDS * len(net.transitions), np.inf)
     counts = engine.observer.get_counts().astype(int)
     values = [evaluate_measure(atom.value, partial(_get_constant, k)) for k in range(len(counts))]
-    sample = np.repeat(values, counts)
-    return sample[np.isfinite(sample)]
+    sample: Floats = np.repeat(values, counts)
+    return np.compress(np.isfinite(sample), sample)
 
 
 def _get_constant(value: float, _: Node) -> float:

@@ -90,7 +90,7 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
             "only a model written in the model language reads expressions",
             help=help,
         )
-    return model.reader(f"E({of})")
+    return model.reader(f"E({of})").body
 
 
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
