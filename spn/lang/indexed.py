@@ -42,6 +42,7 @@ from spn.core.source import Span
 from spn.lang.build import Instantiation
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.evaluate import Frame, Value, format_index
+from spn.lang.roles import get_target_kind, identify_users
 from spn.lang.scope import Kind
 from spn.lang.symbolic import ListValues, SymbolicEvaluator, require_known
 from spn.lang.syntax import ast
@@ -244,6 +245,23 @@ class IndexedNet(SymbolicEvaluator):
             return node, copies
         declared = self.places if kind is Kind.PLACE else self.transitions
         return node, inner.restrict(declared.has(node))
+
+    def resolve_role(self, role: str) -> Declarations:
+        """Return the nodes that have a role."""
+        nodes = Declarations(list)
+        for name, frame in self.roles[role]:
+            kind = get_target_kind(role, name, frame.scope)
+            if kind is Kind.DIST:
+                users = identify_users(name.text, frame.scope)
+                found = [(t, copies) for s, t, copies in self._wiring if id(s) in users]
+                found = [(t, copies.restrict(frame.condition)) for t, copies in found]
+            else:
+                found = [self.resolve(kind, name, frame)]
+            declared = self.places if kind is Kind.PLACE else self.transitions
+            for node, copies in found:
+                if node.array in declared:  # Otherwise the name is `none`.
+                    nodes[node.array].append(Declaration(node, copies))
+        return nodes
 
     def _extend(
         self, instance: Reference, name: str, slots: ast.Index, copies: Copies

@@ -27,7 +27,7 @@ def check_role(role: ast.Role, scope: Scope, report: Report) -> None:
         _check_size(role, scope, report)
         return
     for target in role.targets:
-        kind = _get_kind(role, target, scope)
+        kind = get_target_kind(word, target, scope)
         symbol = scope.find(kind, target, report, stars=True)
         if symbol and symbol.immediate and word == "compute":
             message = f"{quoted(target.text)} is immediate, so a worker cannot stop in it"
@@ -55,8 +55,9 @@ def _check_size(role: ast.Role, scope: Scope, report: Report) -> None:
         report.error("E0201", f"there is no count parameter {name.text}", name.span, help=help)
 
 
-def _get_kind(role: ast.Role, target: ast.Name, scope: Scope) -> Kind:
-    if role.name.text == "gradient":
+def get_target_kind(role: str, target: ast.Name, scope: Scope) -> Kind:
+    """Return whether a name in a role stands for places, transitions or a distribution."""
+    if role == "gradient":
         return Kind.PLACE
     symbol = scope.values.get(target.text)
     is_distribution = symbol is not None and symbol.kind is Kind.DIST
@@ -79,7 +80,7 @@ def resolve_roles(statements: Sequence[tuple[ast.Role, Frame]], names: Names) ->
             continue
         names.report.instance = frame
         for target in role.targets:
-            kind = _get_kind(role, target, frame.scope)
+            kind = get_target_kind(role.name.text, target, frame.scope)
             try:
                 if kind is Kind.DIST:
                     nodes[role.name.text] += _list_users(target.text, frame.scope, names)
@@ -92,10 +93,14 @@ def resolve_roles(statements: Sequence[tuple[ast.Role, Frame]], names: Names) ->
 
 
 def _list_users(distribution: str, scope: Scope, names: Names) -> Iterator[str]:
-    """Yield the transitions whose delay is a distribution of the file, or is built from it."""
-    assert scope.file is not None
-    users = set(map(id, _find_users(scope.file.file.statements, {distribution})))
+    users = identify_users(distribution, scope)
     return (name for (_, name), s in names.declared.items() if id(s) in users)
+
+
+def identify_users(distribution: str, scope: Scope) -> set[int]:
+    """Return the `id` of each transition statement whose delay is built from a distribution."""
+    assert scope.file is not None
+    return set(map(id, _find_users(scope.file.file.statements, {distribution})))
 
 
 def _find_users(statements: Sequence[ast.Statement], derived: set[str]) -> Iterator[ast.Transition]:

@@ -8,7 +8,7 @@ only guide the search: a proof ends when Z3 shows that none is left. For the the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, cached_property
 from itertools import combinations_with_replacement, islice
 from typing import NamedTuple
@@ -44,7 +44,15 @@ from spn.core.net.model import INPUT, OUTPUT, ArcKind
 from spn.lang.indexed import OPPOSITE, WRAPS, Copies, IndexedArc, IndexedNet, Reference
 from spn.lang.scope import Kind
 from spn.proofs.prover import MARKED_GRAPH
-from spn.proofs.smt import Solver, Term, Translator, list_preconditions, list_values, read_integer
+from spn.proofs.smt import (
+    Solver,
+    Term,
+    Translator,
+    explain,
+    list_preconditions,
+    list_values,
+    read_integer,
+)
 
 CONNECTED = "every place lies on a circuit"
 CONSERVED = "the number of tokens on a circuit never changes"
@@ -106,8 +114,8 @@ class CircuitProver:
         self.net = IndexedNet(model.instantiate(), symbols, list_values)
         self._counts = _Counts(self.net)
         self._solver = Solver(self.net.domain)
-        self._list_ends = cache(self._find_ends)
-        self._list_places = cache(self._find_places)
+        self.list_ends = cache(self._find_ends)
+        self.list_places = cache(self._find_places)
         self._check_wiring()
         self._root = self._find_root()
         self._check_circuits()
@@ -131,13 +139,20 @@ class CircuitProver:
                     return [MARKED_GRAPH, CONSERVED]
         return None
 
-    def _is_possible(self, *conditions: Node) -> bool:
+    def is_possible(self, *conditions: Node) -> bool:
+        """Return whether some valid values and indices satisfy all conditions."""
         return self._solver.is_satisfiable(*map(self._counts.truth, conditions))
 
-    def _read_example(self, solver: Solver, copies: Copies) -> Values:
+    def find_example(self, conditions: Sequence[Node], variables: Iterable[str]) -> Values | None:
+        """Return values of the symbols and of some index variables that satisfy all conditions."""
+        if not self.is_possible(*conditions):
+            return None
+        return self._read_example(self._solver, variables)
+
+    def _read_example(self, solver: Solver, variables: Iterable[str]) -> Values:
         return {
             name: as_node(read_integer(solver, self._counts.number(Symbol(name))))
-            for name in (*self.symbols, *copies.variables)
+            for name in (*self.symbols, *variables)
         }
 
     # --- wiring
@@ -152,6 +167,7 @@ class CircuitProver:
         arcs = (a for a in self.net.arcs if a.kind is kind and a.transition.array == t.array)
         return [x for a in arcs for x in _follow_arcs(a.copies, a.transition, a.place, t)]
 
+    @explain("Every place has exactly one producer and one consumer.")
     def _check_wiring(self) -> None:
         """Check that every place has exactly one producer and one consumer."""
         net = self.net
@@ -161,44 +177,46 @@ class CircuitProver:
                 if any(self._may_meet(*pair) for pair in combinations_with_replacement(arcs, 2)):
                     raise UnsupportedError(f"{array} can have more than one {noun}")
                 for place, copies, _ in declarations:
-                    has_end = disjoin(condition for condition, _ in self._list_ends(place, kind))
-                    if self._is_possible(copies.condition, ~has_end):
+                    has_end = disjoin(condition for condition, _ in self.list_ends(place, kind))
+                    if self.is_possible(copies.condition, ~has_end):
                         raise UnsupportedError(f"{array} may have no {noun}")
         for arc in net.arcs:
             for node, declared in ((arc.place, net.places), (arc.transition, net.transitions)):
-                if self._is_possible(arc.copies.condition, ~declared.has(node)):
+                if self.is_possible(arc.copies.condition, ~declared.has(node)):
                     raise UnsupportedError(f"an index of {node.array} can be out of range")
 
     def _may_meet(self, first: IndexedArc, second: IndexedArc) -> bool:
         """Return whether two different copies of these arcs can have the same place."""
         renamed = {name: Symbol(f"other {name}") for name in second.copies.variables}
         is_same_copy = conjoin(equal(Symbol(name), x) for name, x in renamed.items())
-        return self._is_possible(
+        return self.is_possible(
             first.copies.condition,
             substitute(second.copies.condition, renamed),
             first.place.equals(second.place.at(renamed)),
             ~is_same_copy if first is second else ONE,
         )
 
+    @explain(None)
     def _find_root(self) -> Reference:
         """Return a transition that exists at every size."""
         for declarations in self.net.transitions.values():
             for transition, copies, _ in declarations:
                 first = transition.at(copies.complete({}))
-                if not self._is_possible(~self.net.transitions.has(first)):
+                if not self.is_possible(~self.net.transitions.has(first)):
                     return first
         raise UnsupportedError("no transition exists at every size")
 
     # --- liveness
 
+    @explain(None)  # The rule for rings, which alone writes obligations, does not need liveness.
     def _check_circuits(self) -> None:
         """Check that no circuit consists of empty places."""
         empty = []
         successors = {array: {array} for array in self.net.transitions}
         for kind, place, producer, copies in self.net.arcs:
-            for condition, consumer in self._list_ends(place, INPUT) if kind is OUTPUT else ():
+            for condition, consumer in self.list_ends(place, INPUT) if kind is OUTPUT else ():
                 is_empty = copies.condition & condition & (self.net.places.get_initial(place) <= 0)
-                if self._is_possible(is_empty):
+                if self.is_possible(is_empty):
                     empty.append((Edge(is_empty, producer, place, consumer), copies))
                     successors[producer.array].add(consumer.array)
         for array, further in successors.items():  # Warshall's transitive closure
@@ -228,8 +246,9 @@ class CircuitProver:
             for (edge, copies), rise in zip(edges, rises, strict=True):
                 # A gross violation rules out more rankings than a slight one.
                 violations = (substitute(rise, coefficients) <= -k for k in (1000, 30, 0))
-                if any(self._is_possible(edge.condition, x) for x in violations):
-                    form = expand(substitute(rise, self._read_example(self._solver, copies)))
+                if any(self.is_possible(edge.condition, x) for x in violations):
+                    example = self._read_example(self._solver, copies.variables)
+                    form = expand(substitute(rise, example))
                     products = (int(weight) * terms[x] for (x,), weight in form.items())
                     demands.append(z3.Sum(z3.RealVal(0), *products) >= 1)
             if not demands:
@@ -249,7 +268,7 @@ class CircuitProver:
         for factor, copies in self.net.factors:
             for condition, value in _list_cases(factor):
                 counts = [Tokens(p) >= 0 for p in sorted(find_places(value))]
-                if self._is_possible(copies.condition, condition, value <= 0, *counts):
+                if self.is_possible(copies.condition, condition, value <= 0, *counts):
                     return False
                 may_fade |= bool(counts)
         if may_fade and not self.is_strongly_connected:
@@ -264,7 +283,7 @@ class CircuitProver:
             step, copies = self.net.resolve(Kind.TRANSITION, name, frame)
             exists = copies.condition & self.net.transitions.has(step)
             conditions.append(substitute(exists, copies.complete({})))
-        return not self._is_possible(~disjoin(conditions))
+        return not self.is_possible(~disjoin(conditions))
 
     # --- paths
 
@@ -286,8 +305,7 @@ class CircuitProver:
         def descends(start: Reference, copies: Copies, sign: int) -> bool:
             """By induction, it suffices to reach a lower index of the same array."""
             uncovered = [copies.condition, ~start.equals(root)]
-            while self._is_possible(*uncovered):
-                example = self._read_example(self._solver, copies)
+            while (example := self.find_example(uncovered, copies.variables)) is not None:
                 for path, _, end in self._search([start], [kind], example, is_empty=is_empty):
                     is_goal = ONE if end.array in found else end.equals(root)
                     if end.array == start.array:
@@ -337,8 +355,8 @@ class CircuitProver:
                         queue.append((end, [*path, condition]))
 
     def _list_edges(self, t: Reference, kind: ArcKind, example: Values) -> Iterator[Edge]:
-        for leaves, place in _select(self._list_places(t, kind), example):
-            for arrives, end in _select(self._list_ends(place, OPPOSITE[kind]), example):
+        for leaves, place in select_ends(self.list_places(t, kind), example):
+            for arrives, end in select_ends(self.list_ends(place, OPPOSITE[kind]), example):
                 nodes = (t, place, end) if kind is OUTPUT else (end, place, t)
                 yield Edge(leaves & arrives, *nodes)
 
@@ -350,14 +368,14 @@ class CircuitProver:
         places = [self.net.counted[name] for name in sorted(find_places(claim))]
         solver = Solver(self.net.domain)
         solver.add(counts.truth(copies.condition & ~conjoin([claim, *list_preconditions(claim)])))
-        for condition, place in self._list_places(given, INPUT) if given else ():
+        for condition, place in self.list_places(given, INPUT) if given else ():
             solver.add(z3.Implies(counts.truth(condition), counts.tokens(place) >= 1))
             places.append(place)
         stated: set[Edge] = set()
         for attempt in range(1, MAX_EXAMPLES):
             if not solver.is_satisfiable():
                 return True
-            example = self._read_example(solver, copies)
+            example = self._read_example(solver, copies.variables)
             own = [
                 e for p in places for e in self._list_place_edges(p) if _holds(e.condition, example)
             ]
@@ -374,8 +392,8 @@ class CircuitProver:
         return not solver.is_satisfiable()
 
     def _list_place_edges(self, place: Reference) -> Iterator[Edge]:
-        for produces, producer in self._list_ends(place, OUTPUT):
-            for consumes, consumer in self._list_ends(place, INPUT):
+        for produces, producer in self.list_ends(place, OUTPUT):
+            for consumes, consumer in self.list_ends(place, INPUT):
                 yield Edge(produces & consumes, producer, place, consumer)
 
     def _state_equation(self, edge: Edge) -> Term:
@@ -410,7 +428,7 @@ class CircuitProver:
                 if initial == ZERO or (copies.variables and isinstance(initial, Number)):
                     continue
                 for edge in self._list_place_edges(place.at(copies.complete({}))):
-                    if self._is_possible(edge.condition):
+                    if self.is_possible(edge.condition):
                         after = self._find_connected(edge.consumer, INPUT, is_empty=True)
                         before = self._find_connected(edge.producer, OUTPUT, is_empty=True)
                         sources.append((edge, after, before))
@@ -435,9 +453,10 @@ def _holds(condition: Node, example: Values) -> bool:
     return bool(constant(substitute(condition, example)))
 
 
-def _select(
+def select_ends(
     ends: Sequence[tuple[Node, Reference]], example: Values
 ) -> list[tuple[Node, Reference]]:
+    """Return the ends of those arcs that exist in an example."""
     return [(condition, node) for condition, node in ends if _holds(condition, example)]
 
 

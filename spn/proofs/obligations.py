@@ -33,6 +33,12 @@ replica, and `actor` is the one that fires.
 disabled or reset. Which transitions can do so, and which cannot recur, is partly read off the arcs.
 - The rule for `max_staleness`: which places hold a gradient, and which transitions apply or discard \
 it, is read off the arcs and the roles.
+- Version numbers: the places <version> and <stamp> are added to the net. Each update raises the \
+first, and each read copies it to the second. Their difference is the staleness of a gradient if no \
+read finds an earlier gradient on its route, which is among the obligations.
+- The rule for rings. Its variables are indices and parameters. The paths and their tokens are read \
+off the arcs; the obligations show that they exist at every size, and hold one token. That the \
+transitions of such a circuit take turns is a theorem about marked graphs.
 """
 
 

@@ -8,6 +8,7 @@ such a transition always runs is a condition on markings, which invariants can p
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -29,6 +30,7 @@ from spn.core.expr.nodes import (
     call,
     conditional,
     constant,
+    equal,
 )
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, conjoin, find_places, simplify
 from spn.core.model import Property
@@ -270,7 +272,14 @@ def _select_recurring(prover: Prover, transitions: Sequence[Transition]) -> list
     firings, _ = _count_cycle(prover, transitions)
     recurring = _select_firing(firings, transitions)
     changed = {place for t in recurring for place in list_effects(t)}
-    guarded = [t for t in recurring if find_places(prover.enabled[t.name]) - changed]
+    outcomes = _list_lasting_outcomes(prover, recurring)
+    # Of the places that change, these keep a value that guards and inhibitor arcs can detect.
+    settled = {place for _, outcome in outcomes for place in find_places(outcome)}
+    guarded = [
+        t
+        for t in recurring
+        if find_places(prover.enabled[t.name]) - changed or _list_watched(t) & settled
+    ]
     if not guarded:
         return recurring
     # The places that no recurring transition changes must suit all of these transitions at once.
@@ -282,9 +291,39 @@ def _select_recurring(prover: Prover, transitions: Sequence[Transition]) -> list
     # An immediate transition also depends on those of higher priority.
     guarded += [t for t in recurring if isinstance(t, Immediate) and t not in guarded]
     for t in guarded:
-        may_fire = Variation(base, changed).truth(prover.may_fire(t))
+        marking = Variation(base, changed)
+        may_fire = marking.truth(prover.may_fire(t))
+        if lasting := [(u, x) for u, x in outcomes if find_places(x) & _list_watched(t)]:
+            formula.assume(*(z3.Implies(firings.get(u) > 0, marking.truth(x)) for u, x in lasting))
+            may_fire = z3.And(may_fire, firings.get(t.name) > 0)
         formula.assume_for_some(z3.Implies(firings.get_total(t.name) > 0, may_fire))
     return _select_firing(firings, recurring)
+
+
+def _list_lasting_outcomes(
+    prover: Prover, transitions: Sequence[Transition]
+) -> list[tuple[str, Node]]:
+    """List the conditions that a transition establishes, and that none of these can undo.
+
+    For example, if a worker's read resets its counter and only an update raises it, the counter
+    stays 0 in a run without updates.
+    """
+    writers = Counter(place for t in transitions for place in list_effects(t))
+    drained = {a.place for t in transitions for a in t.arcs if a.kind in (INPUT, FLUSH)}
+    outcomes: list[tuple[str, Node]] = []
+    for t in transitions:
+        outcomes += ((t.name, Tokens(p) >= 1) for p in sorted(_list_moved(t, OUTPUT) - drained))
+        for place in (a.place for a in t.arcs if a.kind is FLUSH and writers[a.place] == 1):
+            value = add_all(a.multiplicity for a in t.arcs if a.kind is OUTPUT and a.place == place)
+            if not any(p in writers or p in prover.family.replicated for p in find_places(value)):
+                outcomes.append((t.name, equal(Tokens(place), value)))
+    return outcomes
+
+
+def _list_watched(t: Transition) -> set[str]:
+    """Return the places that a transition's guard, test arcs and inhibitor arcs read."""
+    places = {arc.place for arc in t.arcs if arc.kind in (ArcKind.TEST, ArcKind.INHIBITOR)}
+    return places if t.guard is None else places | find_places(t.guard)
 
 
 def _drop_starving(transitions: Sequence[Transition]) -> Sequence[Transition]:

@@ -125,6 +125,8 @@ class Prover:
         self._proofs: dict[Node, list[str]] = {}
         # For each search without a proof, the number of invariants that were known at its end.
         self._failures: dict[tuple[Node, bool], int] = {}
+        # The provers of this net with version numbers, by the gradient place that they follow.
+        self.with_versions: dict[str, Prover] = {}
 
     @cached_property
     def enabled(self) -> dict[str, Node]:
@@ -133,7 +135,8 @@ class Prover:
         return {t.name: folded_enabling_condition(t, self.net) for t in self.net.transitions}
 
     @cached_property
-    def _effects(self) -> Effects:
+    def effects(self) -> Effects:
+        """By how much each transition changes each place."""
         return {
             t.name: {Tokens(p): x for p, x in list_effects(t).items()} for t in self.net.transitions
         }
@@ -143,7 +146,7 @@ class Prover:
         """The conditions that are known to hold in all reachable markings."""
         places = self.net.places
         capacities = [Tokens(p.name) <= p.capacity for p in places if p.capacity is not None]
-        flows = find_invariants(self.family, [Tokens(p.name) for p in places], self._effects)
+        flows = find_invariants(self.family, [Tokens(p.name) for p in places], self.effects)
         invariants: list[Node] = [*flows, *capacities]
         if record := RECORD.get():
             record.provers.append(self)
@@ -338,7 +341,7 @@ class Prover:
         # A transition that resets places often restores the sums that the others preserve.
         effects = {
             name: dict(row)
-            for name, row in self._effects.items()
+            for name, row in self.effects.items()
             if not any(map(find_places, row.values()))
         }
         quantities: list[Node] = [Tokens(p.name) for p in self.net.places]
@@ -355,7 +358,7 @@ class Prover:
         equations = []
         # With the same effects and quantities as before, all equations are already known.
         has_new_quantities = len(quantities) > len(self.net.places)
-        if effects != self._effects or has_new_quantities:
+        if effects != self.effects or has_new_quantities:
             found = find_invariants(self.family, quantities, effects)
             equations = [x for x in found if x not in known]
         own = [p.name for p in self.net.places if p.name in self.family.replicated]
@@ -408,7 +411,7 @@ class Prover:
         case = (*self.family.domain, *self.family.case)
         for p in self.net.places if self._may_guess else ():
             tokens = Tokens(p.name)
-            changes = [row[tokens] for row in self._effects.values() if tokens in row]
+            changes = [row[tokens] for row in self.effects.values() if tokens in row]
             if any(isinstance(x, Number) or find_places(x) for x in changes):
                 continue
             for lot in map(simplify, changes):

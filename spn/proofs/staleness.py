@@ -1,30 +1,43 @@
 """Limits on the staleness of every gradient, for any delays.
 
-:mod:`spn.structural.gradients` defines staleness. Three arguments give a limit:
+:mod:`spn.structural.gradients` defines staleness. Four arguments give a limit:
 
 - If no update leaves a gradient on its route, the staleness is 0.
 - If a route is a queue, a gradient is aged once by each that is ahead of it.
-- If a route holds one gradient at a time, the state equation limits the updates while it stays.
+- If a route holds one batch at a time, the state equation limits the updates while it stays.
+- Invariants limit the version numbers of :mod:`spn.proofs.versions`.
+
+Rings have no parametric net, and are left to :mod:`spn.proofs.rings`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import combinations, islice
 
 import z3
 
-from spn.core.expr.nodes import ONE, Node, Tokens
-from spn.core.expr.symbols import ZERO, UnsupportedError, conjoin, disjoin
+from spn.core.expr.nodes import Node, Tokens
+from spn.core.expr.symbols import ZERO, UnsupportedError, conjoin, disjoin, find_places
 from spn.core.model import Property
 from spn.core.net.model import INPUT, transition_index
 from spn.proofs.abstraction import Formula, Marking, relate_by_firings
 from spn.proofs.bounds import Quantity, find_upper_bound, observe_value
 from spn.proofs.prover import MAX_PAIRS, Prover
 from spn.proofs.smt import RECORD, Translator, explain
+from spn.proofs.versions import (
+    AGE,
+    STAMP,
+    VERSION,
+    add_versions,
+    guess_age_invariants,
+    may_track_age,
+)
 from spn.structural.gradients import FRESH, Gradients, Route
 
 _COUNTED = "the state equation limits the updates between a read and the use of its gradient"
+_STAMPED = f"every update raises #{VERSION}, and a read copies it to its worker's #{STAMP}"
 
 
 def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> list[str] | None:
@@ -33,49 +46,132 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
     gradients = Gradients(prover.net)
     if gradients.is_fresh and limit == ZERO and not RECORD.get():
         return [FRESH]
-    conditions: list[Node] = [] if limit == ZERO else [limit >= 0]
-    if gradients.waiting_places:
-        prover.add_lemmas(_guess_waiting_limits(prover, gradients))
-        for t in prover.net.roles.update:
-            conditions.append(~_may_fire(prover, t) | (gradients.count_left_waiting(t) <= 0))
     facts = []
     for route in gradients.routes:
-        if limit == ZERO or gradients.is_queue(route):
-            conditions += _limit_overtaken(prover, gradients, route, limit)
-            continue
-        age = _observe_age(prover, gradients, route)
-        with explain(f"The updates that pass a gradient on its way to {route.end} are limited."):
-            may_exceed = age.solver.is_satisfiable(age.term > Translator().number(limit))
-        if may_exceed:
-            conditions += _limit_overtaken(prover, gradients, route, ZERO)
-        else:
-            conditions.append(gradients.count(route) <= 1)
-            facts.append(_COUNTED)
-    for condition in conditions:
-        used = prover.prove(condition, is_quick=is_quick)
+        used = _prove_by_counting(prover, gradients, route, limit, is_quick=is_quick)
+        if used is None and _needs_versions(prover, gradients, route):
+            used = _prove_by_versions(prover, gradients, route, limit, is_quick=is_quick)
         if used is None:
             return None
         facts += used
     return list(dict.fromkeys(facts))
 
 
-def guess_staleness(provers: Sequence[Prover], names: Sequence[str]) -> Node | None:
-    """Return the best b for which ``max_staleness(b)`` is likely to be proved, or None."""
-    cases = []
-    try:
-        for prover in provers:
-            gradients = Gradients(prover.net)
-            for route in () if gradients.is_fresh else gradients.routes:
-                prover.strengthen()
-                if gradients.is_queue(route):
-                    for t in gradients.list_updates(route):
-                        behind = gradients.count_overtaken(route, t)
-                        cases.append(observe_value(prover, behind, prover.enabled[t]))
-                elif not prover.implies(conjoin(_limit_overtaken(prover, gradients, route, ZERO))):
-                    cases.append(_observe_age(prover, gradients, route))
-        return find_upper_bound(cases, names) if cases else ZERO
-    except UnsupportedError:
-        return None
+def _prove_by_counting(
+    prover: Prover, gradients: Gradients, route: Route, limit: Node, *, is_quick: bool
+) -> list[str] | None:
+    """Try the arguments that count gradients or firings."""
+    conditions: list[Node] = [] if limit == ZERO else [limit >= 0]
+    if gradients.waiting_places:
+        prover.add_lemmas(_guess_waiting_limits(prover, gradients))
+        conditions += _leave_none_waiting(prover, gradients)
+    facts = []
+    if limit == ZERO or gradients.is_queue(route):
+        conditions += _limit_overtaken(prover, gradients, route, limit)
+    else:
+        age = _observe_age(prover, gradients, route)
+        with explain(f"The updates that pass a gradient on its way to {route.end} are limited."):
+            may_exceed = age.solver.is_satisfiable(age.term > Translator().number(limit))
+        if may_exceed:
+            conditions += _limit_overtaken(prover, gradients, route, ZERO)
+        else:
+            batches = _list_batches(gradients, route).values()
+            conditions += (gradients.count(route) <= batch for batch in batches)
+            facts.append(_COUNTED)
+    return _prove_all(prover, conditions, facts, is_quick=is_quick)
+
+
+def _prove_by_versions(
+    prover: Prover, gradients: Gradients, route: Route, limit: Node, *, is_quick: bool
+) -> list[str] | None:
+    """Prove that a gradient is taken only if few updates have followed its worker's last read."""
+    versioned = _get_versioned_prover(prover, gradients, route)
+    conditions = [~_may_take(versioned, gradients, route) | (limit >= AGE)]
+    # A read overwrites the stamp, so no earlier gradient may remain on the route.
+    for t in route.entries:
+        remaining = gradients.count(route) - gradients.count_removed(route, t)
+        conditions.append(~_may_fire(versioned, t) | (remaining <= 0))
+    if gradients.waiting_places:
+        conditions += _leave_none_waiting(versioned, gradients)
+    return _prove_all(versioned, conditions, [_STAMPED], is_quick=is_quick)
+
+
+def _prove_all(
+    prover: Prover, conditions: Sequence[Node], facts: list[str], *, is_quick: bool
+) -> list[str] | None:
+    """Add the facts from which all conditions follow, or return None."""
+    for condition in conditions:
+        used = prover.prove(condition, is_quick=is_quick)
+        if used is None:
+            return None
+        facts = facts + used
+    return facts
+
+
+def guess_staleness(provers: Sequence[Prover], names: Sequence[str]) -> list[Node]:
+    """Return the least b for which counting is likely to prove ``max_staleness(b)``, if any.
+
+    The least that version numbers are likely to prove follows it.
+    """
+    guesses = []
+    for observe in (_observe_counts, _observe_versions):
+        with suppress(UnsupportedError):
+            cases = [quantity for prover in provers for quantity in observe(prover)]
+            guess = find_upper_bound(cases, names) if cases else ZERO
+            if guess == ZERO:
+                return [ZERO]
+            if guess is not None:
+                guesses.append(guess)
+    return guesses
+
+
+def _observe_counts(prover: Prover) -> Iterator[Quantity]:
+    gradients = Gradients(prover.net)
+    for route in () if gradients.is_fresh else gradients.routes:
+        prover.strengthen()
+        if gradients.is_queue(route):
+            for t in gradients.list_updates(route):
+                behind = gradients.count_overtaken(route, t)
+                yield observe_value(prover, behind, prover.enabled[t])
+        elif not prover.implies(conjoin(_limit_overtaken(prover, gradients, route, ZERO))):
+            yield _observe_age(prover, gradients, route)
+
+
+def _observe_versions(prover: Prover) -> Iterator[Quantity]:
+    gradients = Gradients(prover.net)
+    for route in gradients.routes:
+        if not _needs_versions(prover, gradients, route):
+            raise UnsupportedError("version numbers do not apply")
+        versioned = _get_versioned_prover(prover, gradients, route)
+        yield observe_value(versioned, AGE, _may_take(versioned, gradients, route))
+
+
+def _needs_versions(prover: Prover, gradients: Gradients, route: Route) -> bool:
+    return not gradients.is_queue(route) and may_track_age(prover, route)
+
+
+def _get_versioned_prover(prover: Prover, gradients: Gradients, route: Route) -> Prover:
+    """Return the prover of the net with version numbers. All limits share its invariants."""
+    if route.end not in prover.with_versions:
+        versioned = Prover(add_versions(gradients, prover.family, route))
+        guesses = guess_age_invariants(prover, gradients, route)
+        versioned.add_lemmas([*_guess_waiting_limits(prover, gradients), *guesses])
+        prover.with_versions[route.end] = versioned
+    return prover.with_versions[route.end]
+
+
+def _may_take(prover: Prover, gradients: Gradients, route: Route) -> Node:
+    """Return the condition that a gradient may leave its route in order to be applied."""
+    takers = gradients.list_takers(route)
+    return disjoin(_may_fire(prover, t) for t in takers) & (Tokens(route.end) > 0)
+
+
+def _leave_none_waiting(prover: Prover, gradients: Gradients) -> list[Node]:
+    """Return the conditions that each update applies all gradients that have left their routes."""
+    return [
+        ~_may_fire(prover, t) | (gradients.count_left_waiting(t) <= 0)
+        for t in prover.net.roles.update
+    ]
 
 
 def _guess_waiting_limits(prover: Prover, gradients: Gradients) -> list[Node]:
@@ -100,8 +196,18 @@ def _limit_overtaken(prover: Prover, gradients: Gradients, route: Route, limit: 
     ]
 
 
+def _list_batches(gradients: Gradients, route: Route) -> dict[str, Node]:
+    """Return how many gradients the exits of a route remove, if that number is fixed."""
+    # A flush arc may find its place empty, so its transition need not remove a gradient.
+    removed = {t: gradients.count_removed(route, t) for t in route.exits}
+    return {t: count for t, count in removed.items() if not find_places(count)}
+
+
 def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity:
-    """Count the updates from the first that ages the only gradient of a route to the last."""
+    """Count the updates from the first that ages a gradient to the last.
+
+    This assumes that each transition of :func:`_list_batches` leaves the route empty.
+    """
     prover.strengthen()
     updates = gradients.list_updates(route)
     is_shared = bool(prover.net.roles.update)
@@ -117,8 +223,7 @@ def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity
     firings = Marking(formula)
     formula.assume(relate_by_firings(first, last, firings))
     facts = [first.truth(disjoin(ways)), last.truth(disjoin(ways))]
-    # A flush arc may find its place empty, so its transition need not remove the gradient.
-    facts += (firings.get(t) == 0 for t in route.exits if gradients.count_removed(route, t) == ONE)
+    facts += (firings.get(t) == 0 for t in _list_batches(gradients, route))
     counts = [firings.get_total(t) if is_shared else firings.get(t) for t in updates]
     solver = formula.create_solver()
     solver.add(*facts)

@@ -58,7 +58,10 @@ def _list_blocks(model: Model, names: Sequence[str], p: Property) -> list[str]:
 
     The search is a new one, so that nothing is taken from the proof of another property.
     """
-    others = [x.check for x in STAGES if x.check not in (*SMT_CHECKS, ProofSearch.unfold)]
+    checks = [*SMT_CHECKS, ProofSearch.unfold]
+    if p.claim == "max_staleness":  # Of the proofs from circuits, only this one states its queries.
+        checks.append(ProofSearch.prove_from_circuits)
+    others = [x.check for x in STAGES if x.check not in checks]
     with Z3_LOCK, record_obligations() as record:
         (verdict,) = ProofSearch(model, names).decide([p], skip=others)
         if not verdict:

@@ -61,6 +61,7 @@ from spn.structural.symmetry.tokens import is_large
 if TYPE_CHECKING:
     from spn.proofs.circuits import CircuitProver
     from spn.proofs.prover import Prover
+    from spn.proofs.rings import Ring
 
 WORK = 30_000_000  # for all properties of a model
 # If properties accompany measures: for the first proof of each, and for all searches after that.
@@ -179,7 +180,9 @@ class ProofSearch(Exploration):
 
     def _is_suited(self, stage: Stage, p: Property) -> bool:
         if p.claim in _OWN_CHECKS:
-            common = (*SMT_CHECKS, ProofSearch.check_sizes, ProofSearch.unfold)
+            common = [*SMT_CHECKS, ProofSearch.check_sizes, ProofSearch.unfold]
+            if p.claim == "max_staleness":
+                common.append(ProofSearch.prove_from_circuits)
             return stage.check in (*common, *_OWN_CHECKS[p.claim])
         if any(stage.check in checks for checks in _OWN_CHECKS.values()):
             return False
@@ -339,13 +342,32 @@ class ProofSearch(Exploration):
     def prove_from_circuits(self, properties: Pending) -> Findings:
         """Prove properties of marked graphs whose replicas differ, such as rings and pipelines."""
         for i, p in properties.items():
-            with suppress(UnsupportedError):
-                if self.circuits and (facts := self.circuits.prove_property(p)):
-                    reason = "follows, for any delays, from circuits"
-                    yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
-                elif self.names and not self.provers:
-                    obstacles = f"{self._obstacle}, and {self._circuit_obstacle}"
-                    yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
+            try:
+                facts = self._find_circuit_proof(p)
+                obstacle = self._circuit_obstacle
+            except UnsupportedError as error:
+                facts = None
+                obstacle = str(error)
+            if facts:
+                reason = "follows, for any delays, from circuits"
+                yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
+            elif self.names and not self.provers:
+                obstacles = f"{self._obstacle}, and {obstacle}"
+                yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
+
+    def _find_circuit_proof(self, p: Property) -> Sequence[str] | None:
+        if self.circuits is None:
+            return None
+        if p.claim == "max_staleness":
+            return self._ring.prove_staleness(p)
+        return self.circuits.prove_property(p)
+
+    @cached_property
+    def _ring(self) -> Ring:
+        from spn.proofs.rings import Ring
+
+        assert self.circuits is not None
+        return Ring(self.circuits)
 
     def prove_quickly(self, properties: Pending) -> Findings:
         """Look for a simple proof from invariants, unless that was the first stage."""

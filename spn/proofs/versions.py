@@ -1,0 +1,132 @@
+"""Version numbers, with which invariants can say how old a gradient is.
+
+Two places are added to a net, without changing its behaviour. Every update raises VERSION, and
+every read copies it to the worker's STAMP. Their difference, AGE, is the number of updates since
+the worker's last read. A mechanism that limits staleness keeps track of this number in places of
+its own, so the invariants that are guessed here relate those places to AGE.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import islice
+
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, equal
+from spn.core.expr.symbols import ZERO, find_places, simplify, walk_all
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, Place, timed_transitions
+from spn.lang.symbolic import ParametricNet
+from spn.proofs.flows import find_invariants
+from spn.proofs.prover import MAX_PAIRS, Prover
+from spn.structural.gradients import Gradients, Route
+
+# The brackets keep these names apart from all names in a model file.
+VERSION = "<version>"
+STAMP = "<stamp>"
+AGE = Tokens(VERSION) - Tokens(STAMP)
+
+
+def may_track_age(prover: Prover, route: Route) -> bool:
+    """Return whether version numbers can show more about a route than the state equation does.
+
+    That takes a guard or an arc that the state equation ignores. A timed read gets no stamp,
+    because it reads when its clock starts, which is no firing.
+    """
+    net = prover.net
+    if any(t.name in route.entries for t in timed_transitions(net)):
+        return False
+    has_guard = any(t.guard is not None for t in net.transitions)
+    arcs = (arc for t in net.transitions for arc in t.arcs)
+    return has_guard or any(
+        arc.kind not in (INPUT, OUTPUT) or find_places(arc.multiplicity) for arc in arcs
+    )
+
+
+def add_versions(gradients: Gradients, family: ParametricNet, route: Route) -> ParametricNet:
+    """Return the net with the places VERSION and STAMP for the gradients of one route."""
+    net = family.net
+    updates = gradients.list_updates(route)
+    added = defaultdict[str, list[Arc]](list)
+    for t in updates:
+        added[t].append(Arc(kind=OUTPUT, place=VERSION))
+    for t in route.entries:
+        version = Tokens(VERSION) + 1 if t in updates else Tokens(VERSION)
+        added[t].append(Arc(kind=FLUSH, place=STAMP))
+        added[t].append(Arc(kind=OUTPUT, place=STAMP, multiplicity=version))
+    folding = net.folding
+    if folding and (owner := folding.owners.get(route.end)):
+        replicated = (STAMP, VERSION) if net.roles.local_update else (STAMP,)
+        folding = replace(folding, owners={**folding.owners, **dict.fromkeys(replicated, owner)})
+    net = replace(
+        net,
+        places=(*net.places, Place(name=VERSION), Place(name=STAMP)),
+        transitions=tuple(replace(t, arcs=(*t.arcs, *added[t.name])) for t in net.transitions),
+        folding=folding,
+    )
+    return replace(family, net=net)
+
+
+def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> Iterator[Node]:
+    """Yield guesses for the net of :func:`add_versions`, given the prover of the net without them.
+
+    They must be checked together, because few of them are inductive without the others.
+    """
+    net = prover.net
+    owners = prover.family.replicated
+    count = gradients.count(route)
+    yield count <= 1
+    # A transition that cancels work restores the sums that the others preserve.
+    cancelling = {
+        t.name
+        for t in net.transitions
+        if any(arc.kind is FLUSH and arc.place in route.places for arc in t.arcs)
+    }
+    if cancelling:
+        effects = {t: row for t, row in prover.effects.items() if t not in cancelling}
+        yield from find_invariants(prover.family, [Tokens(p.name) for p in net.places], effects)
+    others = [p.name for p in net.places if p.name not in route.places]
+    own = [Tokens(p) for p in others if owners.get(p) == owners.get(route.end)]
+    shared = [Tokens(p) for p in others if p not in owners]
+    thresholds = _list_thresholds(prover)
+    limits = dict.fromkeys([ZERO, *(limit for _, limit in thresholds)])
+    for p in own:
+        yield p <= count
+        yield equal(p, Tokens(STAMP))  # p holds the version that was read.
+        yield (count <= 0) | (p >= AGE)  # p counts the updates.
+    for counter, limit in thresholds:
+        if counter in own:
+            yield (count <= 0) | (counter >= AGE) | (counter > limit)  # It stops above the limit.
+            yield from ((p <= 0) | (counter <= limit) for p in own if p != counter)
+    for limit in limits:
+        yield (count <= 0) | (limit + 1 >= AGE)  # Updates wait for an old gradient.
+        yield from ((p <= 0) | (limit >= AGE) for p in (*own, count))  # p means "young enough".
+    for t in net.transitions:
+        for arc in t.arcs if t.name in route.entries else ():
+            p = Tokens(arc.place)
+            if arc.kind is OUTPUT and p in own:
+                yield (p <= 0) | (AGE + p <= arc.multiplicity)  # p counts down.
+    exclusions = (equal(p, 0) | equal(q, 0) for p in own for q in shared if p != q)
+    yield from islice(exclusions, MAX_PAIRS)
+
+
+def _list_thresholds(prover: Prover) -> Sequence[tuple[Node, Node]]:
+    """List (x, b) for each test of x <= b or its opposite, and (0, b) for each declared limit."""
+    declared = (p for p in prover.family.properties if p.claim == "max_staleness")
+    thresholds = [(ZERO, p.conditions[0]) for p in declared]
+    multiplicities = (arc.multiplicity for t in prover.net.transitions for arc in t.arcs)
+    for expression in (*prover.enabled.values(), *multiplicities):
+        for node in walk_all(expression):
+            match node:
+                case Binary(BinaryOp.LE | BinaryOp.GT, left, right):
+                    pass
+                case Binary(BinaryOp.GE | BinaryOp.LT, right, left):
+                    pass
+                case _:
+                    continue
+            # The test is left <= right, or its opposite.
+            if not find_places(right):
+                thresholds.append((left, simplify(right)))
+            elif not find_places(left):
+                thresholds.append((right, simplify(left - 1)))
+    return list(dict.fromkeys(thresholds))
