@@ -173,6 +173,9 @@ class Verdict:
         The facts from which it follows, unless `reason` states them. ``[i]`` is any replica.
     assumptions : tuple of str
         The conditions under which the verdict is meant, such as the absence of further faults.
+    timeouts : tuple of str
+        If not empty, `progress` or `survives` holds unless these transitions prevent every step or
+        update. Whether they do depends on the delays.
     firings, story : tuple of str
         A run of the timed net that violates it, and a description of that run.
     marking : mapping of str to int, or None
@@ -197,6 +200,7 @@ class Verdict:
     untimed: bool | None = None
     invariants: tuple[str, ...] = ()
     assumptions: tuple[str, ...] = ()
+    timeouts: tuple[str, ...] = ()
     firings: tuple[str, ...] = ()
     story: tuple[str, ...] = ()
     marking: Mapping[str, int] | None = None

@@ -68,6 +68,17 @@ def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> li
     return facts
 
 
+def exclude_timeouts(prover: Prover) -> tuple[Prover, list[str]]:
+    """Return a prover that assumes no further timeouts, and those that can recur without a goal."""
+    roles = prover.net.roles
+    if not any(is_timeout(t) and t.name not in roles.fault for t in prover.net.transitions):
+        return prover, []
+    goals = list_goals(roles).values()
+    background = (t for goal in goals for t in _find_background(prover, goal, may_stop=False))
+    timeouts = list(dict.fromkeys(t.name for t in background if is_timeout(t)))
+    return prover.with_roles(replace(roles, fault=(*roles.fault, *timeouts))), timeouts
+
+
 def derive_condition(prover: Prover, p: Property) -> Node:
     """Return a condition on all reachable markings that implies `progress` or `survives`."""
     stopped = _get_stopped(prover, p)

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
+from dataclasses import replace
 from functools import cached_property
 from itertools import combinations, islice
 
@@ -29,7 +31,7 @@ from spn.core.expr.symbols import (
 from spn.core.model import Model, Property
 from spn.core.net.enabling import folded_enabling_condition
 from spn.core.net.folding import Aggregate
-from spn.core.net.model import ArcKind, Immediate, Net, Transition, immediate_transitions
+from spn.core.net.model import ArcKind, Immediate, Net, Roles, Transition, immediate_transitions
 from spn.lang.symbolic import ParametricNet, list_cases
 from spn.proofs.abstraction import (
     ACTOR,
@@ -151,6 +153,15 @@ class Prover:
         if record := RECORD.get():
             record.provers.append(self)
         return invariants
+
+    def with_roles(self, roles: Roles) -> Prover:
+        """Return a prover for the same net with other roles. The two share their invariants."""
+        other = copy(self)
+        other.invariants = self.invariants
+        other.net = replace(self.net, roles=roles)
+        other.family = replace(self.family, net=other.net)
+        other.with_versions = {}
+        return other
 
     def all_disabled(self, names: Iterable[str]) -> Node:
         """Return the condition that no copy of these transitions is enabled."""

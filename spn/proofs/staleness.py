@@ -48,9 +48,13 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
         return [FRESH]
     facts = []
     for route in gradients.routes:
-        used = _prove_by_counting(prover, gradients, route, limit, is_quick=is_quick)
-        if used is None and _needs_versions(prover, gradients, route):
-            used = _prove_by_versions(prover, gradients, route, limit, is_quick=is_quick)
+        arguments = [_prove_by_counting]
+        if route.end in prover.with_versions:  # Their invariants are known, so this is cheaper.
+            arguments.insert(0, _prove_by_versions)
+        elif _needs_versions(prover, gradients, route):
+            arguments.append(_prove_by_versions)
+        proofs = (prove(prover, gradients, route, limit, is_quick=is_quick) for prove in arguments)
+        used = next((proof for proof in proofs if proof is not None), None)
         if used is None:
             return None
         facts += used
@@ -204,7 +208,7 @@ def _list_batches(gradients: Gradients, route: Route) -> dict[str, Node]:
 
 
 def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity:
-    """Count the updates from the first that ages a gradient to the last.
+    """Count the updates from the first that ages a gradient until a moment before it leaves.
 
     This assumes that each transition of :func:`_list_batches` leaves the route empty.
     """
@@ -222,9 +226,9 @@ def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity
     last = prover.create_marking(formula)
     firings = Marking(formula)
     formula.assume(relate_by_firings(first, last, firings))
-    facts = [first.truth(disjoin(ways)), last.truth(disjoin(ways))]
+    facts = [first.truth(disjoin(ways)), last.truth(gradients.count(route) > 0)]
     facts += (firings.get(t) == 0 for t in _list_batches(gradients, route))
     counts = [firings.get_total(t) if is_shared else firings.get(t) for t in updates]
     solver = formula.create_solver()
     solver.add(*facts)
-    return Quantity(solver, 1 + z3.Sum(counts))
+    return Quantity(solver, z3.Sum(counts))

@@ -85,48 +85,49 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
     if cancelling:
         effects = {t: row for t, row in prover.effects.items() if t not in cancelling}
         yield from find_invariants(prover.family, [Tokens(p.name) for p in net.places], effects)
+    # Only a place that decides whether a gradient is taken, or an update fires, can limit the age.
+    deciders = (*route.exits, *gradients.list_updates(route))
+    read = {place for t in deciders for place in find_places(prover.enabled[t])}
     others = [p.name for p in net.places if p.name not in route.places]
-    own = [Tokens(p) for p in others if owners.get(p) == owners.get(route.end)]
-    shared = [Tokens(p) for p in others if p not in owners]
-    thresholds = _list_thresholds(prover)
-    limits = dict.fromkeys([ZERO, *(limit for _, limit in thresholds)])
-    for p in own:
-        yield p <= count
-        yield equal(p, Tokens(STAMP))  # p holds the version that was read.
-        yield (count <= 0) | (p >= AGE)  # p counts the updates.
+    marks = [Tokens(p) for p in others if p in read and owners.get(p) == owners.get(route.end)]
+    thresholds = _list_thresholds(prover, marks)
+    for mark in marks:
+        yield mark <= count
+        yield equal(mark, Tokens(STAMP))  # It holds the version that was read.
+        yield (count <= 0) | (mark >= AGE)  # It counts the updates.
     for counter, limit in thresholds:
-        if counter in own:
+        if counter in marks:
             yield (count <= 0) | (counter >= AGE) | (counter > limit)  # It stops above the limit.
-            yield from ((p <= 0) | (counter <= limit) for p in own if p != counter)
-    for limit in limits:
-        yield (count <= 0) | (limit + 1 >= AGE)  # Updates wait for an old gradient.
-        yield from ((p <= 0) | (limit >= AGE) for p in (*own, count))  # p means "young enough".
+    declared = (p.conditions[0] for p in prover.family.properties if p.claim == "max_staleness")
+    for limit in dict.fromkeys([ZERO, *declared, *(limit for _, limit in thresholds)]):
+        yield from ((p <= 0) | (limit >= AGE) for p in (*marks, count))  # It means "young enough".
     for t in net.transitions:
         for arc in t.arcs if t.name in route.entries else ():
-            p = Tokens(arc.place)
-            if arc.kind is OUTPUT and p in own:
-                yield (p <= 0) | (AGE + p <= arc.multiplicity)  # p counts down.
-    exclusions = (equal(p, 0) | equal(q, 0) for p in own for q in shared if p != q)
+            mark = Tokens(arc.place)
+            if arc.kind is OUTPUT and mark in marks:
+                yield (mark <= 0) | (AGE + mark <= arc.multiplicity)  # It counts down.
+    shared = [Tokens(p) for p in others if p not in owners]
+    exclusions = (equal(p, 0) | equal(q, 0) for p in marks for q in shared if p != q)
     yield from islice(exclusions, MAX_PAIRS)
 
 
-def _list_thresholds(prover: Prover) -> Sequence[tuple[Node, Node]]:
-    """List (x, b) for each test of x <= b or its opposite, and (0, b) for each declared limit."""
-    declared = (p for p in prover.family.properties if p.claim == "max_staleness")
-    thresholds = [(ZERO, p.conditions[0]) for p in declared]
+def _list_thresholds(prover: Prover, marks: Sequence[Tokens]) -> list[tuple[Node, Node]]:
+    """List (x, b) for each test of x <= b, or of its opposite, in which x reads one of `marks`."""
+    names = {mark.place for mark in marks}
     multiplicities = (arc.multiplicity for t in prover.net.transitions for arc in t.arcs)
+    thresholds = []
     for expression in (*prover.enabled.values(), *multiplicities):
         for node in walk_all(expression):
             match node:
-                case Binary(BinaryOp.LE | BinaryOp.GT, left, right):
+                case Binary(BinaryOp.LE | BinaryOp.GT, low, high):
                     pass
-                case Binary(BinaryOp.GE | BinaryOp.LT, right, left):
+                case Binary(BinaryOp.GE | BinaryOp.LT, high, low):
                     pass
                 case _:
                     continue
-            # The test is left <= right, or its opposite.
-            if not find_places(right):
-                thresholds.append((left, simplify(right)))
-            elif not find_places(left):
-                thresholds.append((right, simplify(left - 1)))
+            # The test is low <= high, or its opposite.
+            if names & find_places(low) and not find_places(high):
+                thresholds.append((low, simplify(high)))
+            elif names & find_places(high) and not find_places(low):
+                thresholds.append((high, simplify(low - 1)))
     return list(dict.fromkeys(thresholds))

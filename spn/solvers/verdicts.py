@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import replace
 from functools import cached_property
@@ -102,6 +102,11 @@ def format_sizes(sizes: Sequence[Size]) -> str:
     if not others:
         return f"{first} = {', '.join(str(size[first]) for size in sizes)}"
     return "; ".join(", ".join(f"{name} = {n}" for name, n in size.items()) for size in sizes)
+
+
+def name_arrays(names: Iterable[str]) -> str:
+    """Format names such as ``drop[1]``, ``drop[2]`` and ``fail`` as "drop and fail"."""
+    return join_names(dict.fromkeys(re.sub(r"\[.*?\]", "", name) for name in names))
 
 
 class ProofSearch(Exploration):
@@ -218,6 +223,8 @@ class ProofSearch(Exploration):
             return
         if verdict.untimed is None:
             verdict = replace(verdict, untimed=self._verdicts[i].untimed)
+        if verdict.holds is None and not verdict.timeouts:
+            verdict = replace(verdict, timeouts=self._verdicts[i].timeouts)
         self._verdicts[i] = verdict
         if verdict.holds is not None:
             del pending[i]
@@ -245,8 +252,8 @@ class ProofSearch(Exploration):
         if p.claim in PROGRESS and verdict.holds is False:
             verdict = replace(verdict, untimed=False)
         if p.claim in PROGRESS:
-            faults = dict.fromkeys(re.sub(r"\[.*?\]", "", name) for name in self.roles.fault)
-            assumptions = (f"no further fault ({join_names(faults)})",) if faults else ()
+            faults = self.roles.fault
+            assumptions = (f"no further fault ({name_arrays(faults)})",) if faults else ()
             verdict = replace(verdict, assumptions=assumptions)
         return replace(verdict, claim=p.text or p.claim)
 

@@ -63,7 +63,7 @@ def describe_recurrence(recurring: Iterable[Transition], noun: str) -> str:
     names = [t.name for t in timeouts or timed][:MAX_NAMED]
     return (
         f"{join_names(names)} may recur without any {noun}, depending on the delays; "
-        "declare failures and timeouts with `role fault`"
+        "declare failures with `role fault`, but not a deadline that is part of the design"
     )
 
 
@@ -152,6 +152,16 @@ def find_fair_cycle(net: Net, graph: Graph, goal: Collection[str]) -> list[Trans
             must_expire[component[inside & ends_clock[graph.transition]]] = False
             is_fair &= ~must_expire
     return [net.transitions[i] for i in np.unique(graph.transition[inside & is_fair[component]])]
+
+
+def find_decisive_timeouts(net: Net, graph: Graph) -> tuple[str, ...]:
+    """Return the timeouts that can recur without a goal, if nothing else can keep one from firing."""
+    goals = list_goals(net.roles).values()
+    recurring = (t for goal in goals for t in find_fair_cycle(net, graph, goal))
+    timeouts = tuple(dict.fromkeys(t.name for t in recurring if is_timeout(t)))
+    if timeouts and any(find_fair_cycle(net, graph, goal.union(timeouts)) for goal in goals):
+        return ()
+    return timeouts
 
 
 def _may_end_clock(fired: Transition, t: Timed) -> bool:

@@ -52,6 +52,7 @@ from spn.statespace.packing import pack_markings
 from spn.statespace.progress import (
     describe_recurrence,
     describe_stall,
+    find_decisive_timeouts,
     find_fair_cycle,
     find_lost_goal,
     find_stalls,
@@ -181,9 +182,12 @@ def _carry_over_progress(net: Net, graph: Graph, verdict: Verdict, restricting: 
     """Say for which delays a net has progress, given that its untimed graph has."""
     for noun, goal in list_goals(net.roles).items():
         if cycle := find_fair_cycle(net, graph, goal):
+            timeouts = find_decisive_timeouts(net, graph)
             if restricting:
-                return Verdict(holds=None, reason=describe_recurrence(cycle, noun))
-            return replace(verdict, reason=f"{verdict.reason}, with these delays")
+                reason = describe_recurrence(cycle, noun)
+                return Verdict(holds=None, reason=reason, timeouts=timeouts)
+            reason = f"{verdict.reason}, with these delays"
+            return replace(verdict, reason=reason, timeouts=timeouts)
     return replace(verdict, reason=f"{verdict.reason}, for any delays", untimed=True)
 
 

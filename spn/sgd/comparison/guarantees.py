@@ -19,7 +19,7 @@ from functools import cache, cached_property, partial
 from spn.core import budget
 from spn.core.errors import ModelError, SemanticsError
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node, constant
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, walk_all
 from spn.core.expr.typeset import typeset
 from spn.core.formatting import join_names
@@ -30,8 +30,8 @@ from spn.core.net.model import timed_transitions
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.proofs import Z3_LOCK
-from spn.proofs.progress import guess_survived, needs_every_worker
-from spn.proofs.prover import create_provers, find_property
+from spn.proofs.progress import exclude_timeouts, guess_survived, needs_every_worker, prove_progress
+from spn.proofs.prover import Prover, create_provers, find_property
 from spn.proofs.smt import list_values
 from spn.proofs.staleness import guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
@@ -43,8 +43,10 @@ from spn.solvers.verdicts import (
     Check,
     ProofSearch,
     describe_work_limit,
+    name_arrays,
     scale_work,
 )
+from spn.statespace.progress import PROGRESS
 from spn.statespace.properties import check_graph
 from spn.structural.gradients import Gradients
 
@@ -72,6 +74,7 @@ _LONG_CHECKS = (
     ProofSearch.prove_thoroughly,
     ProofSearch.prove_unfolded,
 )
+_NOT_A_FAULT = "If that is a deadline which is part of the design, remove its `role fault`"
 _ALL = pair_text("all ", "all~")
 _TIMED_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
@@ -122,8 +125,33 @@ class _Scope:
         return self._decide_property(Property(name=claim, claim=claim, conditions=counts), *skip)
 
     def _decide_property(self, p: Property, *skip: Check) -> Verdict:
-        (verdict,) = self.search.decide([p], skip=[*self._skip, *skip], share=self._share)
+        skipped = [*self._skip, *skip]
+        timeouts: tuple[str, ...] = ()
+        # This comes first, because the search for a proof without the assumption can take all work.
+        if p.claim in PROGRESS and ProofSearch.prove_first not in skipped:
+            timeouts = self._prove_without_timeouts(p)
+        (verdict,) = self.search.decide([p], skip=skipped, share=self._share)
+        if timeouts and verdict.untimed is None:
+            return replace(verdict, timeouts=timeouts)
         return verdict
+
+    def _prove_without_timeouts(self, p: Property) -> tuple[str, ...]:
+        """Return the timeouts if a claim about progress holds once they stop firing."""
+        provers, timeouts = self._without_timeouts
+        work = ATTEMPT_SHARE * budget.remaining_work()
+        with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(work):
+            if timeouts and all(prove_progress(x, p, is_quick=True) is not None for x in provers):
+                return timeouts
+        return ()
+
+    @cached_property
+    def _without_timeouts(self) -> tuple[list[Prover], tuple[str, ...]]:
+        """Provers that assume that no timeout fires again, and the names of those timeouts."""
+        try:
+            cases = [exclude_timeouts(prover) for prover in self.search.provers]
+        except UnsupportedError:
+            return self.search.provers, ()
+        return [prover for prover, _ in cases], tuple(t for _, names in cases for t in names)
 
     def _show(self, formula: Node) -> Node:
         return substitute(formula, {self.model.size_parameter: get_size_symbol(self.model)})
@@ -141,19 +169,26 @@ class _Scope:
         if self._needs_every_worker():
             return ZERO, Verdict(holds=True)
         progress = self._decide("progress")
-        if not progress.untimed:
+        if not _is_shown(progress):
             return None, progress
+        if progress.timeouts:
+            provers, _ = self._without_timeouts
         guess = guess_survived(provers, self.names)
-        if guess is not None and self._decide("survives", guess).untimed:
-            return guess, progress
+        if guess is not None and _is_shown(verdict := self._decide("survives", guess)):
+            return guess, verdict
         if self.names:
             return None, progress
-        for survived in range(MAX_TRIED + 1):
-            verdict = self._decide("survives", as_node(survived + 1), is_trial=True)
-            if not verdict.untimed:
+        survived = None
+        proof = progress
+        for count in map(as_node, range(1, MAX_TRIED + 2)):
+            verdict = self._decide("survives", count, is_trial=True)
+            if not _is_shown(verdict):
                 break
-        is_known = survived > 0 or verdict.untimed is False
-        return (as_node(survived) if is_known else None), verdict
+            survived = count
+            proof = verdict
+        if survived is not None:
+            return survived, proof
+        return (ZERO if verdict.untimed is False else None), verdict
 
     def _needs_every_worker(self) -> bool:
         if provers := self.search.provers:
@@ -165,37 +200,61 @@ class _Scope:
         return bool(self.search.circuits and self.search.circuits.is_strongly_connected)
 
     def count_survived(self) -> Finding:
-        if self._decide("progress").untimed is False:
-            return Finding(NOT_APPLICABLE, ("Training can end although no worker stops",), True)
+        progress = self._decide("progress")
+        if progress.untimed is False:
+            notes = ("Training can end although no worker stops", *_list_assumptions(progress))
+            return Finding(NOT_APPLICABLE, notes, is_refutation=True)
         survived, verdict = self._survival
         if survived is None:
             return _describe_undecided(verdict)
-        if survived == ZERO:
-            return Finding("0")
-        return Finding(typeset("≥ ", self._show(survived)), _list_assumptions(verdict))
+        if survived != ZERO:
+            return Finding(typeset("≥ ", self._show(survived)), _list_assumptions(verdict))
+        # A deadline may be what cuts a stopped worker off, but a fault is assumed not to fire.
+        return Finding("0", tuple(f"Assumes {x}. {_NOT_A_FAULT}" for x in progress.assumptions))
 
     def limit_staleness(self) -> Finding:
         nets = [self.model.net.folded or self.model.net]
         if self.names:
             nets = [prover.net for prover in self.search.provers]
         cases = [Gradients(net) for net in nets]
-        guess: Node | None = ZERO
+        guesses = [ZERO]
         if not all(gradients.is_fresh for gradients in cases):
             ages_stopped = all(x.ages_stopped_workers() for x in cases)
             if ages_stopped and self._survival[0] not in (None, ZERO):
                 return self._describe_unbounded()
-            guess = guess_staleness(self.search.provers, self.names)
-        for limit in (ZERO,) if guess is None else (guess, ZERO):
-            if (verdict := self._decide("max_staleness", limit)).untimed:
+            guesses = guess_staleness(self.search.provers, self.names)
+        # Each guess is the least that its argument can prove, so no smaller limit needs a trial.
+        for limit in self._sort(guesses):
+            if self._decide("max_staleness", limit).untimed:
                 return self._describe_limit(limit)
-        for limit in map(as_node, range(1, MAX_TRIED + 1)):
-            if verdict.untimed is None:
+        for limit in self._sort(self._list_usual_limits()):
+            if self.names or limit == ZERO:
+                verdict = self._decide("max_staleness", limit)
+            else:
+                verdict = self._decide("max_staleness", limit, is_trial=True)
+            if verdict.untimed:
+                return self._describe_limit(limit)
+            # An exploration that cannot decide one limit cannot decide a higher one.
+            if verdict.limit or (verdict.untimed is None and not self.names):
                 break
-            if (verdict := self._decide("max_staleness", limit, is_trial=True)).untimed:
-                return self._describe_limit(limit)
         if verdict.untimed is None:
             return _describe_undecided(verdict)
-        return Finding(f"> {MAX_TRIED}")
+        return Finding(typeset("> ", limit))
+
+    def _list_usual_limits(self) -> list[Node]:
+        """List 0, N - 1 and the mechanism's own counts; for a single net, also small numbers."""
+        counts = _get_counts(self.model)
+        values = {x: Symbol(x) if x in self.names else as_node(n) for x, n in counts.items()}
+        limits = [ZERO, *(values[name] for name in _list_own_counts(self.model))]
+        if self.model.size_parameter in values:
+            limits.append(fold(values[self.model.size_parameter] - 1))
+        if not self.names:
+            limits += map(as_node, range(1, MAX_TRIED + 1))
+        return limits
+
+    def _sort(self, limits: Sequence[Node]) -> list[Node]:
+        """Order formulas by their values in the compared model."""
+        return sorted(dict.fromkeys(limits), key=lambda limit: _evaluate(limit, self.model))
 
     def _describe_limit(self, limit: Node) -> Finding:
         return Finding("0" if limit == ZERO else typeset("≤ ", self._show(limit)))
@@ -216,8 +275,32 @@ def _is_positive(count: Node) -> Node:
     return count > 0
 
 
+def _get_counts(model: Model) -> dict[str, int]:
+    """Return the values of the count parameters."""
+    return {p.name: int(p.value) for p in model.parameters if p.kind == "count"}
+
+
+def _evaluate(formula: Node, model: Model) -> float:
+    """Return the value of a formula in N and the count parameters, for a model's own values."""
+    values = _get_counts(model) | {get_size_symbol(model).name: get_size(model)}
+    value = constant(substitute(formula, values))
+    assert value is not None
+    return float(value)
+
+
+def _is_shown(verdict: Verdict) -> bool:
+    """Return whether a claim holds for any delays, except perhaps for timeouts that are too short."""
+    return bool(verdict.untimed or verdict.timeouts)
+
+
 def _list_assumptions(verdict: Verdict) -> tuple[str, ...]:
-    return tuple(f"Assumes {assumption}" for assumption in verdict.assumptions)
+    assumptions = list(verdict.assumptions)
+    if verdict.timeouts:
+        assumptions.append(
+            f"delays with which a timeout ({name_arrays(verdict.timeouts)}) does not prevent "
+            "every step or update"
+        )
+    return tuple(f"Assumes {assumption}" for assumption in assumptions)
 
 
 def _describe_undecided(verdict: Verdict) -> Finding:
@@ -230,7 +313,9 @@ def _describe_undecided(verdict: Verdict) -> Finding:
 
 def _describe_verdict(verdict: Verdict) -> Finding:
     if verdict.holds is False:
-        return Finding("no", is_refutation=True)
+        return Finding("no", _list_assumptions(verdict), is_refutation=True)
+    if verdict.timeouts:
+        return Finding("yes", _list_assumptions(verdict))
     if verdict.holds:
         # Of a liveness property, the untimed net shows only that some delays allow it.
         is_general = verdict.untimed and not verdict.claim.startswith(_TIMED_CLAIMS)
@@ -289,7 +374,7 @@ class _Row:
             return ProofSearch(self.model.with_params(**{self.size: extent}))
         if extent is _Extent.OWN:
             return ProofSearch(self.model)
-        if extent is _Extent.WIDEST and (counts := _list_own_counts(self.model)):
+        if extent is _Extent.WIDEST and (counts := _list_token_counts(self.model)):
             search = ProofSearch(self.model, (self.size, *counts)[:MAX_SYMBOLS])
             if search.provers or search.circuits:
                 self._has_further_symbols = True
@@ -326,7 +411,9 @@ class _Row:
         except UnsupportedError as error:
             finding = Finding(UNDECIDED, obstacle=str(error), is_final=True)
         except (ModelError, SemanticsError) as error:
-            finding = Finding(UNDECIDED, obstacle=error.diagnostics[0].message, is_final=True)
+            # That a small size is not valid is no reason why the model's own is undecided.
+            obstacle = "" if isinstance(extent, int) else error.diagnostics[0].message
+            finding = Finding(UNDECIDED, obstacle=obstacle, is_final=True)
         # Many cells have no proof for all sizes. If the search for one had most of the work that
         # any attempt gets, the cell does not suggest that more would help.
         is_general = extent in (_Extent.WIDEST, _Extent.ALL_SIZES)
@@ -395,10 +482,15 @@ class _Row:
 
     def _needs_own(self, heading: str) -> bool:
         """Return whether the verdict for the model's own values can still change a cell."""
-        if not self._get_general(heading):
+        general = self._get_general(heading)
+        if general is None or not self._covers_own(general):
             return True
         # "0" stopped workers are also proved for a model that cannot continue without any.
         return heading == SURVIVED and not self._get_general(CAN_CONTINUE)
+
+    def _covers_own(self, general: Finding) -> bool:
+        """Return whether a verdict for all sizes applies to the model's own values."""
+        return general.condition is None or bool(_evaluate(general.condition, self.model))
 
     def _get_general(self, heading: str) -> Finding | None:
         """Return the verdict for all sizes, if there is one."""
@@ -441,37 +533,49 @@ class _Row:
         }
 
     def _describe_cell(self, heading: str) -> Finding:
+        """Return a cell that always says what is known about the model's own values."""
         own = self._get_own(heading)
         if not self.size:
             if not own.is_decided:
                 return _explain_undecided(own.obstacle, own.limit)
             return own if own.text == NOT_APPLICABLE else _add_scope(own, "these values")
         size = get_size(self.model)
-        symbol = get_size_symbol(self.model)
         if own.is_refutation:
-            return _add_scope(own, symbol, f" = {size}")
-        if general := self._get_general(heading):
-            if isinstance(general.condition, Binary) and general.condition.left == symbol:
-                return _add_scope(general, _ALL, general.condition)
-            if general.condition is not None:
-                return _add_scope(general, _ALL, symbol, ", if ", general.condition)
-            return _add_scope(general, _ALL, symbol)
+            return self._add_sizes(own, [size])
+        general = self._get_general(heading)
+        if general and self._covers_own(general):
+            return self._add_all_sizes(general)
         findings = self._findings[heading] | {_Extent.OWN: own}
         by_size = {n: x for n, x in findings.items() if isinstance(n, int)} | {size: own}
-        sizes: dict[Finding, list[str]] = {}
+        sizes: dict[Finding, list[int]] = {}
         for n, finding in sorted(by_size.items()):
             if finding.is_decided:
-                sizes.setdefault(finding, []).append(str(n))
-        if not sizes:
+                sizes.setdefault(finding, []).append(n)
+        parts = [self._add_sizes(finding, ns) for finding, ns in sizes.items()]
+        if not own.is_decided:  # It comes first, so that no other size is taken for the answer.
             obstacle = next((x.obstacle for x in (own, *by_size.values()) if x.obstacle), "")
-            return _explain_undecided(obstacle, own.limit)
-        parts = [_add_scope(x, symbol, f" = {', '.join(ns)}") for x, ns in sizes.items()]
+            parts.insert(0, self._add_sizes(_explain_undecided(obstacle, own.limit), [size]))
+        if general:
+            parts.append(self._add_all_sizes(general))
         first, *others = sorted(parts, key=lambda x: not x.is_refutation)
         text = typeset(first.text, *(typeset("; ", x.text) for x in others))
         notes = [note for x in parts for note in x.notes]
-        if limit := next((x.limit for x in findings.values() if x.limit), ""):
+        limit = next((x.limit for x in findings.values() if x.limit), "")
+        if limit and own.is_decided:
             notes.append(f"Other sizes are undecided: {limit}")
         return Finding(text, tuple(dict.fromkeys(notes)))
+
+    def _add_sizes(self, finding: Finding, sizes: Sequence[int]) -> Finding:
+        listed = ", ".join(map(str, sizes))
+        return _add_scope(finding, get_size_symbol(self.model), f" = {listed}")
+
+    def _add_all_sizes(self, finding: Finding) -> Finding:
+        symbol = get_size_symbol(self.model)
+        if finding.condition is None:
+            return _add_scope(finding, _ALL, symbol)
+        if isinstance(finding.condition, Binary) and finding.condition.left == symbol:
+            return _add_scope(finding, _ALL, finding.condition)
+        return _add_scope(finding, _ALL, symbol, ", if ", finding.condition)
 
 
 def _explain_undecided(obstacle: str, limit: str) -> Finding:
@@ -484,10 +588,14 @@ def _add_scope(finding: Finding, *scope: str | Node) -> Finding:
 
 
 def _list_own_counts(model: Model) -> list[str]:
-    """List the mechanism's own parameters that count tokens, apart from its size."""
+    """List the count parameters that the mechanism declares, apart from its size."""
     counts = (p for p in model.parameters if p.kind == "count" and p.name != model.size_parameter)
-    own = (p.name for p in counts if p.span and not is_from_library(p.span))
-    return [name for name in own if _counts_tokens(model, name)]
+    return [p.name for p in counts if p.span and not is_from_library(p.span)]
+
+
+def _list_token_counts(model: Model) -> list[str]:
+    """List those of the mechanism's own counts that are numbers of tokens."""
+    return [name for name in _list_own_counts(model) if _counts_tokens(model, name)]
 
 
 def _counts_tokens(model: Model, name: str) -> bool:
