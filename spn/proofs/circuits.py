@@ -101,11 +101,8 @@ class _Counts(Translator):
         return term
 
 
-class CircuitProver:
-    """Proves claims about a model file for all values of some count parameters.
-
-    Raises UnsupportedError unless the net is provably a live marked graph for all of them.
-    """
+class IndexedProver:
+    """Answers questions about the arcs of a model file, for all values of some count parameters."""
 
     def __init__(self, model: Model, symbols: Sequence[str]) -> None:
         if model.instantiate is None or model.has_edited_net:
@@ -114,8 +111,70 @@ class CircuitProver:
         self.net = IndexedNet(model.instantiate(), symbols, list_values)
         self._counts = _Counts(self.net)
         self._solver = Solver(self.net.domain)
-        self.list_ends = cache(self._find_ends)
-        self.list_places = cache(self._find_places)
+        self._list_ends = cache(self._find_ends)
+        self._list_places = cache(self._find_places)
+
+    def _is_possible(self, *conditions: Node) -> bool:
+        """Return whether some valid values and indices satisfy all conditions."""
+        return self._solver.is_satisfiable(*map(self._counts.truth, conditions))
+
+    def _find_example(self, conditions: Sequence[Node], variables: Iterable[str]) -> Values | None:
+        """Return values of the symbols and of some index variables that satisfy all conditions."""
+        if not self._is_possible(*conditions):
+            return None
+        return self._read_example(self._solver, variables)
+
+    def _read_example(self, solver: Solver, variables: Iterable[str]) -> Values:
+        return {
+            name: as_node(read_integer(solver, self._counts.number(Symbol(name))))
+            for name in (*self.symbols, *variables)
+        }
+
+    def _find_ends(self, place: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
+        """Return the producers (OUTPUT) or consumers (INPUT) of a place, with their conditions."""
+        arcs = (a for a in self.net.arcs if a.kind is kind and a.place.array == place.array)
+        return [x for a in arcs for x in _follow_arcs(a.copies, a.place, a.transition, place)]
+
+    def _find_places(self, t: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
+        """Return inputs or outputs of a transition; of those of a barrier, only the first."""
+        arcs = (a for a in self.net.arcs if a.kind is kind and a.transition.array == t.array)
+        return [x for a in arcs for x in _follow_arcs(a.copies, a.transition, a.place, t)]
+
+    def _check_ends(self, arrays: Collection[str]) -> None:
+        """Check that each place of some arrays has exactly one producer and one consumer."""
+        for kind, noun in ((INPUT, "consumer"), (OUTPUT, "producer")):
+            for array in arrays:
+                arcs = [a for a in self.net.arcs if a.kind is kind and a.place.array == array]
+                with explain(f"Each place {array} has exactly one {noun}."):
+                    if any(self._may_meet(*x) for x in combinations_with_replacement(arcs, 2)):
+                        raise UnsupportedError(f"{array} can have more than one {noun}")
+                    for place, copies, _ in self.net.places[array]:
+                        has_end = disjoin(
+                            condition for condition, _ in self._list_ends(place, kind)
+                        )
+                        if self._is_possible(copies.condition, ~has_end):
+                            raise UnsupportedError(f"{array} may have no {noun}")
+
+    def _may_meet(self, first: IndexedArc, second: IndexedArc) -> bool:
+        """Return whether two different copies of these arcs can have the same place."""
+        renamed = {name: Symbol(f"other {name}") for name in second.copies.variables}
+        is_same_copy = conjoin(equal(Symbol(name), x) for name, x in renamed.items())
+        return self._is_possible(
+            first.copies.condition,
+            substitute(second.copies.condition, renamed),
+            first.place.equals(second.place.at(renamed)),
+            ~is_same_copy if first is second else ONE,
+        )
+
+
+class CircuitProver(IndexedProver):
+    """Proves claims about a model file for all values of some count parameters.
+
+    Raises UnsupportedError unless the net is provably a live marked graph for all of them.
+    """
+
+    def __init__(self, model: Model, symbols: Sequence[str]) -> None:
+        super().__init__(model, symbols)
         self._check_wiring()
         self._root = self._find_root()
         self._check_circuits()
@@ -139,84 +198,36 @@ class CircuitProver:
                     return [MARKED_GRAPH, CONSERVED]
         return None
 
-    def is_possible(self, *conditions: Node) -> bool:
-        """Return whether some valid values and indices satisfy all conditions."""
-        return self._solver.is_satisfiable(*map(self._counts.truth, conditions))
-
-    def find_example(self, conditions: Sequence[Node], variables: Iterable[str]) -> Values | None:
-        """Return values of the symbols and of some index variables that satisfy all conditions."""
-        if not self.is_possible(*conditions):
-            return None
-        return self._read_example(self._solver, variables)
-
-    def _read_example(self, solver: Solver, variables: Iterable[str]) -> Values:
-        return {
-            name: as_node(read_integer(solver, self._counts.number(Symbol(name))))
-            for name in (*self.symbols, *variables)
-        }
-
     # --- wiring
 
-    def _find_ends(self, place: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
-        """Return the producers (OUTPUT) or consumers (INPUT) of a place, with their conditions."""
-        arcs = (a for a in self.net.arcs if a.kind is kind and a.place.array == place.array)
-        return [x for a in arcs for x in _follow_arcs(a.copies, a.place, a.transition, place)]
-
-    def _find_places(self, t: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
-        """Return inputs or outputs of a transition; of those of a barrier, only the first."""
-        arcs = (a for a in self.net.arcs if a.kind is kind and a.transition.array == t.array)
-        return [x for a in arcs for x in _follow_arcs(a.copies, a.transition, a.place, t)]
-
-    @explain("Every place has exactly one producer and one consumer.")
     def _check_wiring(self) -> None:
         """Check that every place has exactly one producer and one consumer."""
         net = self.net
-        for kind, noun in ((INPUT, "consumer"), (OUTPUT, "producer")):
-            for array, declarations in net.places.items():
-                arcs = [a for a in net.arcs if a.kind is kind and a.place.array == array]
-                if any(self._may_meet(*pair) for pair in combinations_with_replacement(arcs, 2)):
-                    raise UnsupportedError(f"{array} can have more than one {noun}")
-                for place, copies, _ in declarations:
-                    has_end = disjoin(condition for condition, _ in self.list_ends(place, kind))
-                    if self.is_possible(copies.condition, ~has_end):
-                        raise UnsupportedError(f"{array} may have no {noun}")
+        self._check_ends(list(net.places))
         for arc in net.arcs:
             for node, declared in ((arc.place, net.places), (arc.transition, net.transitions)):
-                if self.is_possible(arc.copies.condition, ~declared.has(node)):
+                if self._is_possible(arc.copies.condition, ~declared.has(node)):
                     raise UnsupportedError(f"an index of {node.array} can be out of range")
 
-    def _may_meet(self, first: IndexedArc, second: IndexedArc) -> bool:
-        """Return whether two different copies of these arcs can have the same place."""
-        renamed = {name: Symbol(f"other {name}") for name in second.copies.variables}
-        is_same_copy = conjoin(equal(Symbol(name), x) for name, x in renamed.items())
-        return self.is_possible(
-            first.copies.condition,
-            substitute(second.copies.condition, renamed),
-            first.place.equals(second.place.at(renamed)),
-            ~is_same_copy if first is second else ONE,
-        )
-
-    @explain(None)
     def _find_root(self) -> Reference:
         """Return a transition that exists at every size."""
         for declarations in self.net.transitions.values():
             for transition, copies, _ in declarations:
                 first = transition.at(copies.complete({}))
-                if not self.is_possible(~self.net.transitions.has(first)):
+                if not self._is_possible(~self.net.transitions.has(first)):
                     return first
         raise UnsupportedError("no transition exists at every size")
 
     # --- liveness
 
-    @explain(None)  # The rule for rings, which alone writes obligations, does not need liveness.
     def _check_circuits(self) -> None:
         """Check that no circuit consists of empty places."""
         empty = []
         successors = {array: {array} for array in self.net.transitions}
         for kind, place, producer, copies in self.net.arcs:
-            for condition, consumer in self.list_ends(place, INPUT) if kind is OUTPUT else ():
+            for condition, consumer in self._list_ends(place, INPUT) if kind is OUTPUT else ():
                 is_empty = copies.condition & condition & (self.net.places.get_initial(place) <= 0)
-                if self.is_possible(is_empty):
+                if self._is_possible(is_empty):
                     empty.append((Edge(is_empty, producer, place, consumer), copies))
                     successors[producer.array].add(consumer.array)
         for array, further in successors.items():  # Warshall's transitive closure
@@ -246,7 +257,7 @@ class CircuitProver:
             for (edge, copies), rise in zip(edges, rises, strict=True):
                 # A gross violation rules out more rankings than a slight one.
                 violations = (substitute(rise, coefficients) <= -k for k in (1000, 30, 0))
-                if any(self.is_possible(edge.condition, x) for x in violations):
+                if any(self._is_possible(edge.condition, x) for x in violations):
                     example = self._read_example(self._solver, copies.variables)
                     form = expand(substitute(rise, example))
                     products = (int(weight) * terms[x] for (x,), weight in form.items())
@@ -268,7 +279,7 @@ class CircuitProver:
         for factor, copies in self.net.factors:
             for condition, value in _list_cases(factor):
                 counts = [Tokens(p) >= 0 for p in sorted(find_places(value))]
-                if self.is_possible(copies.condition, condition, value <= 0, *counts):
+                if self._is_possible(copies.condition, condition, value <= 0, *counts):
                     return False
                 may_fade |= bool(counts)
         if may_fade and not self.is_strongly_connected:
@@ -283,7 +294,7 @@ class CircuitProver:
             step, copies = self.net.resolve(Kind.TRANSITION, name, frame)
             exists = copies.condition & self.net.transitions.has(step)
             conditions.append(substitute(exists, copies.complete({})))
-        return not self.is_possible(~disjoin(conditions))
+        return not self._is_possible(~disjoin(conditions))
 
     # --- paths
 
@@ -305,7 +316,7 @@ class CircuitProver:
         def descends(start: Reference, copies: Copies, sign: int) -> bool:
             """By induction, it suffices to reach a lower index of the same array."""
             uncovered = [copies.condition, ~start.equals(root)]
-            while (example := self.find_example(uncovered, copies.variables)) is not None:
+            while (example := self._find_example(uncovered, copies.variables)) is not None:
                 for path, _, end in self._search([start], [kind], example, is_empty=is_empty):
                     is_goal = ONE if end.array in found else end.equals(root)
                     if end.array == start.array:
@@ -355,8 +366,8 @@ class CircuitProver:
                         queue.append((end, [*path, condition]))
 
     def _list_edges(self, t: Reference, kind: ArcKind, example: Values) -> Iterator[Edge]:
-        for leaves, place in select_ends(self.list_places(t, kind), example):
-            for arrives, end in select_ends(self.list_ends(place, OPPOSITE[kind]), example):
+        for leaves, place in select_ends(self._list_places(t, kind), example):
+            for arrives, end in select_ends(self._list_ends(place, OPPOSITE[kind]), example):
                 nodes = (t, place, end) if kind is OUTPUT else (end, place, t)
                 yield Edge(leaves & arrives, *nodes)
 
@@ -368,7 +379,7 @@ class CircuitProver:
         places = [self.net.counted[name] for name in sorted(find_places(claim))]
         solver = Solver(self.net.domain)
         solver.add(counts.truth(copies.condition & ~conjoin([claim, *list_preconditions(claim)])))
-        for condition, place in self.list_places(given, INPUT) if given else ():
+        for condition, place in self._list_places(given, INPUT) if given else ():
             solver.add(z3.Implies(counts.truth(condition), counts.tokens(place) >= 1))
             places.append(place)
         stated: set[Edge] = set()
@@ -392,8 +403,8 @@ class CircuitProver:
         return not solver.is_satisfiable()
 
     def _list_place_edges(self, place: Reference) -> Iterator[Edge]:
-        for produces, producer in self.list_ends(place, OUTPUT):
-            for consumes, consumer in self.list_ends(place, INPUT):
+        for produces, producer in self._list_ends(place, OUTPUT):
+            for consumes, consumer in self._list_ends(place, INPUT):
                 yield Edge(produces & consumes, producer, place, consumer)
 
     def _state_equation(self, edge: Edge) -> Term:
@@ -428,7 +439,7 @@ class CircuitProver:
                 if initial == ZERO or (copies.variables and isinstance(initial, Number)):
                     continue
                 for edge in self._list_place_edges(place.at(copies.complete({}))):
-                    if self.is_possible(edge.condition):
+                    if self._is_possible(edge.condition):
                         after = self._find_connected(edge.consumer, INPUT, is_empty=True)
                         before = self._find_connected(edge.producer, OUTPUT, is_empty=True)
                         sources.append((edge, after, before))

@@ -38,7 +38,7 @@ first, and each read copies it to the second. Their difference is the staleness 
 read finds an earlier gradient on its route, which is among the obligations.
 - The rule for rings. Its variables are indices and parameters. The paths and their tokens are read \
 off the arcs; the obligations show that they exist at every size, and hold one token. That the \
-transitions of such a circuit take turns is a theorem about marked graphs.
+transitions of such a circuit take turns is not checked.
 """
 
 

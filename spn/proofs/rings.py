@@ -1,8 +1,9 @@
 """The limit on staleness if N workers take turns to update the parameters, for every N.
 
-The net is a marked graph in which worker i has one read r[i], one gradient place g[i] and one
-update u[i]. The number of tokens on a circuit never changes, so the transitions of a circuit with
-one token fire in a fixed cyclic order. Three conditions limit the staleness to N - 1:
+Worker i has one read r[i], one gradient place g[i] and one update u[i]. If each place of a circuit
+has one producer and one consumer, the number of its tokens never changes, and with one token its
+transitions fire in a fixed cyclic order. Other places, such as locks, can only delay them. Three
+conditions limit the staleness to N - 1:
 
 1. A circuit with one token passes through all updates. Before the first firing of u[i], and
    between two of its firings, each other update therefore fires at most once.
@@ -18,12 +19,12 @@ from collections import deque
 from collections.abc import Collection, Sequence
 
 from spn.core.expr.nodes import ONE, Node, conditional, constant, equal
-from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, conjoin, substitute
-from spn.core.model import Property
+from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, add_all, conjoin, substitute
+from spn.core.model import Model, Property
 from spn.core.net.model import INPUT, OUTPUT, ArcKind
-from spn.lang.indexed import OPPOSITE, Reference
+from spn.lang.indexed import OPPOSITE, IndexedArc, Reference
 from spn.lang.scope import Kind
-from spn.proofs.circuits import MAX_EXAMPLES, MAX_STEPS, CircuitProver, Values, select_ends
+from spn.proofs.circuits import MAX_EXAMPLES, MAX_STEPS, IndexedProver, Values, select_ends
 from spn.proofs.smt import explain
 
 FACTS = (
@@ -35,15 +36,16 @@ _WORKER = Symbol("one worker")
 _OTHER = Symbol("another worker")
 
 Vertex = tuple[Kind, Reference]  # a place or a transition
+Path = list[tuple[Node, Vertex]]  # each vertex with the condition under which an arc leads to it
 
 
-class Ring:
-    """The workers of a marked graph. Raises UnsupportedError unless they take turns at all sizes."""
+class RingProver(IndexedProver):
+    """Proves ``max_staleness``. Raises UnsupportedError unless the workers take turns at all sizes."""
 
-    def __init__(self, circuits: CircuitProver) -> None:
-        self._circuits = circuits
-        self._net = circuits.net
-        if self._net.resolve_role("local_update"):
+    def __init__(self, model: Model, symbols: Sequence[str]) -> None:
+        super().__init__(model, symbols)
+        self._used: dict[str, None] = {}  # the arrays of places on which the argument rests
+        if self.net.resolve_role("local_update"):
             raise UnsupportedError("the rule for rings needs shared updates")
         self._read, is_read = self._find_role("read", Kind.TRANSITION)
         self._gradient, is_gradient = self._find_role("gradient", Kind.PLACE)
@@ -54,28 +56,29 @@ class Ring:
         )
         self._check_own_circuits()
         self._check_common_circuit()
+        self._check_ends(self._used)
 
-    def prove_staleness(self, p: Property) -> Sequence[str] | None:
+    def prove_property(self, p: Property) -> Sequence[str] | None:
         """Return the facts from which ``max_staleness`` follows, or None."""
         limit = p.conditions[0]
         if p.span:
-            if p.span not in self._net.properties:
+            if p.span not in self.net.properties:
                 return None
-            statement, copies = self._net.properties[p.span]
-            ((limit, _),) = self._net.split_claim(statement.arguments[0], copies)
+            statement, copies = self.net.properties[p.span]
+            ((limit, _),) = self.net.split_claim(statement.arguments[0], copies)
         are_workers = self._is_worker & _at(self._is_worker, _OTHER)
         with explain("The limit is at least the number of other workers."):
-            may_exceed = self._circuits.is_possible(are_workers, limit < _OTHER - _WORKER)
+            may_exceed = self._is_possible(are_workers, limit < _OTHER - _WORKER)
         return None if may_exceed else FACTS
 
     def _require(self, claim: str, condition: Node) -> None:
         with explain(f"At every size, {claim}."):
-            if self._circuits.is_possible(~condition):
+            if self._is_possible(~condition):
                 raise UnsupportedError(f"it was not shown that {claim}")
 
     def _find_role(self, role: str, kind: Kind) -> tuple[Vertex, Node]:
         """Return the node of a worker that has a role, and the condition that there is one."""
-        nodes = self._net.resolve_role(role)
+        nodes = self.net.resolve_role(role)
         arrays = [array for array in nodes if array.count("*") == 1]
         if len(nodes) != 1 or not arrays:
             raise UnsupportedError(f"the role {role} does not name one node of each worker")
@@ -89,7 +92,7 @@ class Ring:
         way_in = self._count_tokens(self._read, self._gradient, places)
         places = self._follow_gradients(self._update, INPUT)
         way_on = self._count_tokens(self._gradient, self._update, places)
-        way_back = self._count_tokens(self._update, self._read, self._net.places)
+        way_back = self._count_tokens(self._update, self._read, self.net.places)
         self._require(
             "each worker has one gradient at a time",
             ~self._is_worker | ((way_in + way_on <= 0) & (way_back <= 1)),
@@ -103,17 +106,15 @@ class Ring:
         """
         places = [self._gradient[1].array]
         transitions = {end[1].array}
-        crossed = []
+        crossed: list[IndexedArc] = []
         for array in places:  # grows during the loop
             if self._starts_marked(array):
                 raise UnsupportedError(f"{array} may hold a gradient at the start")
-            arcs = [a for a in self._net.arcs if a.kind is kind and a.place.array == array]
+            arcs = [a for a in self.net.arcs if a.kind is kind and a.place.array == array]
             found = {a.transition.array for a in arcs} - transitions
             transitions |= found
             further = [
-                a
-                for a in self._net.arcs
-                if a.kind is OPPOSITE[kind] and a.transition.array in found
+                a for a in self.net.arcs if a.kind is OPPOSITE[kind] and a.transition.array in found
             ]
             if kind is OUTPUT:  # A lock or a turn that a transition needs brings no gradient.
                 further = [a for a in further if not self._starts_marked(a.place.array)]
@@ -127,13 +128,14 @@ class Ring:
                 f"{arc.place.array} and {arc.transition.array} belong to the same worker",
                 ~arc.copies.condition | is_own,
             )
+        self._used |= dict.fromkeys(places)
         return set(places)
 
     def _starts_marked(self, array: str) -> bool:
-        declarations = self._net.places[array]
+        declarations = self.net.places[array]
         with explain(f"{array} starts empty."):
             return any(
-                x.initial != ZERO and self._circuits.is_possible(x.copies.condition, x.initial > 0)
+                x.initial != ZERO and self._is_possible(x.copies.condition, x.initial > 0)
                 for x in declarations
             )
 
@@ -142,7 +144,7 @@ class Ring:
     def _check_common_circuit(self) -> None:
         """Join the paths between neighbouring updates, in the order of their indices or against it."""
         kind, update = self._update
-        declaration = self._net.transitions[update.array][0]
+        declaration = self.net.transitions[update.array][0]
         (first,) = declaration.node.at(declaration.copies.complete({})).indices
         follows_another = (first < _WORKER) & _at(self._is_worker, _WORKER - 1)
         self._require(
@@ -158,7 +160,7 @@ class Ring:
 
     def _check_one_token(self, start: Vertex, goal: Vertex) -> None:
         """Check that the paths of all workers from `start` to `goal` hold one token together."""
-        tokens = self._count_tokens(start, goal, self._net.places)
+        tokens = self._count_tokens(start, goal, self.net.places)
         is_marked = self._is_worker & (tokens > 0)
         is_only_one = ~_at(is_marked, _OTHER) | equal(_WORKER, _OTHER)
         self._require(
@@ -175,44 +177,49 @@ class Ring:
         meaning = f"At every size, each worker has a path from {start[1].array} to {goal[1].array}."
         for _ in range(MAX_EXAMPLES):
             with explain(meaning):
-                example = self._circuits.find_example(uncovered, [_WORKER.name])
+                example = self._find_example(uncovered, [_WORKER.name])
             if example is None:
                 return tokens
             path = self._find_path(start, goal, places, example)
             if path is None:
                 break
-            exists, count = path
+            exists = conjoin(condition for condition, _ in path)
+            passed = [node for _, (kind, node) in path[1:] if kind is Kind.PLACE]
+            self._used |= dict.fromkeys(place.array for place in passed)
+            count = add_all(map(self.net.places.get_initial, passed))
             tokens = conditional(conjoin([*uncovered, exists]), count, tokens)
             uncovered.append(~exists)
         raise UnsupportedError(f"no path was found from {start[1].array} to {goal[1].array}")
 
     def _find_path(
         self, start: Vertex, goal: Vertex, places: Collection[str], example: Values
-    ) -> tuple[Node, Node] | None:
-        """Search an example for a path with few tokens. Return when it exists, and its tokens."""
-        queue = deque([(start, ONE, ZERO)])
+    ) -> Path | None:
+        """Search an example for a path with few tokens that passes through no further update."""
+        queue = deque[Path]([[(ONE, start)]])
         seen = set[Vertex]()
         while queue and len(seen) < MAX_STEPS:
-            (kind, node), exists, tokens = queue.popleft()
-            if (vertex := (kind, node.at(example))) in seen:
+            path = queue.popleft()
+            condition, (kind, node) = path[-1]
+            vertex = (kind, node.at(example))
+            if vertex == (goal[0], goal[1].at(example)):
+                return [*path[:-1], (condition & node.equals(goal[1]), goal)]
+            is_update = kind is Kind.TRANSITION and node.array == self._update[1].array
+            if vertex in seen or (is_update and len(path) > 1):
                 continue
             seen.add(vertex)
-            if vertex == (goal[0], goal[1].at(example)):
-                return exists & node.equals(goal[1]), tokens
             if kind is Kind.PLACE:
-                for condition, t in select_ends(self._circuits.list_ends(node, INPUT), example):
-                    queue.appendleft(((Kind.TRANSITION, t), exists & condition, tokens))
+                for leads, t in select_ends(self._list_ends(node, INPUT), example):
+                    queue.appendleft([*path, (leads, (Kind.TRANSITION, t))])
                 continue
-            for condition, place in select_ends(self._circuits.list_places(node, OUTPUT), example):
+            for leads, place in select_ends(self._list_places(node, OUTPUT), example):
                 if place.array not in places:
                     continue
-                initial = self._net.places.get_initial(place)
-                step = ((Kind.PLACE, place), exists & condition, tokens + initial)
+                longer = [*path, (leads, (Kind.PLACE, place))]
                 # Marked places wait until all paths with fewer of them have been followed.
-                if constant(substitute(initial, example)):
-                    queue.append(step)
+                if constant(substitute(self.net.places.get_initial(place), example)):
+                    queue.append(longer)
                 else:
-                    queue.appendleft(step)
+                    queue.appendleft(longer)
         return None
 
 

@@ -51,7 +51,7 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
         arguments = [_prove_by_counting]
         if route.end in prover.with_versions:  # Their invariants are known, so this is cheaper.
             arguments.insert(0, _prove_by_versions)
-        elif _needs_versions(prover, gradients, route):
+        elif may_track_age(prover, gradients, route):
             arguments.append(_prove_by_versions)
         proofs = (prove(prover, gradients, route, limit, is_quick=is_quick) for prove in arguments)
         used = next((proof for proof in proofs if proof is not None), None)
@@ -90,11 +90,8 @@ def _prove_by_versions(
 ) -> list[str] | None:
     """Prove that a gradient is taken only if few updates have followed its worker's last read."""
     versioned = _get_versioned_prover(prover, gradients, route)
-    conditions = [~_may_take(versioned, gradients, route) | (limit >= AGE)]
-    # A read overwrites the stamp, so no earlier gradient may remain on the route.
-    for t in route.entries:
-        remaining = gradients.count(route) - gradients.count_removed(route, t)
-        conditions.append(~_may_fire(versioned, t) | (remaining <= 0))
+    conditions: list[Node] = [~_may_take(versioned, gradients, route) | (limit >= AGE)]
+    conditions += _keep_stamps(versioned, gradients, route)
     if gradients.waiting_places:
         conditions += _leave_none_waiting(versioned, gradients)
     return _prove_all(versioned, conditions, [_STAMPED], is_quick=is_quick)
@@ -144,14 +141,12 @@ def _observe_counts(prover: Prover) -> Iterator[Quantity]:
 def _observe_versions(prover: Prover) -> Iterator[Quantity]:
     gradients = Gradients(prover.net)
     for route in gradients.routes:
-        if not _needs_versions(prover, gradients, route):
-            raise UnsupportedError("version numbers do not apply")
+        if not may_track_age(prover, gradients, route):
+            raise UnsupportedError("the net does not keep track of ages")
         versioned = _get_versioned_prover(prover, gradients, route)
+        if not versioned.implies(conjoin(_keep_stamps(versioned, gradients, route))):
+            raise UnsupportedError("a worker may have several gradients")
         yield observe_value(versioned, AGE, _may_take(versioned, gradients, route))
-
-
-def _needs_versions(prover: Prover, gradients: Gradients, route: Route) -> bool:
-    return not gradients.is_queue(route) and may_track_age(prover, route)
 
 
 def _get_versioned_prover(prover: Prover, gradients: Gradients, route: Route) -> Prover:
@@ -168,6 +163,14 @@ def _may_take(prover: Prover, gradients: Gradients, route: Route) -> Node:
     """Return the condition that a gradient may leave its route in order to be applied."""
     takers = gradients.list_takers(route)
     return disjoin(_may_fire(prover, t) for t in takers) & (Tokens(route.end) > 0)
+
+
+def _keep_stamps(prover: Prover, gradients: Gradients, route: Route) -> list[Node]:
+    """Return the conditions that no read overwrites the stamp of a gradient on the route."""
+    count = gradients.count(route)
+    return [
+        ~_may_fire(prover, t) | (count <= gradients.count_removed(route, t)) for t in route.entries
+    ]
 
 
 def _leave_none_waiting(prover: Prover, gradients: Gradients) -> list[Node]:
@@ -208,7 +211,7 @@ def _list_batches(gradients: Gradients, route: Route) -> dict[str, Node]:
 
 
 def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity:
-    """Count the updates from the first that ages a gradient until a moment before it leaves.
+    """Count the updates from the first that ages a gradient to the last.
 
     This assumes that each transition of :func:`_list_batches` leaves the route empty.
     """
@@ -226,9 +229,13 @@ def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity
     last = prover.create_marking(formula)
     firings = Marking(formula)
     formula.assume(relate_by_firings(first, last, firings))
-    facts = [first.truth(disjoin(ways)), last.truth(gradients.count(route) > 0)]
+    # The update that is enabled in the last marking is the last to be counted. If each worker has a
+    # copy of it, that might be the worker's own, so the last marking is taken after the update.
+    is_after = is_shared and any(t in prover.family.replicated for t in updates)
+    at_last = gradients.count(route) > 0 if is_after else disjoin(ways)
+    facts = [first.truth(disjoin(ways)), last.truth(at_last)]
     facts += (firings.get(t) == 0 for t in _list_batches(gradients, route))
     counts = [firings.get_total(t) if is_shared else firings.get(t) for t in updates]
     solver = formula.create_solver()
     solver.add(*facts)
-    return Quantity(solver, z3.Sum(counts))
+    return Quantity(solver, z3.Sum(counts) if is_after else 1 + z3.Sum(counts))

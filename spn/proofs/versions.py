@@ -27,20 +27,30 @@ STAMP = "<stamp>"
 AGE = Tokens(VERSION) - Tokens(STAMP)
 
 
-def may_track_age(prover: Prover, route: Route) -> bool:
-    """Return whether version numbers can show more about a route than the state equation does.
+def may_track_age(prover: Prover, gradients: Gradients, route: Route) -> bool:
+    """Return whether version numbers can show more about a route than counting does.
 
-    That takes a guard or an arc that the state equation ignores. A timed read gets no stamp,
-    because it reads when its clock starts, which is no firing.
+    That takes a mark (:func:`_list_marks`), and a guard or an arc that the state equation ignores.
+    A timed read gets no stamp, because it reads when its clock starts, which is no firing.
     """
     net = prover.net
-    if any(t.name in route.entries for t in timed_transitions(net)):
+    has_timed_read = any(t.name in route.entries for t in timed_transitions(net))
+    if has_timed_read or gradients.is_queue(route) or not _list_marks(prover, gradients, route):
         return False
     has_guard = any(t.guard is not None for t in net.transitions)
     arcs = (arc for t in net.transitions for arc in t.arcs)
     return has_guard or any(
         arc.kind not in (INPUT, OUTPUT) or find_places(arc.multiplicity) for arc in arcs
     )
+
+
+def _list_marks(prover: Prover, gradients: Gradients, route: Route) -> list[Tokens]:
+    """List a worker's other places that decide when its gradient leaves, or an update fires."""
+    owners = prover.family.replicated
+    deciders = (*route.exits, *gradients.list_updates(route))
+    read = {place for t in deciders for place in find_places(prover.enabled[t])}
+    others = (p.name for p in prover.net.places if p.name in read and p.name not in route.places)
+    return [Tokens(p) for p in others if owners.get(p) == owners.get(route.end)]
 
 
 def add_versions(gradients: Gradients, family: ParametricNet, route: Route) -> ParametricNet:
@@ -73,7 +83,6 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
     They must be checked together, because few of them are inductive without the others.
     """
     net = prover.net
-    owners = prover.family.replicated
     count = gradients.count(route)
     yield count <= 1
     # A transition that cancels work restores the sums that the others preserve.
@@ -85,11 +94,7 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
     if cancelling:
         effects = {t: row for t, row in prover.effects.items() if t not in cancelling}
         yield from find_invariants(prover.family, [Tokens(p.name) for p in net.places], effects)
-    # Only a place that decides whether a gradient is taken, or an update fires, can limit the age.
-    deciders = (*route.exits, *gradients.list_updates(route))
-    read = {place for t in deciders for place in find_places(prover.enabled[t])}
-    others = [p.name for p in net.places if p.name not in route.places]
-    marks = [Tokens(p) for p in others if p in read and owners.get(p) == owners.get(route.end)]
+    marks = _list_marks(prover, gradients, route)
     thresholds = _list_thresholds(prover, marks)
     for mark in marks:
         yield mark <= count
@@ -106,7 +111,7 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
             mark = Tokens(arc.place)
             if arc.kind is OUTPUT and mark in marks:
                 yield (mark <= 0) | (AGE + mark <= arc.multiplicity)  # It counts down.
-    shared = [Tokens(p) for p in others if p not in owners]
+    shared = [Tokens(p.name) for p in net.places if p.name not in prover.family.replicated]
     exclusions = (equal(p, 0) | equal(q, 0) for p in marks for q in shared if p != q)
     yield from islice(exclusions, MAX_PAIRS)
 

@@ -61,7 +61,7 @@ from spn.structural.symmetry.tokens import is_large
 if TYPE_CHECKING:
     from spn.proofs.circuits import CircuitProver
     from spn.proofs.prover import Prover
-    from spn.proofs.rings import Ring
+    from spn.proofs.rings import RingProver
 
 WORK = 30_000_000  # for all properties of a model
 # If properties accompany measures: for the first proof of each, and for all searches after that.
@@ -363,18 +363,15 @@ class ProofSearch(Exploration):
                 yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
 
     def _find_circuit_proof(self, p: Property) -> Sequence[str] | None:
-        if self.circuits is None:
-            return None
         if p.claim == "max_staleness":
-            return self._ring.prove_staleness(p)
-        return self.circuits.prove_property(p)
+            return self._ring_prover.prove_property(p)
+        return self.circuits.prove_property(p) if self.circuits else None
 
     @cached_property
-    def _ring(self) -> Ring:
-        from spn.proofs.rings import Ring
+    def _ring_prover(self) -> RingProver:
+        from spn.proofs.rings import RingProver
 
-        assert self.circuits is not None
-        return Ring(self.circuits)
+        return RingProver(self.model, self.names)
 
     def prove_quickly(self, properties: Pending) -> Findings:
         """Look for a simple proof from invariants, unless that was the first stage."""

@@ -58,10 +58,10 @@ class Training:
         return len(workers)
 
     def find_max_staleness(self):
-        """Follow the first and the last worker. Transitions named drop discard their gradient."""
-        return max(map(self._follow, {self.roles.gradient[0], self.roles.gradient[-1]}))
+        """Follow the first and the last worker. Transitions named drop or ignore discard."""
+        return max(map(self.follow, {self.roles.gradient[0], self.roles.gradient[-1]}))
 
-    def _follow(self, place):
+    def follow(self, place):
         roles = self.roles
         reads = {t for t in roles.read if get_index(t) in ([], get_index(place))}
         updates = {
@@ -78,7 +78,7 @@ class Training:
             for t, target in self.successors[state]:
                 ages = () if (t, FLUSH) in arcs else before
                 if (t, INPUT) in arcs:
-                    if not t.startswith("drop"):
+                    if not t.startswith(("drop", "ignore")):
                         oldest = max(oldest, ages[0])
                     ages = ages[1:]
                 if t in updates:
