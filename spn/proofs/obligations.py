@@ -104,9 +104,12 @@ def format_blocks(obligations: Iterable[Obligation]) -> Iterator[str]:
 
 
 def _declare(terms: Sequence[Term]) -> list[str]:
-    solver = z3.SimpleSolver()
-    solver.add(*terms)
-    return str(solver.sexpr()).partition("(assert")[0].splitlines()
+    # A solver would simplify the terms, and could lose variables that the script still names.
+    formula = z3.And(*terms)
+    script = z3.Z3_benchmark_to_smtlib_string(
+        formula.ctx_ref(), "", "", "", "", 0, None, formula.ast
+    )
+    return [line for line in script.splitlines() if line.startswith("(declare-")]
 
 
 def _assert(terms: Iterable[Term]) -> list[str]:

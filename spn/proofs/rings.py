@@ -58,18 +58,21 @@ class RingProver(IndexedProver):
         self._check_common_circuit()
         self._check_ends(self._used)
 
-    def prove_property(self, p: Property) -> Sequence[str] | None:
-        """Return the facts from which ``max_staleness`` follows, or None."""
-        limit = p.conditions[0]
-        if p.span:
-            if p.span not in self.net.properties:
-                return None
+    def prove_property(self, p: Property) -> Sequence[str]:
+        """Return the facts from which ``max_staleness`` follows, or raise UnsupportedError."""
+        if p.span is None:
+            (limit,) = p.conditions
+        elif p.span in self.net.properties:
             statement, copies = self.net.properties[p.span]
             ((limit, _),) = self.net.split_claim(statement.arguments[0], copies)
+        else:
+            raise UnsupportedError(f"{p.name} is not declared for all sizes")
         are_workers = self._is_worker & _at(self._is_worker, _OTHER)
-        with explain("The limit is at least the number of other workers."):
-            may_exceed = self._is_possible(are_workers, limit < _OTHER - _WORKER)
-        return None if may_exceed else FACTS
+        self._require(
+            "the limit is at least the number of other workers",
+            ~are_workers | (limit >= _OTHER - _WORKER),
+        )
+        return FACTS
 
     def _require(self, claim: str, condition: Node) -> None:
         with explain(f"At every size, {claim}."):

@@ -69,6 +69,12 @@ class Training:
             *(t for t in roles.local_update if get_index(t) == get_index(place)),
         }
         arcs = {(t.name, a.kind) for t in self.net.transitions for a in t.arcs if a.place == place}
+        batches = {
+            t.name: int(a.multiplicity.value)
+            for t in self.net.transitions
+            for a in t.arcs
+            if (a.place, a.kind) == (place, INPUT)
+        }
         initial = next(p.initial for p in self.net.places if p.name == place)
         pending = [(0, (0,) * initial)]
         seen = set(pending)
@@ -77,10 +83,10 @@ class Training:
             state, before = pending.pop()
             for t, target in self.successors[state]:
                 ages = () if (t, FLUSH) in arcs else before
-                if (t, INPUT) in arcs:
+                if t in batches:
                     if not t.startswith(("drop", "ignore")):
                         oldest = max(oldest, ages[0])
-                    ages = ages[1:]
+                    ages = ages[batches[t] :]
                 if t in updates:
                     ages = tuple(min(OLDEST, age + 1) for age in ages)
                 if t in reads:

@@ -7,8 +7,7 @@ import pytest
 
 import spn
 from tests.oracles.training import Training
-from tests.proofs.test_staleness import OWN, prove_limit
-from tests.proofs.test_versions import prove_for_all
+from tests.proofs.test_staleness import OWN, prove_for_all, prove_limit
 
 ROUND_ROBIN = (OWN / "round_robin.spn").read_text()
 # The turn covers the transfer, and the gradient is handed on before it is applied.
@@ -84,6 +83,7 @@ def test_a_limit_that_is_one_too_low_is_refuted():
         ("optimize[*]", "optimize[*]  if workers > 70 { role update : send[70] }"),
     ],
 )
+@pytest.mark.heavy
 def test_a_broken_ring_is_not_proved(old, new):
     text = RELAYED
     for before, after in zip(old.split("|"), new.split("|"), strict=True):

@@ -2,11 +2,13 @@
 
 import random
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import pytest
 
 import spn
+from spn.solvers.verdicts import ProofSearch
 from tests.oracles.training import Training
 
 OWN = Path(__file__).parents[1] / "data/mechanisms"
@@ -32,6 +34,14 @@ HOGWILD = 'import "library/server.spn" timed t[i in 1..workers] : received[i] ->
 def prove_limit(text, limit, for_all=(), **params):
     model = spn.parse(f"{text}\nproperty p : max_staleness({limit})", base=OWN, **params)
     return spn.prove(replace(model, properties=model.properties[-1:]), for_all)["p"]
+
+
+def prove_for_all(text, claim, names):
+    """Search for a general proof, without the checks of single sizes that follow a failure."""
+    model = spn.parse(f"{text}\nproperty p : {claim}")
+    search = ProofSearch(model, names.split(","))
+    skip = [ProofSearch.check_sizes, ProofSearch.prove_thoroughly]
+    return search.decide(model.properties[-1:], skip=skip)[0]
 
 
 # If workers never idle, each update ages all gradients except those that it applies.
@@ -173,3 +183,38 @@ def test_random_mechanisms_agree_with_exploration(seeds):
         verdicts.append(prove_limit(text, limit, n=n).holds)
         assert verdicts[-1] in (None, true <= limit), seed
     assert verdicts.count(None) <= len(verdicts) / 2
+
+
+@pytest.mark.heavy
+def test_sites_that_update_in_batches_have_the_limit_of_ssp():
+    limit = "(2 * bound + 1) * (sites - 1)"
+    text = (OWN / "gaia.spn").read_text()
+    assert prove_for_all(text, f"max_staleness({limit})", "workers")
+    assert not prove_for_all(text, f"max_staleness(max(0, {limit} - 1))", "workers")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("members", "batch", "credits"),
+    [
+        (2, 2, 1),
+        (3, 2, 1),
+        *(pytest.param(*x, marks=pytest.mark.slow) for x in product((2, 3), (1, 2), (2, 3))),
+    ],
+)
+def test_batches_agree_with_exploration(members, batch, credits):
+    """If a site has more members than a batch takes, some gradients wait for a later update."""
+    text = f"""param n : count = 2 in 2..1000  dist e = exp(mean = 1 s)
+    for i in 1..n {{
+      place idle[i] = {members}, busy[i], g[i], credit[i] = {credits}, ahead[i]
+      immediate r[i] : idle[i] -> busy[i]
+      timed work[i] : busy[i] -> g[i] ~ e  servers inf
+      timed u[i] : {batch}*g[i], credit[i] -> {batch}*idle[i], ahead[i] ~ e
+    }}
+    immediate advance : ahead[*] -> credit[*]
+    role read : r[*]  role gradient : g[*]  role update : u[*]"""
+    largest = Training(spn.parse(text)).find_max_staleness()
+    assert not prove_for_all(text, f"max_staleness({largest} * (n - 1) - 1)", "n")
+    # With members left over, one gradient can be overtaken for ever.
+    is_proved = bool(prove_for_all(text, f"max_staleness({largest} * (n - 1))", "n"))
+    assert is_proved == (members == batch)

@@ -18,9 +18,12 @@ OWN = Path(__file__).parents[1] / "data/mechanisms"
 FILES = {
     path.stem: path for folder in (FOLDER / "sgd", OWN) for path in sorted(folder.glob("*.spn"))
 }
+# The oracle cannot follow the gradients of a site, or explore version numbers that grow for ever.
+del FILES["gaia"], FILES["ringmaster"]
 TEXTS = {name: f'import "{path.as_posix()}"\n' for name, path in FILES.items()}
 TEXTS |= {
     "deadline with roles": TEXTS["deadline"] + "role fault : expire",
+    "drop_compute with roles": TEXTS["drop_compute"] + "role fault : drop[*]",
     "pairs with roles": TEXTS["pairs"]
     + "role size : nodes role step : next role compute : train[*]",
     "pipedream with roles": TEXTS["pipedream"]
@@ -34,6 +37,8 @@ SMALL = {
     "ssp": {"bound": 1},
     "streaming_diloco": {"interval": 2},
     "overlap": {"layers": 2},
+    "drop_compute": {"workers": 2, "passes": 2},
+    "drop_compute with roles": {"workers": 2, "passes": 2},
     "drop_stale": {"workers": 3},
     "interleaved": {"workers": 2, "microbatches": 6},
     **{name: {"microbatches": 3} for name in ("gpipe", "1f1b", "zero_bubble")},
@@ -44,10 +49,10 @@ FORMULAS = {
     "async_ps": ("unbounded (all N > 1)", "≥ N - 1 (all N)"),
     "backup_workers": ("0 (all N)", "≥ backups (all N)"),
     "checkpoint": ("does not apply", "does not apply"),
-    "deadline": ("0 (all N)", "undecided [1]"),
+    "deadline": ("0 (all N)", "≥ N - goal (all N) [1]"),
     "deadline with roles": ("0 (all N)", "≥ N - goal (all N) [1]"),
     "delayed": ("≤ lag (all N)", "0 (all N)"),
-    "drop_stale": ("≤ 2 (N = 2, 3)", "≥ 1 (N = 2); ≥ 2 (N = 3)"),
+    "drop_stale": ("≤ limit (all N)", "≥ N - 1 (all N)"),
     "fedbuff": ("unbounded (all N, if concurrency > 1)", "≥ concurrency - 1 (all N)"),
     "gossip": ("0 (all N)", "≥ N - 2 (all N)"),
     "heartbeat": ("0 (all N)", "0 (all N)"),
@@ -55,9 +60,11 @@ FORMULAS = {
     "k_async": ("unbounded (all N > needed)", "≥ N - needed (all N)"),
     "k_batch": ("unbounded (all N > 1)", "≥ N - 1 (all N)"),
     "k_batch_sync": ("0 (all N)", "≥ N - 1 (all N)"),
-    "queued": ("undecided [1]", "0 (all N)"),
+    "queued": ("undecided (N = 4) [1]", "0 (all N)"),
     "quorum": ("unbounded (all N > minimum)", "≥ N - minimum (all N) [1]"),
     "rearranged": ("not declared [1]", "0 (all N)"),
+    "rennala": ("0 (all N)", "≥ N - 1 (all N)"),
+    "round_robin": ("≤ N - 1 (all N)", "0 (all N)"),
     "ssp": ("≤ (2 * bound + 1) * (N - 1) (all N)", "0 (all N)"),
 }
 QUICK = ("all_reduce", "checkpoint", "delayed", "hogwild", "pairs with roles")
@@ -90,7 +97,7 @@ def read_cell(cell, model):
     for claim, scope in re.findall(r"(?:^|; )([^;]+) \(((?:all N|N = |these)[^()]*)\)", cell):
         condition = re.sub(r"^all (N, if )?", "", scope).replace("these values", "True")
         if evaluate(re.sub(r"N = (.*)", r"N in [\1]", condition), model):
-            return claim
+            return None if claim == "undecided" else claim
     assert re.match(r"undecided|not declared|does not apply|.* \((all )?N[ ,]", cell)
     return None
 
@@ -107,6 +114,8 @@ def test_cells_agree_with_exploration(name):
         assert (cells["max staleness"], cells["stopped workers survived"]) == FORMULAS[name]
     own = load(name)
     size = own.size_parameter
+    for cell in cells.values():
+        assert read_cell(cell, own) or re.match("undecided|not declared|does not apply", cell)
     for model in [own.with_params(**{size: n}) for n in (2, 3)] if size else [own]:
         claims = {heading: read_cell(cell, model) for heading, cell in cells.items()}
         training = Training(model)
@@ -130,6 +139,55 @@ def test_no_maximum_is_below_the_mean(name):
     if claim := read_cell(get_cells(name)["max staleness"], model):
         mean = spn.solve(model, seed=1, precision=0.1, n_jobs=1).measures.get("staleness")
         assert mean is None or mean.value - (mean.error or 0) <= read_limit(claim, model)
+
+
+def derive(model):
+    """Return the cells of a model, with each footnote in the place of its mark."""
+    table = spn.compare(model, seed=1, precision=0.1, n_jobs=1, guarantees=True)
+    notes = dict(note.split(" ", 1) for note in table.details["footnotes"])
+    cells = table.rows[0].guarantees
+    return {x: re.sub(r"\[\d+\]", lambda mark: notes[mark[0]], cell) for x, cell in cells.items()}
+
+
+@pytest.mark.heavy
+def test_a_threshold_in_a_guard_gives_the_least_limit():
+    assert derive(spn.load(OWN / "ringmaster.spn"))["max staleness"] == "≤ threshold - 1 (all N)"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [4, 16])
+def test_a_cell_shows_the_limit_of_the_compared_size(workers):
+    """The sites of two workers run SSP with a bound of 2."""
+    cell = derive(spn.load(OWN / "gaia.spn", workers=workers))["max staleness"]
+    assert f"≤ {5 * (workers // 2 - 1)} (N = {workers})" in cell
+
+
+@pytest.mark.heavy
+def test_a_cell_says_first_that_the_compared_size_is_undecided():
+    """Only beyond three workers can gradients queue, which no argument covers."""
+    text = FILES["queued"].read_text().replace("room = depth", "room = if(workers > 3, 2, 1)")
+    cell = derive(spn.parse(text))["max staleness"]
+    assert cell.startswith("undecided (N = 4); ≤ 1 (N = 2, 3) Undecided: after received[1]")
+
+
+@pytest.mark.heavy
+def test_a_condition_that_excludes_the_compared_model_does_not_hide_it():
+    cells = derive(spn.load("sgd/k_async.spn", workers=4, needed=4))
+    assert cells["max staleness"] == "0 (N = 4); unbounded (all N > needed)"
+
+
+@pytest.mark.slow
+def test_a_deadline_that_is_part_of_the_design_lets_training_survive():
+    cell = derive(load("drop_compute"))["stopped workers survived"]
+    assert cell.startswith("≥ 1 (N = 2); ≥ 2 (N = 3) Assumes delays with which a timeout (drop)")
+
+
+@pytest.mark.heavy
+def test_a_deadline_that_is_declared_as_a_fault_is_named_in_the_cell():
+    cell = derive(load("drop_compute with roles"))["stopped workers survived"]
+    assert re.fullmatch(
+        r"0 \(all N\) Assumes no further fault \(drop\).*remove its `role fault`.", cell
+    )
 
 
 def test_a_size_that_fails_comes_first():

@@ -11,10 +11,13 @@ from spn.solvers import verdicts
 from spn.statespace.space import Limits
 
 # The server takes the gradients in a fixed order, so each sees one update of every other worker.
+# The rule for rings does not cover a shared update, so each size needs a search of its own.
 ROUND_ROBIN = """import "library/server.spn"
+use Server server(needed = 1)
 for i in 1..workers {
-  place turn[i] = if(i == 1, 1, 0)
-  timed optimize[i] : received[i], turn[i] -> worker[i].idle, turn[i mod workers + 1] ~ updating
+  place turn[i] = if(i == 1, 1, 0), waiting[i]
+  immediate accept[i] : received[i], turn[i], server.slot -> waiting[i], server.filled
+  immediate release[i] : waiting[i], server.reply -> worker[i].idle, turn[i mod workers + 1]
 }
 property one_round : max_staleness(workers - 1)"""
 # Each worker updates its own copy, and may be `bound` steps ahead of the exchange.
@@ -80,7 +83,7 @@ def test_ctrl_c_keeps_the_measures_and_the_decided_cells(monkeypatch):
     assert table.interrupted and table["steps"] == preview["steps"]
     assert not preview.rows[0].guarantees
     assert table.rows[0].guarantees["deadlock-free"] == "yes (all N)"
-    assert table.rows[0].guarantees["stopped workers survived"] == "undecided [1]"
+    assert table.rows[0].guarantees["stopped workers survived"] == "undecided (N = 4) [1]"
     assert "interrupted" in table.details["footnotes"][0]
 
 

@@ -29,4 +29,5 @@ def test_case(name, monkeypatch, capsys):
     for table, columns in case.get("false_cells", {}).items():
         row = json.loads(output)[table][0]
         for column, pattern in columns.items():
-            assert not re.search(pattern, row[column].removesuffix(" (all N)"))
+            for cell in (row[column], row[column].removesuffix(" (all N)")):
+                assert not re.search(pattern, cell)

@@ -6,6 +6,9 @@ import pytest
 
 import spn
 from tests.models.shipped import FOLDER
+from tests.proofs.test_rings import RELAYED, ROUND_ROBIN
+from tests.proofs.test_staleness import OWN
+from tests.proofs.test_versions import MECHANISMS
 
 cvc5 = pytest.importorskip("cvc5")
 
@@ -43,6 +46,33 @@ def test_the_obligations_of_the_library_hold_and_are_not_vacuous(name, params):
     assert proofs and not proofs.without_obligations
     assert run(proofs.smtlib) == {"unsat"}
     assert run(keep_premises(proofs.smtlib)) == {"sat"}
+
+
+STALENESS = MECHANISMS | {
+    "round robin": (ROUND_ROBIN, "workers - 1", "workers"),
+    "relayed": (RELAYED, "workers - 1", "workers"),
+    "gaia": ((OWN / "gaia.spn").read_text(), "(2 * bound + 1) * (sites - 1)", "workers"),
+}
+
+
+def write_staleness_script(name):
+    text, limit, names = STALENESS[name]
+    model = spn.parse(f"{text}\nproperty p : max_staleness({limit})")
+    proofs = spn.prove(model, names, smtlib=True)
+    assert proofs and "p" not in proofs.without_obligations
+    return proofs.smtlib
+
+
+@pytest.mark.parametrize("name", STALENESS)
+def test_the_obligations_of_staleness_hold_and_are_not_vacuous(name):
+    script = write_staleness_script(name)
+    assert run(script) == {"unsat"}
+    assert run(keep_premises(script)) == {"sat"}
+
+
+def test_the_obligations_of_a_ring_notice_a_second_token():
+    script = write_staleness_script("round robin")
+    assert "sat" in run(re.sub(r"(\(ite \(= [^\n]* 1\)) 1 0\)", r"\1 2 0)", script))
 
 
 def test_tampering_is_noticed():
