@@ -255,7 +255,16 @@ class ProofSearch(Exploration):
             faults = self.roles.fault
             assumptions = (f"no further fault ({name_arrays(faults)})",) if faults else ()
             verdict = replace(verdict, assumptions=assumptions)
+        if p.claim == "max_staleness" and verdict.holds and self.roles.fault:
+            verdict = replace(verdict, assumptions=self._assume_discarding_faults())
         return replace(verdict, claim=p.text or p.claim)
+
+    def _assume_discarding_faults(self) -> tuple[str, ...]:
+        """Name the faults that may pass a late gradient on, as a deadline of the design can."""
+        with suppress(UnsupportedError), budget.suspended():
+            if faults := Gradients(self.net.folded or self.net).list_feeding_faults():
+                return (f"that a fault ({name_arrays(faults)}) discards the gradients it takes",)
+        return ()
 
     # --- which stages apply
 

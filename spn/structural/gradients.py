@@ -205,6 +205,11 @@ class Gradients:
         """List the transitions that take a gradient from a route in order to apply it."""
         return [t for t in self._consumers[route.end] if t in self.takers]
 
+    def list_feeding_faults(self) -> list[str]:
+        """List the faults that are taken to discard gradients, although they lead to an update."""
+        consumers = (t for place in self.net.roles.gradient for t in self._consumers[place])
+        return [t for t in consumers if t in self._feeders and t in self.net.roles.fault]
+
     def list_updates(self, route: Route) -> tuple[str, ...]:
         """List the transitions that change the parameters of the gradients on a route."""
         return self.net.roles.update or self._local_updates[route.end]

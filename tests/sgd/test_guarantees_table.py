@@ -10,6 +10,7 @@ import pytest
 
 import spn
 from spn.lang.syntax.keywords import CONTEXTUAL, TYPES
+from spn.sgd.comparison.guarantees import derive_guarantees
 from tests.models.shipped import FOLDER
 from tests.oracles.training import Training
 from tests.proofs.exhaustive import explore
@@ -143,9 +144,9 @@ def test_no_maximum_is_below_the_mean(name):
 
 def derive(model):
     """Return the cells of a model, with each footnote in the place of its mark."""
-    table = spn.compare(model, seed=1, precision=0.1, n_jobs=1, guarantees=True)
-    notes = dict(note.split(" ", 1) for note in table.details["footnotes"])
-    cells = table.rows[0].guarantees
+    guarantees = derive_guarantees({"": model})
+    notes = dict(note.split(" ", 1) for note in guarantees.footnotes)
+    cells = guarantees.cells[""]
     return {x: re.sub(r"\[\d+\]", lambda mark: notes[mark[0]], cell) for x, cell in cells.items()}
 
 
@@ -188,6 +189,16 @@ def test_a_deadline_that_is_declared_as_a_fault_is_named_in_the_cell():
     assert re.fullmatch(
         r"0 \(all N\) Assumes no further fault \(drop\).*remove its `role fault`.", cell
     )
+
+
+@pytest.mark.heavy
+def test_a_limit_names_a_fault_that_may_apply_late_gradients():
+    dropping = "immediate drop[i] : received[i] -> worker[i].idle"
+    delaying = "timed late[i] : received[i], server.slot -> waiting[i], server.filled ~ det(1 s)"
+    text = FILES["drop_stale"].read_text().replace(dropping, delaying)
+    model = spn.parse(f"{text} role fault : late[*]  property p : max_staleness(limit)", workers=2)
+    assert "(late) discards" in spn.prove(model)["p"].assumptions[0]
+    assert "Assumes that a fault (late) discards" in derive(model)["max staleness"]
 
 
 def test_a_size_that_fails_comes_first():

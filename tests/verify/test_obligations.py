@@ -72,7 +72,8 @@ def test_the_obligations_of_staleness_hold_and_are_not_vacuous(name):
 
 def test_the_obligations_of_a_ring_notice_a_second_token():
     script = write_staleness_script("round robin")
-    assert "sat" in run(re.sub(r"(\(ite \(= [^\n]* 1\)) 1 0\)", r"\1 2 0)", script))
+    # The initial marking of turn[i] is written as (ite (= 1 i) 1 0).
+    assert "sat" in run(re.sub(r"(\(ite \(= 1 .*\)) 1 0\)", r"\1 2 0)", script))
 
 
 def test_tampering_is_noticed():

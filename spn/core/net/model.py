@@ -208,7 +208,7 @@ class Roles:
     update, local_update : tuple of str
         The transitions that change the shared parameters, or one worker's copy of them.
     fault : tuple of str
-        The transitions that stand for failures and timeouts.
+        The transitions that stand for failures.
     absent : frozenset of str
         The roles that are declared as ``none``.
     """

@@ -74,7 +74,6 @@ _LONG_CHECKS = (
     ProofSearch.prove_thoroughly,
     ProofSearch.prove_unfolded,
 )
-_NOT_A_FAULT = "If that is a deadline which is part of the design, remove its `role fault`"
 _ALL = pair_text("all ", "all~")
 _TIMED_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
@@ -210,7 +209,7 @@ class _Scope:
         if survived != ZERO:
             return Finding(typeset("≥ ", self._show(survived)), _list_assumptions(verdict))
         # A deadline may be what cuts a stopped worker off, but a fault is assumed not to fire.
-        return Finding("0", tuple(f"Assumes {x}. {_NOT_A_FAULT}" for x in progress.assumptions))
+        return Finding("0", _question_faults(progress))
 
     def limit_staleness(self) -> Finding:
         nets = [self.model.net.folded or self.model.net]
@@ -225,15 +224,15 @@ class _Scope:
             guesses = guess_staleness(self.search.provers, self.names)
         # Each guess is the least that its argument can prove, so no smaller limit needs a trial.
         for limit in self._sort(guesses):
-            if self._decide("max_staleness", limit).untimed:
-                return self._describe_limit(limit)
+            if (verdict := self._decide("max_staleness", limit)).untimed:
+                return self._describe_limit(limit, verdict)
         for limit in self._sort(self._list_usual_limits()):
             if self.names or limit == ZERO:
                 verdict = self._decide("max_staleness", limit)
             else:
                 verdict = self._decide("max_staleness", limit, is_trial=True)
             if verdict.untimed:
-                return self._describe_limit(limit)
+                return self._describe_limit(limit, verdict)
             # An exploration that cannot decide one limit cannot decide a higher one.
             if verdict.limit or (verdict.untimed is None and not self.names):
                 break
@@ -256,8 +255,9 @@ class _Scope:
         """Order formulas by their values in the compared model."""
         return sorted(dict.fromkeys(limits), key=lambda limit: _evaluate(limit, self.model))
 
-    def _describe_limit(self, limit: Node) -> Finding:
-        return Finding("0" if limit == ZERO else typeset("≤ ", self._show(limit)))
+    def _describe_limit(self, limit: Node, verdict: Verdict) -> Finding:
+        text = "0" if limit == ZERO else typeset("≤ ", self._show(limit))
+        return Finding(text, _question_faults(verdict))
 
     def _describe_unbounded(self) -> Finding:
         # Updates go on for as long as a worker hangs, and each of them ages its gradient.
@@ -301,6 +301,12 @@ def _list_assumptions(verdict: Verdict) -> tuple[str, ...]:
             "every step or update"
         )
     return tuple(f"Assumes {assumption}" for assumption in assumptions)
+
+
+def _question_faults(verdict: Verdict) -> tuple[str, ...]:
+    """List the assumptions about faults, for a cell that misleads if a fault is none."""
+    advice = "If that is a deadline which is part of the design, remove its `role fault`"
+    return tuple(f"Assumes {assumption}. {advice}" for assumption in verdict.assumptions)
 
 
 def _describe_undecided(verdict: Verdict) -> Finding:
