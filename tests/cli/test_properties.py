@@ -50,6 +50,7 @@ def test_properties_as_json(machine: Run) -> None:
         "limit": None,
         "invariants": [],
         "assumptions": [],
+        "timeouts": [],
         "story": [],
         "checked": [],
         "size": {},
