@@ -65,10 +65,10 @@ def test_a_limit_that_is_one_too_low_is_refuted():
         ("idle[i] = 1", "idle[i] = if(i == 70, 2, 1)"),
         ("computed[i], received[i]", "computed[i] = if(i == 70, 1, 0), received[i]"),
         ("held[i], turn[i] =", "held[i] = if(i == 70, 1, 0), turn[i] ="),
-        # A gradient also travels with that of a neighbour, and so waits for that worker's turn.
+        # A gradient also travels with that of another worker, and so waits for a later turn.
         (
-            "place idle|-> computed[i]|computed[i], turn[i] ->",
-            "place copy[i], idle|-> computed[i], copy[(i - 1) mod workers]"
+            "in 1..1000|place idle|-> computed[i]|computed[i], turn[i] ->",
+            "in 4..1000|place copy[i], idle|-> computed[i], copy[(i - 2) mod workers]"
             "|computed[i], copy[i], turn[i] ->",
         ),
         # The turn can skip a worker, whose gradient then waits for another round.
@@ -143,5 +143,4 @@ def test_random_rings_agree_with_exploration(seeds):
             # The oracle follows a gradient only as far as its gradient place.
             training = Training(spn.parse(text + "held[*]", n=n))
             assert max(map(training.follow, training.roles.gradient)) <= n - 1, seed
-    print(outcomes)
     assert min(outcomes["proved"], outcomes["undecided"]) >= len(seeds) / 8, outcomes

@@ -166,11 +166,8 @@ def test_random_mechanisms_agree_with_exploration(seeds):
         assert not prove_for_all(text, f"max_staleness({largest - 1})", "n"), seed
         if largest < 4:
             verdict = prove_for_all(text, f"max_staleness({largest})", "n")
-            outcomes["proved"] += bool(verdict)
             outcomes["by versions"] += "#<stamp>" in "".join(verdict.invariants)
         verdict = prove_for_all(text, "progress", "n")
         assert not verdict or all(training.can_continue() for training in trainings), seed
         outcomes["progress"] += bool(verdict)
-        outcomes["bounded"] += largest < 4
-    print(outcomes)
     assert min(outcomes["by versions"], outcomes["progress"]) >= len(seeds) / 10, outcomes
