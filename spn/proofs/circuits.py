@@ -8,7 +8,7 @@ only guide the search: a proof ends when Z3 shows that none is left. For the the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, cached_property
 from itertools import combinations_with_replacement, islice
 from typing import NamedTuple
@@ -44,7 +44,15 @@ from spn.core.net.model import INPUT, OUTPUT, ArcKind
 from spn.lang.indexed import OPPOSITE, WRAPS, Copies, IndexedArc, IndexedNet, Reference
 from spn.lang.scope import Kind
 from spn.proofs.prover import MARKED_GRAPH
-from spn.proofs.smt import Solver, Term, Translator, list_preconditions, list_values, read_integer
+from spn.proofs.smt import (
+    Solver,
+    Term,
+    Translator,
+    explain,
+    list_preconditions,
+    list_values,
+    read_integer,
+)
 
 CONNECTED = "every place lies on a circuit"
 CONSERVED = "the number of tokens on a circuit never changes"
@@ -93,11 +101,8 @@ class _Counts(Translator):
         return term
 
 
-class CircuitProver:
-    """Proves claims about a model file for all values of some count parameters.
-
-    Raises UnsupportedError unless the net is provably a live marked graph for all of them.
-    """
+class IndexedProver:
+    """Answers questions about the arcs of a model file, for all values of some count parameters."""
 
     def __init__(self, model: Model, symbols: Sequence[str]) -> None:
         if model.instantiate is None or model.has_edited_net:
@@ -108,6 +113,68 @@ class CircuitProver:
         self._solver = Solver(self.net.domain)
         self._list_ends = cache(self._find_ends)
         self._list_places = cache(self._find_places)
+
+    def _is_possible(self, *conditions: Node) -> bool:
+        """Return whether some valid values and indices satisfy all conditions."""
+        return self._solver.is_satisfiable(*map(self._counts.truth, conditions))
+
+    def _find_example(self, conditions: Sequence[Node], variables: Iterable[str]) -> Values | None:
+        """Return values of the symbols and of some index variables that satisfy all conditions."""
+        if not self._is_possible(*conditions):
+            return None
+        return self._read_example(self._solver, variables)
+
+    def _read_example(self, solver: Solver, variables: Iterable[str]) -> Values:
+        return {
+            name: as_node(read_integer(solver, self._counts.number(Symbol(name))))
+            for name in (*self.symbols, *variables)
+        }
+
+    def _find_ends(self, place: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
+        """Return the producers (OUTPUT) or consumers (INPUT) of a place, with their conditions."""
+        arcs = (a for a in self.net.arcs if a.kind is kind and a.place.array == place.array)
+        return [x for a in arcs for x in _follow_arcs(a.copies, a.place, a.transition, place)]
+
+    def _find_places(self, t: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
+        """Return inputs or outputs of a transition; of those of a barrier, only the first."""
+        arcs = (a for a in self.net.arcs if a.kind is kind and a.transition.array == t.array)
+        return [x for a in arcs for x in _follow_arcs(a.copies, a.transition, a.place, t)]
+
+    def _check_ends(self, arrays: Collection[str]) -> None:
+        """Check that each place of some arrays has exactly one producer and one consumer."""
+        for kind, noun in ((INPUT, "consumer"), (OUTPUT, "producer")):
+            for array in arrays:
+                arcs = [a for a in self.net.arcs if a.kind is kind and a.place.array == array]
+                with explain(f"Each place {array} has exactly one {noun}."):
+                    if any(self._may_meet(*x) for x in combinations_with_replacement(arcs, 2)):
+                        raise UnsupportedError(f"{array} can have more than one {noun}")
+                    for place, copies, _ in self.net.places[array]:
+                        has_end = disjoin(
+                            condition for condition, _ in self._list_ends(place, kind)
+                        )
+                        if self._is_possible(copies.condition, ~has_end):
+                            raise UnsupportedError(f"{array} may have no {noun}")
+
+    def _may_meet(self, first: IndexedArc, second: IndexedArc) -> bool:
+        """Return whether two different copies of these arcs can have the same place."""
+        renamed = {name: Symbol(f"other {name}") for name in second.copies.variables}
+        is_same_copy = conjoin(equal(Symbol(name), x) for name, x in renamed.items())
+        return self._is_possible(
+            first.copies.condition,
+            substitute(second.copies.condition, renamed),
+            first.place.equals(second.place.at(renamed)),
+            ~is_same_copy if first is second else ONE,
+        )
+
+
+class CircuitProver(IndexedProver):
+    """Proves claims about a model file for all values of some count parameters.
+
+    Raises UnsupportedError unless the net is provably a live marked graph for all of them.
+    """
+
+    def __init__(self, model: Model, symbols: Sequence[str]) -> None:
+        super().__init__(model, symbols)
         self._check_wiring()
         self._root = self._find_root()
         self._check_circuits()
@@ -131,54 +198,16 @@ class CircuitProver:
                     return [MARKED_GRAPH, CONSERVED]
         return None
 
-    def _is_possible(self, *conditions: Node) -> bool:
-        return self._solver.is_satisfiable(*map(self._counts.truth, conditions))
-
-    def _read_example(self, solver: Solver, copies: Copies) -> Values:
-        return {
-            name: as_node(read_integer(solver, self._counts.number(Symbol(name))))
-            for name in (*self.symbols, *copies.variables)
-        }
-
     # --- wiring
-
-    def _find_ends(self, place: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
-        """Return the producers (OUTPUT) or consumers (INPUT) of a place, with their conditions."""
-        arcs = (a for a in self.net.arcs if a.kind is kind and a.place.array == place.array)
-        return [x for a in arcs for x in _follow_arcs(a.copies, a.place, a.transition, place)]
-
-    def _find_places(self, t: Reference, kind: ArcKind) -> list[tuple[Node, Reference]]:
-        """Return inputs or outputs of a transition; of those of a barrier, only the first."""
-        arcs = (a for a in self.net.arcs if a.kind is kind and a.transition.array == t.array)
-        return [x for a in arcs for x in _follow_arcs(a.copies, a.transition, a.place, t)]
 
     def _check_wiring(self) -> None:
         """Check that every place has exactly one producer and one consumer."""
         net = self.net
-        for kind, noun in ((INPUT, "consumer"), (OUTPUT, "producer")):
-            for array, declarations in net.places.items():
-                arcs = [a for a in net.arcs if a.kind is kind and a.place.array == array]
-                if any(self._may_meet(*pair) for pair in combinations_with_replacement(arcs, 2)):
-                    raise UnsupportedError(f"{array} can have more than one {noun}")
-                for place, copies, _ in declarations:
-                    has_end = disjoin(condition for condition, _ in self._list_ends(place, kind))
-                    if self._is_possible(copies.condition, ~has_end):
-                        raise UnsupportedError(f"{array} may have no {noun}")
+        self._check_ends(list(net.places))
         for arc in net.arcs:
             for node, declared in ((arc.place, net.places), (arc.transition, net.transitions)):
                 if self._is_possible(arc.copies.condition, ~declared.has(node)):
                     raise UnsupportedError(f"an index of {node.array} can be out of range")
-
-    def _may_meet(self, first: IndexedArc, second: IndexedArc) -> bool:
-        """Return whether two different copies of these arcs can have the same place."""
-        renamed = {name: Symbol(f"other {name}") for name in second.copies.variables}
-        is_same_copy = conjoin(equal(Symbol(name), x) for name, x in renamed.items())
-        return self._is_possible(
-            first.copies.condition,
-            substitute(second.copies.condition, renamed),
-            first.place.equals(second.place.at(renamed)),
-            ~is_same_copy if first is second else ONE,
-        )
 
     def _find_root(self) -> Reference:
         """Return a transition that exists at every size."""
@@ -229,7 +258,8 @@ class CircuitProver:
                 # A gross violation rules out more rankings than a slight one.
                 violations = (substitute(rise, coefficients) <= -k for k in (1000, 30, 0))
                 if any(self._is_possible(edge.condition, x) for x in violations):
-                    form = expand(substitute(rise, self._read_example(self._solver, copies)))
+                    example = self._read_example(self._solver, copies.variables)
+                    form = expand(substitute(rise, example))
                     products = (int(weight) * terms[x] for (x,), weight in form.items())
                     demands.append(z3.Sum(z3.RealVal(0), *products) >= 1)
             if not demands:
@@ -286,8 +316,7 @@ class CircuitProver:
         def descends(start: Reference, copies: Copies, sign: int) -> bool:
             """By induction, it suffices to reach a lower index of the same array."""
             uncovered = [copies.condition, ~start.equals(root)]
-            while self._is_possible(*uncovered):
-                example = self._read_example(self._solver, copies)
+            while (example := self._find_example(uncovered, copies.variables)) is not None:
                 for path, _, end in self._search([start], [kind], example, is_empty=is_empty):
                     is_goal = ONE if end.array in found else end.equals(root)
                     if end.array == start.array:
@@ -337,8 +366,8 @@ class CircuitProver:
                         queue.append((end, [*path, condition]))
 
     def _list_edges(self, t: Reference, kind: ArcKind, example: Values) -> Iterator[Edge]:
-        for leaves, place in _select(self._list_places(t, kind), example):
-            for arrives, end in _select(self._list_ends(place, OPPOSITE[kind]), example):
+        for leaves, place in select_ends(self._list_places(t, kind), example):
+            for arrives, end in select_ends(self._list_ends(place, OPPOSITE[kind]), example):
                 nodes = (t, place, end) if kind is OUTPUT else (end, place, t)
                 yield Edge(leaves & arrives, *nodes)
 
@@ -357,7 +386,7 @@ class CircuitProver:
         for attempt in range(1, MAX_EXAMPLES):
             if not solver.is_satisfiable():
                 return True
-            example = self._read_example(solver, copies)
+            example = self._read_example(solver, copies.variables)
             own = [
                 e for p in places for e in self._list_place_edges(p) if _holds(e.condition, example)
             ]
@@ -435,9 +464,10 @@ def _holds(condition: Node, example: Values) -> bool:
     return bool(constant(substitute(condition, example)))
 
 
-def _select(
+def select_ends(
     ends: Sequence[tuple[Node, Reference]], example: Values
 ) -> list[tuple[Node, Reference]]:
+    """Return the ends of those arcs that exist in an example."""
     return [(condition, node) for condition, node in ends if _holds(condition, example)]
 
 

@@ -33,6 +33,12 @@ replica, and `actor` is the one that fires.
 disabled or reset. Which transitions can do so, and which cannot recur, is partly read off the arcs.
 - The rule for `max_staleness`: which places hold a gradient, and which transitions apply or discard \
 it, is read off the arcs and the roles.
+- Version numbers: the places <version> and <stamp> are added to the net. Each update raises the \
+first, and each read copies it to the second. Their difference is the staleness of a gradient if no \
+read finds an earlier gradient on its route, which is among the obligations.
+- The rule for rings. Its variables are indices and parameters. The paths and their tokens are read \
+off the arcs; the obligations show that they exist at every size, and hold one token. That the \
+transitions of such a circuit take turns is not checked.
 """
 
 
@@ -98,9 +104,12 @@ def format_blocks(obligations: Iterable[Obligation]) -> Iterator[str]:
 
 
 def _declare(terms: Sequence[Term]) -> list[str]:
-    solver = z3.SimpleSolver()
-    solver.add(*terms)
-    return str(solver.sexpr()).partition("(assert")[0].splitlines()
+    # A solver would simplify the terms, and could lose variables that the script still names.
+    formula = z3.And(*terms)
+    script = z3.Z3_benchmark_to_smtlib_string(
+        formula.ctx_ref(), "", "", "", "", 0, None, formula.ast
+    )
+    return [line for line in script.splitlines() if line.startswith("(declare-")]
 
 
 def _assert(terms: Iterable[Term]) -> list[str]:

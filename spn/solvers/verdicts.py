@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import replace
 from functools import cached_property
@@ -61,6 +61,7 @@ from spn.structural.symmetry.tokens import is_large
 if TYPE_CHECKING:
     from spn.proofs.circuits import CircuitProver
     from spn.proofs.prover import Prover
+    from spn.proofs.rings import RingProver
 
 WORK = 30_000_000  # for all properties of a model
 # If properties accompany measures: for the first proof of each, and for all searches after that.
@@ -101,6 +102,11 @@ def format_sizes(sizes: Sequence[Size]) -> str:
     if not others:
         return f"{first} = {', '.join(str(size[first]) for size in sizes)}"
     return "; ".join(", ".join(f"{name} = {n}" for name, n in size.items()) for size in sizes)
+
+
+def name_arrays(names: Iterable[str]) -> str:
+    """Format names such as ``drop[1]``, ``drop[2]`` and ``fail`` as "drop and fail"."""
+    return join_names(dict.fromkeys(re.sub(r"\[.*?\]", "", name) for name in names))
 
 
 class ProofSearch(Exploration):
@@ -179,7 +185,9 @@ class ProofSearch(Exploration):
 
     def _is_suited(self, stage: Stage, p: Property) -> bool:
         if p.claim in _OWN_CHECKS:
-            common = (*SMT_CHECKS, ProofSearch.check_sizes, ProofSearch.unfold)
+            common = [*SMT_CHECKS, ProofSearch.check_sizes, ProofSearch.unfold]
+            if p.claim == "max_staleness":
+                common.append(ProofSearch.prove_from_circuits)
             return stage.check in (*common, *_OWN_CHECKS[p.claim])
         if any(stage.check in checks for checks in _OWN_CHECKS.values()):
             return False
@@ -215,6 +223,8 @@ class ProofSearch(Exploration):
             return
         if verdict.untimed is None:
             verdict = replace(verdict, untimed=self._verdicts[i].untimed)
+        if verdict.holds is None and not verdict.timeouts:
+            verdict = replace(verdict, timeouts=self._verdicts[i].timeouts)
         self._verdicts[i] = verdict
         if verdict.holds is not None:
             del pending[i]
@@ -242,10 +252,19 @@ class ProofSearch(Exploration):
         if p.claim in PROGRESS and verdict.holds is False:
             verdict = replace(verdict, untimed=False)
         if p.claim in PROGRESS:
-            faults = dict.fromkeys(re.sub(r"\[.*?\]", "", name) for name in self.roles.fault)
-            assumptions = (f"no further fault ({join_names(faults)})",) if faults else ()
+            faults = self.roles.fault
+            assumptions = (f"no further fault ({name_arrays(faults)})",) if faults else ()
             verdict = replace(verdict, assumptions=assumptions)
+        if p.claim == "max_staleness" and verdict.holds and self.roles.fault:
+            verdict = replace(verdict, assumptions=self._assume_discarding_faults())
         return replace(verdict, claim=p.text or p.claim)
+
+    def _assume_discarding_faults(self) -> tuple[str, ...]:
+        """Name the faults that may pass a late gradient on, as a deadline of the design can."""
+        with suppress(UnsupportedError), budget.suspended():
+            if faults := Gradients(self.net.folded or self.net).list_feeding_faults():
+                return (f"that a fault ({name_arrays(faults)}) discards the gradients it takes",)
+        return ()
 
     # --- which stages apply
 
@@ -339,13 +358,29 @@ class ProofSearch(Exploration):
     def prove_from_circuits(self, properties: Pending) -> Findings:
         """Prove properties of marked graphs whose replicas differ, such as rings and pipelines."""
         for i, p in properties.items():
-            with suppress(UnsupportedError):
-                if self.circuits and (facts := self.circuits.prove_property(p)):
-                    reason = "follows, for any delays, from circuits"
-                    yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
-                elif self.names and not self.provers:
-                    obstacles = f"{self._obstacle}, and {self._circuit_obstacle}"
-                    yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
+            try:
+                facts = self._find_circuit_proof(p)
+                obstacle = self._circuit_obstacle
+            except UnsupportedError as error:
+                facts = None
+                obstacle = str(error)
+            if facts:
+                reason = "follows, for any delays, from circuits"
+                yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
+            elif self.names and not self.provers:
+                obstacles = f"{self._obstacle}, and {obstacle}"
+                yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
+
+    def _find_circuit_proof(self, p: Property) -> Sequence[str] | None:
+        if p.claim == "max_staleness":
+            return self._ring_prover.prove_property(p)
+        return self.circuits.prove_property(p) if self.circuits else None
+
+    @cached_property
+    def _ring_prover(self) -> RingProver:
+        from spn.proofs.rings import RingProver
+
+        return RingProver(self.model, self.names)
 
     def prove_quickly(self, properties: Pending) -> Findings:
         """Look for a simple proof from invariants, unless that was the first stage."""

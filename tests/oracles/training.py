@@ -58,10 +58,10 @@ class Training:
         return len(workers)
 
     def find_max_staleness(self):
-        """Follow the first and the last worker. Transitions named drop discard their gradient."""
-        return max(map(self._follow, {self.roles.gradient[0], self.roles.gradient[-1]}))
+        """Follow the first and the last worker. Transitions named drop or ignore discard."""
+        return max(map(self.follow, {self.roles.gradient[0], self.roles.gradient[-1]}))
 
-    def _follow(self, place):
+    def follow(self, place):
         roles = self.roles
         reads = {t for t in roles.read if get_index(t) in ([], get_index(place))}
         updates = {
@@ -69,6 +69,12 @@ class Training:
             *(t for t in roles.local_update if get_index(t) == get_index(place)),
         }
         arcs = {(t.name, a.kind) for t in self.net.transitions for a in t.arcs if a.place == place}
+        batches = {
+            t.name: int(a.multiplicity.value)
+            for t in self.net.transitions
+            for a in t.arcs
+            if (a.place, a.kind) == (place, INPUT)
+        }
         initial = next(p.initial for p in self.net.places if p.name == place)
         pending = [(0, (0,) * initial)]
         seen = set(pending)
@@ -77,10 +83,10 @@ class Training:
             state, before = pending.pop()
             for t, target in self.successors[state]:
                 ages = () if (t, FLUSH) in arcs else before
-                if (t, INPUT) in arcs:
-                    if not t.startswith("drop"):
+                if t in batches:
+                    if not t.startswith(("drop", "ignore")):
                         oldest = max(oldest, ages[0])
-                    ages = ages[1:]
+                    ages = ages[batches[t] :]
                 if t in updates:
                     ages = tuple(min(OLDEST, age + 1) for age in ages)
                 if t in reads:
