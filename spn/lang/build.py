@@ -217,7 +217,7 @@ class Builder:
         reason, _, advice = explanation.partition("; ")
         if (Kind.MEASURE, STALENESS) in self.scope.used:
             message = f"gradients cannot be followed, because {reason}"
-            self.report.error("E0432", message, statement.span, help=advice)
+            self.report.error("E0433", message, statement.span, help=advice)
             return
         self._gradient_warnings = [
             Diagnostic(

@@ -123,7 +123,7 @@ def _fold_ranges(source: Instantiation, partition: Partition) -> tuple[Builder, 
     except ModelError as error:
         codes = {d.code for d in error.diagnostics}
         replicas = sum(c.count for c in partition.classes)
-        if "E0431" in codes or (replicas > SMALL_NET and codes.isdisjoint({"E0430", "E0432"})):
+        if "E0431" in codes or (replicas > SMALL_NET and codes.isdisjoint({"E0430", "E0433"})):
             raise
         return None  # The errors of the whole net name a particular replica.
 
@@ -175,5 +175,5 @@ class _Unfolding:
         parts = getattr(self.built[1], kind)
         if k == len(parts):  # Only a measure that follows from roles can be missing.
             message = "the mean staleness does not follow from the roles of the single replicas"
-            raise make_error(ModelError, "E0432", message, help="define it: measure staleness = …")
+            raise make_error(ModelError, "E0433", message, help="define it: measure staleness = …")
         return parts[k]

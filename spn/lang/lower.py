@@ -131,7 +131,7 @@ class Lowering(Evaluator):
         except UnsupportedError as error:
             reason, _, advice = str(error).partition("; ")
             message = f"gradients cannot be followed, because {reason}"
-            raise InvalidValueError("E0432", message, node.span, advice) from None
+            raise InvalidValueError("E0433", message, node.span, advice) from None
 
     def _passage(
         self, node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, frame: Frame

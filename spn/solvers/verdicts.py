@@ -7,7 +7,6 @@ of the counted work (:mod:`spn.core.budget`), so the outcome does not depend on 
 from __future__ import annotations
 
 import math
-import re
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
@@ -54,7 +53,7 @@ from spn.statespace.properties import (
 )
 from spn.statespace.space import Limits
 from spn.statespace.staleness import EXCESS, LEFT_WAITING, add_age_counter
-from spn.structural.gradients import FRESH, Gradients, Route
+from spn.structural.gradients import FRESH, Gradients, Route, get_array
 from spn.structural.lp import SETUP_WORK
 from spn.structural.symmetry.tokens import is_large
 
@@ -106,7 +105,7 @@ def format_sizes(sizes: Sequence[Size]) -> str:
 
 def name_arrays(names: Iterable[str]) -> str:
     """Format names such as ``drop[1]``, ``drop[2]`` and ``fail`` as "drop and fail"."""
-    return join_names(dict.fromkeys(re.sub(r"\[.*?\]", "", name) for name in names))
+    return join_names(dict.fromkeys(map(get_array, names)))
 
 
 class ProofSearch(Exploration):

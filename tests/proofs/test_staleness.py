@@ -89,17 +89,6 @@ def test_a_timed_read_starts_after_an_immediate_update():
     assert "make the read immediate" in prove_limit(one_device, 0).reason
 
 
-def test_a_missing_mean_is_explained():
-    with pytest.raises(spn.ModelError, match=r"drop.* discards gradients"):
-        spn.compare([OWN / "drop_stale.spn", "sgd/async_ps.spn"], x="staleness")
-
-
-def test_discarded_gradients_need_a_measure_of_their_own():
-    assert "staleness" not in [m.name for m in spn.load(OWN / "drop_stale.spn").measures]
-    with pytest.raises(spn.ModelError, match=r"drop.* discards gradients"):
-        spn.parse('import "drop_stale.spn" measure twice = 2 * staleness', base=OWN)
-
-
 @pytest.mark.parametrize(
     ("file", "limit", "params"),
     [

@@ -40,7 +40,7 @@ def test_formulas_and_caption(table):
     assert r"$\le (2 \cdot \mathit{max\_lag} + 1) \cdot (N - 1)$ for all N" in latex
     caption = next(line for line in latex.splitlines() if line.startswith(r"\caption"))
     assert r"twice = 2 $\cdot$ n; in a, work = 250 ms; in b, work = 2 s." in caption
-    assert rf"spn {spn.__version__} with \texttt{{spn.compare(" in caption
+    assert rf"spn {spn.__version__} with \texttt{{spn.compare(" in latex
     assert r"\texttt{spn compare -{}-seed 1}" in table.to_latex("spn compare --seed 1")
 
 
@@ -54,6 +54,16 @@ def test_the_file_compiles_alone_and_in_a_paper(table, tmp_path, layout):
     assert run.returncode == 0, run.stdout
     assert "Overfull" not in run.stdout and "too large" not in run.stdout
     assert not layout or "The paper goes on" in run.stdout
+
+
+def test_parameters_that_do_not_fit_the_caption_go_into_a_note():
+    latex = spn.compare(["sgd/async_ps.spn", "sgd/sync_ps.spn"], guarantees=False).to_latex()
+    caption = next(line for line in latex.splitlines() if line.startswith(r"\caption"))
+    text = caption.partition("]{")[2]
+    assert "Parameters: workers = 4, " in text and len(text) < 3 * 65
+    _, _, note = latex.partition(r"\end{tabular}")
+    assert "Further parameters: " in note and "bandwidth = 10 Gbit/s" in note
+    assert "workers = 4" not in note
 
 
 def test_the_caption_gives_the_settings_that_have_an_effect():

@@ -17,11 +17,14 @@ from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.measure import (
     Delay,
+    GradientRate,
     Horizon,
     Measure,
     Passage,
     Quantile,
+    ReadRate,
     Reward,
+    Staleness,
     TimeAverage,
     measure_rewards,
     ratio,
@@ -262,6 +265,8 @@ def _unsupported_reason(p: Reward) -> tuple[str, str] | None:
             )
         case Delay():
             return "it is a token delay", "simulate without splitting"
+        case GradientRate() | ReadRate() | Staleness():
+            return "it follows single gradients", "simulate without splitting"
         case Quantile():
             return "it is a quantile", "measure a probability"
         case Horizon(start=start) if start:
