@@ -116,7 +116,8 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
     if any(s.kind == "cumulative" for chart in charts for s in chart.series):
         width = 6.4  # for the legend beside it
     if flat:
-        height = max(2.0, 1.2 + 0.28 * flat)
+        least = 2.0 if all(chart.flat for chart in charts) else height
+        height = max(least, 1.2 + 0.28 * flat)
     return width * min(len(charts), MAX_COLUMNS), height * -(-len(charts) // MAX_COLUMNS)
 
 
@@ -434,6 +435,8 @@ def _legend(axes: Axes, chart: Chart) -> None:
         # Inside, its markers would look like points. Distribution functions fill both corners.
         if any(s.labels or s.kind == "cumulative" for s in chart.series):
             legend = axes.legend(loc="upper left", bbox_to_anchor=(1, 1), fontsize=9)
+            if chart.x.ticks and is_alone:  # No axis of a map names its measure.
+                legend.set_title(_escape_math(chart.title), prop={"size": 9})
         else:
             legend = axes.legend(loc="best", fontsize=9)
             legend.set_in_layout(False)  # A long name must not squeeze the axes.

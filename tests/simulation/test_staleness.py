@@ -181,6 +181,17 @@ def test_a_batch_that_is_split_again_is_applied_one_by_one():
     assert result["last"] == pytest.approx(1 / 3, abs=0.001)
 
 
+def test_version_numbers_may_grow_for_ever():
+    text = """import "ringmaster.spn"
+    measure mean = E(staleness)
+    measure counted = E(#version - #seen[1] | accept[1])"""
+    result = simulate(text, precision=0.03, max_firings=2e6)
+    assert result.converged
+    assert_covers(result.measures["counted"], result["mean"])
+    growing = simulate(text + " measure latest = E(#version)", precision=0.03, max_firings=2e5)
+    assert any("version still drifts" in note for note in growing.notes)
+
+
 def test_forgetting_old_updates_changes_nothing(monkeypatch):
     expected = simulate(PAIRS + ROLES + STATISTICS, precision=0.05).measures
     monkeypatch.setattr(stamps, "FORGET_EVERY", 10)

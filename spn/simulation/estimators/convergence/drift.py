@@ -51,6 +51,8 @@ def check_drift(
 
     for p in np.flatnonzero(is_drifting).tolist():
         name = facts.net.places[p].name
+        if name in facts.version_counters:
+            continue
         measures = facts.affected(("place", name))
         direct = facts.measuring(("place", name))
         if is_growing[p] and is_saturated[p]:

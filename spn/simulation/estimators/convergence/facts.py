@@ -19,7 +19,7 @@ from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE
 from spn.core.immutable import immutable
-from spn.core.measure import FiringRate, Measure, TimeAverage, measure_rewards
+from spn.core.measure import FiringRate, Measure, Quantile, TimeAverage, measure_rewards
 from spn.core.net.model import Net, Timed
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.absorption import memoryless_rate
@@ -28,6 +28,7 @@ from spn.simulation.estimators.convergence.influence import (
     InfluenceGraph,
     measured_elements,
 )
+from spn.structural.version_counters import find_version_counters
 
 MIN_FIRINGS = 200  # of a transition and its replicas together: its rate is then known to 7 %
 MIN_RENEWALS = 4  # per run, of each running clock
@@ -211,6 +212,13 @@ class NetFacts:
             return frozenset()
         queues = self.graph.reach(self.graph.sources)
         return frozenset(name for name, places in averaged.items() if not queues.isdisjoint(places))
+
+    @cached_property
+    def version_counters(self) -> set[str]:
+        """The places whose growth has no effect, since only their differences are read."""
+        rewards = (p for terms in self.terms.values() for p in terms)
+        measured = (p.value for p in rewards if isinstance(p, TimeAverage | FiringRate | Quantile))
+        return find_version_counters(self.net, measured)
 
     def depends_on_draws(self, transition: str) -> bool:
         """Return whether a random delay or a conflict can affect when a transition fires."""

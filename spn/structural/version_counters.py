@@ -1,0 +1,65 @@
+"""Version numbers: places that grow for ever, although the net has a steady state.
+
+In Ringmaster ASGD, each update adds a token to ``version``, a read copies that count to ``seen[i]``,
+and guards test ``#version - #seen[i]``. Adding one number to all of these places changes nothing, so
+their growth is no sign that a simulation has yet to settle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Set
+
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import COMPARISONS, Binary, Node, Tokens, children, places_of
+from spn.core.net.components import list_expressions
+from spn.core.net.model import FLUSH, OUTPUT, Net, Transition
+
+
+def find_version_counters(net: Net, measured: Iterable[Node]) -> set[str]:
+    """Return the places that only matter through their differences from copies of them.
+
+    `measured` are the marking expressions that the measures read.
+    """
+    arcs = [arc for t in net.transitions for arc in t.arcs]
+    versions = {p.name for p in net.places if p.capacity is None}
+    versions -= {arc.place for arc in arcs if arc.kind not in (OUTPUT, FLUSH)}
+    copies = versions & {arc.place for arc in arcs if arc.kind is FLUSH}
+    measured = list(measured)
+    while versions & copies:
+        others = {p for t in net.transitions for p in _check_transition(t, versions, copies)}
+        others.update(p for x in measured for p in _check_expression(x, versions, copies))
+        if not others:
+            return versions
+        versions -= others
+    return set()
+
+
+def _check_transition(t: Transition, versions: Set[str], copies: Set[str]) -> Iterator[str]:
+    """Yield the places that a transition does not treat as version numbers."""
+    copied = []
+    for place in (arc.place for arc in t.arcs if arc.kind is FLUSH and arc.place in versions):
+        values = [a.multiplicity for a in t.arcs if a.kind is OUTPUT and a.place == place]
+        if len(values) == 1 and isinstance(values[0], Tokens) and values[0].place in versions:
+            copied += values
+        else:
+            yield place
+    expressions = list_expressions(t)
+    for value in copied:
+        expressions.remove(value)
+    for expression in expressions:
+        yield from _check_expression(expression, versions, copies)
+
+
+def _check_expression(node: Node, versions: Set[str], copies: Set[str]) -> Iterator[str]:
+    """Yield the places that an expression reads other than in a difference from a copy."""
+    read = places_of(node) & versions
+    if not read:
+        return
+    if isinstance(node, Binary) and node.op in COMPARISONS:
+        node = node.left - node.right
+    form = linear_form(node)
+    if form is None:
+        for child in children(node):
+            yield from _check_expression(child, versions, copies)
+    elif sum(form[0].get(place, 0) for place in read) or read.isdisjoint(copies):
+        yield from read
