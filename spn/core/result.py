@@ -123,6 +123,8 @@ class Estimate:
         width = None if negligible else e.half_width
         noise = e.kind == "exact" and width and abs(e.value) < width < math.inf
         value, error = estimate(0.0 if noise else e.value, width, e.digits)
+        if e.interval and all(float(x).is_integer() for x in (e.value, *e.interval)):
+            return number(e.value), f"[{number(e.low)}, {number(e.high)}]"
         if e.interval:
             return value, f"[{estimate(e.low, width)[0]}, {estimate(e.high, width)[0]}]"
         return value, error and f"± {error}"

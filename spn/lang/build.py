@@ -72,6 +72,7 @@ from spn.lang.unused import warn_isolated
 from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import Gradients
 from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
+from spn.structural.restarts import reset_restarted_clocks
 
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
@@ -144,6 +145,7 @@ class Builder:
         self.sizes: dict[int, tuple[int, int]] = {}  # of the bodies of measures, by id
         self.explicit_servers: set[str] = set()  # transitions with an explicit server count
         self.varying: set[str] = set()  # places whose initial tokens are computed
+        self._restored: dict[str, set[str]] = {}  # places, by the transition that resets them
         self._gradient_warnings: list[Diagnostic] = []
 
     def run(self) -> Self:
@@ -156,6 +158,10 @@ class Builder:
                 return self
             elements = self.expander.elements
             self._add_all(x for x in elements if not isinstance(x.statement, QUERIES))
+            if self._restored:
+                self.transitions = reset_restarted_clocks(
+                    self.places, self.transitions, self._restored
+                )
             self._derive_staleness()
             derived = len(self.measures)
             self._add_all(x for x in elements if isinstance(x.statement, QUERIES))
@@ -237,7 +243,10 @@ class Builder:
                 self._add_place(s, name, doc)
             case ast.Transition():
                 budget.spend(300)
-                self._add_transition(s, name, self.expander.wire(s, frame, name))
+                wiring = self.expander.wire(s, frame, name)
+                self._add_transition(s, name, wiring)
+                if wiring.restored:
+                    self._restored[name] = wiring.restored
             case ast.Dist():
                 symbol = self.scope.values.get(s.name.text)
                 is_top_level = symbol is not None and symbol.name is s.name

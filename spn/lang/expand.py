@@ -58,6 +58,7 @@ class Wiring:
     arcs: list[ExpandedArc] = field(default_factory=list)
     links: list[str] = field(default_factory=list)
     resets: list[str] = field(default_factory=list)
+    restored: set[str] = field(default_factory=set)  # the places of the instances that it resets
     clauses: dict[str, list[tuple[ast.Clause, Frame]]] = field(default_factory=dict)
 
 
@@ -294,7 +295,9 @@ class Expander:
                 continue
             for name in clause.names:
                 if frame.scope.names_instance(name):
-                    wiring.arcs += self._restore_marking(name, frame)
+                    arcs = list(self._restore_marking(name, frame))
+                    wiring.arcs += arcs
+                    wiring.restored.update(arc.place for arc in arcs)
                 else:
                     wiring.resets += self._find_clocks(name, frame)
 

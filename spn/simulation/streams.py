@@ -11,7 +11,7 @@ import numpy as np
 
 from spn.core.compiled import compile_net
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import Reward, StampReward
+from spn.core.measure import Reward
 from spn.core.net.model import Marking, Net, with_marking
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -56,13 +56,13 @@ class Simulator:
         engine: EngineChoice = "auto",
     ) -> None:
         self.net = net
-        self.compiled = compile_net(net, [p for p in rewards if not isinstance(p, StampReward)])
+        self.compiled = compile_net(net, rewards)
         self.rewards = tuple(rewards)
         self.seed = seed
         self.control = control
         self.engine = engine
         self.stamps = None
-        if len(self.compiled.rewards) < len(rewards):
+        if self.compiled.has_stamps:
             if engine == "python":
                 message = "the python engine does not follow gradients, as staleness requires"
                 raise make_error(AnalysisError, "E0705", message, help="use the default engine")

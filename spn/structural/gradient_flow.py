@@ -77,7 +77,12 @@ class GradientFlow:
             self._route_places = {p for route in self._routes.routes for p in route.places}
         self._resources = self._find_resources()
         self.cancelling = set(self._find_cancelling_flushes())
+        self._passes_updates = False
         self._stages = self._find_stages()
+        # In a delayed exchange, an update applies the last gradient and sends the next on its way.
+        self._passes_updates = not self._reaches_gradient_place()
+        if self._passes_updates:
+            self._stages = self._find_stages()
         if collecting := self._find_collecting_flushes():
             self.cancelling -= collecting
             self._stages = self._find_stages()
@@ -93,7 +98,7 @@ class GradientFlow:
         Such places start with tokens. The whole array counts, because in round robin only the
         first of the places ``turn[i]`` does.
         """
-        marked_arrays = {get_array(p.name) for p in self.net.places if p.initial}
+        marked_arrays = {get_array(p.name) for p in self.net.places if as_node(p.initial) != ZERO}
         marked = {p.name for p in self.net.places if get_array(p.name) in marked_arrays}
         return marked - self.gradient_places - self._route_places
 
@@ -157,7 +162,7 @@ class GradientFlow:
     def list_stamped_outputs(self, t: str) -> list[str]:
         """List the output places of a transition whose new tokens get stamps."""
         outputs = self.arcs[t].outputs
-        if t in self.updates and t not in self.reads:
+        if t in self.updates and t not in self.reads and not self._passes_updates:
             # The replies and credits that an update gives out are not gradients. A gradient passes
             # through an update only before it is finished, as in a local step before an exchange.
             return [p for p in outputs if p in self._route_places]
@@ -195,6 +200,12 @@ class GradientFlow:
         self, links: Iterable[tuple[object, object]], updates: Iterable[str]
     ) -> set[object]:
         return _search((("firing", t, True) for t in updates), ((b, a) for a, b in links))
+
+    def _reaches_gradient_place(self) -> bool:
+        if self._stages:
+            return True
+        reached = self._search_forwards(self._link_stages(self.cancelling))
+        return any((place, True) in reached for place in self.gradient_places)
 
     def _find_stages(self) -> set[Stage]:
         """Return the stages that lie on a way from a read to an update."""
@@ -293,6 +304,16 @@ class GradientFlow:
     def may_discard(self) -> bool:
         """Whether the structure of the net allows a read that is never applied."""
         return not all(map(self._is_safe_read, self.reads))
+
+    def ages_stopped_workers(self) -> bool:
+        """Return whether every update ages the gradient of a stopped worker, which is never dropped."""
+        roles = self.net.roles
+        if not (roles.update and roles.compute) or self.may_discard:
+            return False
+        return all(
+            any((place, False) in self._safe_stages for place in self.arcs[t].inputs)
+            for t in roles.compute
+        )
 
     def derive_discarded_share(self) -> Node:
         """Return the body of ``P(discarded)``, if possible in terms that exact solvers know."""

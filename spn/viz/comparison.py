@@ -80,16 +80,18 @@ def list_staleness_charts(table: ResultTable) -> list[Chart]:
     distributions = [np.cumsum(_get_shares(row)) for row in rows]
     end = 1 + max(int(np.searchsorted(at_most, SHOWN_SHARE)) for at_most in distributions)
     # Equal curves, such as those of synchronous mechanisms, would hide each other.
-    names_by_curve = defaultdict(list)
+    rows_by_curve = defaultdict(list)
     for row, at_most in zip(rows, distributions, strict=True):
         shown = at_most[np.minimum(np.arange(end + 1), len(at_most) - 1)]
-        named = {n: v for n, v in row.coordinates.items() if n == MODEL or n in table.varying}
-        names_by_curve[tuple(shown.tolist())].append(table.label(named))
+        rows_by_curve[tuple(shown.tolist())].append(row)
     x = (0.0, *map(float, range(end + 1)))  # Each curve rises from 0 at the left.
-    series = [
-        Series(name="\n".join(names), x=x, y=(0.0, *curve), kind="cumulative")
-        for curve, names in names_by_curve.items()
-    ]
+    models = list(dict.fromkeys(table[MODEL]))
+    series = []
+    for curve, own in rows_by_curve.items():
+        name = "\n".join(_name_row(table, row) for row in own)
+        # A model keeps the colour that it has in the other charts.
+        colour = models.index(own[0][MODEL]) if len(models) > 1 else None
+        series.append(Series(name=name, x=x, y=(0.0, *curve), kind="cumulative", colour=colour))
     chart = Chart(
         title="distribution of staleness",
         x=Axis(title="staleness [updates]", whole=True),
@@ -98,6 +100,11 @@ def list_staleness_charts(table: ResultTable) -> list[Chart]:
         note="Only applied gradients count.",
     )
     return [chart]
+
+
+def _name_row(table: ResultTable, row: Row) -> str:
+    named = {MODEL, *table.varying}
+    return table.label({name: value for name, value in row.coordinates.items() if name in named})
 
 
 def _get_shares(row: Row) -> list[float]:

@@ -142,7 +142,7 @@ def _draw(axes: Axes, chart: Chart) -> None:
     else:
         for i, s in enumerate(chart.series):
             before = set(axes.get_children())
-            _series(axes, s, i if s.colour is None else s.colour)
+            _series(axes, s, i if s.colour is None else s.colour, LINE_STYLES[i % len(LINE_STYLES)])
             for k, artist in enumerate(a for a in axes.get_children() if a not in before):
                 artist.set_gid(f"series-{i}.{k}")
             if marked := s.marked():
@@ -240,7 +240,7 @@ def _label_points(axes: Axes, chart: Chart) -> None:
             taken.append(text.get_window_extent())
 
 
-def _series(axes: Axes, s: Series, i: int) -> None:
+def _series(axes: Axes, s: Series, i: int, style: Any) -> None:
     colour = COLOURS[i % len(COLOURS)]
     marker = MARKERS[i % len(MARKERS)]
     name = _escape_math(s.name) or "_"
@@ -255,7 +255,6 @@ def _series(axes: Axes, s: Series, i: int) -> None:
         case "step":
             axes.step(s.x, s.y, where="post", color=colour, label=name)
         case "cumulative":  # These overlap on their way to 1, so they differ in style too.
-            style = LINE_STYLES[i % len(LINE_STYLES)]
             axes.step(s.x, s.y, where="post", color=colour, linestyle=style, label=name)
         case "curve":
             axes.plot(s.x, s.y, color=colour, linestyle=(0, (5, 2)) if i else "-", label=name)
@@ -436,7 +435,7 @@ def _legend(axes: Axes, chart: Chart) -> None:
         if any(s.labels or s.kind == "cumulative" for s in chart.series):
             legend = axes.legend(loc="upper left", bbox_to_anchor=(1, 1), fontsize=9)
             if chart.x.ticks and is_alone:  # No axis of a map names its measure.
-                legend.set_title(_escape_math(chart.title), prop={"size": 9})
+                legend.set_title(_escape_math(chart.title))
         else:
             legend = axes.legend(loc="best", fontsize=9)
             legend.set_in_layout(False)  # A long name must not squeeze the axes.

@@ -65,3 +65,20 @@ def test_map_of_the_best_model():
     ties = {(0, 0, "tie"), (0, 1, "tie")}
     assert cells == {"k1": ties, "k2": ties | {(1, 0, "+100 %"), (1, 1, "+100 %")}}
     assert plot.render("svg")
+
+
+@pytest.mark.heavy
+def test_accumulated_gradients_can_get_arbitrarily_stale():
+    """The other workers go on updating for as long as one computes."""
+    model = spn.parse("""import "library/worker.spn"
+    use Worker worker[i in 1..workers](slowdown[i])
+    place inbox
+    for i in 1..workers {
+      place summed[i]
+      immediate add[i]  : worker[i].computed -> summed[i], worker[i].idle
+      immediate send[i] : 3*summed[i] -> inbox  priority 2
+    }
+    timed optimize : inbox -> ~ apply  servers 1
+    role gradient : inbox  role update : optimize""")
+    table = spn.compare([model], seed=1, n_jobs=1, precision=0.05)
+    assert table[0].guarantees["max staleness"] == "unbounded (all N > 1)"

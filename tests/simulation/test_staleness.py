@@ -181,6 +181,62 @@ def test_a_batch_that_is_split_again_is_applied_one_by_one():
     assert result["last"] == pytest.approx(1 / 3, abs=0.001)
 
 
+def test_a_token_keeps_its_own_deadline():
+    """A step of length x is passed by 7 x updates on average, and is applied only if x < 1.5 s."""
+    result = simulate(
+        f"""place idle = 8, running, computed
+        timed train      : idle     -> running  ~ det(0 s)         servers inf
+        timed work       : running  -> computed ~ exp(mean = 1 s)  servers inf
+        timed abort      : running  -> idle     ~ det(1.5 s)       servers inf
+        immediate absorb : computed -> idle
+        {ROLES}""",
+        precision=0.005,
+    )
+    assert_covers(result.measures["staleness"], 7 * (1 - 1.5 / math.expm1(1.5)))
+
+
+DEADLINE = """import "library/worker.spn"
+param workers : count = 1
+dist step = mix(0.9: det(100 ms), 0.1: det(10 s))
+use Worker worker[i in 1..workers](slowdown[i])
+for i in 1..workers {
+  place running[i]
+  join worker[i].start  : -> running[i]
+  join worker[i].finish : running[i] ->  resets abort[i]
+  timed abort[i] : running[i] -> ~ det(300 ms)  resets worker[i]
+  immediate absorb[i] : worker[i].computed -> worker[i].idle
+}
+role gradient : worker[*].computed  role update : absorb[*]
+"""
+
+
+def test_a_cancelled_worker_draws_new_work():
+    result = simulate(DEADLINE + "measure lost = P(discarded)", precision=0.03)
+    assert_covers(result.measures["lost"], 0.1)
+    assert_covers(result.measures["steps"], 0.9 / (0.9 * 0.1 + 0.1 * 0.3))
+
+
+def test_a_deadline_that_outlives_its_step_is_reported():
+    assert not spn.parse(DEADLINE).warnings
+    (warning,) = spn.parse(DEADLINE.replace("resets abort[i]", "")).warnings
+    assert warning.code == "W0310" and "resets abort[1]" in warning.help
+
+
+def test_an_update_can_send_the_next_gradient():
+    """Each update applies the gradient of the previous step."""
+    result = simulate(
+        """import "library/worker.spn"
+        use Worker worker[i in 1..workers](slowdown[i])
+        for i in 1..workers {
+          place issued[i], reduced[i] = 1
+          timed optimize[i] : worker[i].computed, reduced[i] -> worker[i].idle, issued[i] ~ apply
+        }
+        timed exchange : issued[*] -> reduced[*] ~ det(0.1 s)  servers 1
+        role gradient : reduced[*]  role local_update : optimize[*]"""
+    )
+    assert result["staleness"] == 1
+
+
 def test_version_numbers_may_grow_for_ever():
     text = """import "ringmaster.spn"
     measure mean = E(staleness)

@@ -8,8 +8,9 @@ from functools import cached_property
 from spn.core.compiled.clocks import Clockwork, Group, clockwork, groups
 from spn.core.compiled.tables import Tables
 from spn.core.immutable import immutable
-from spn.core.measure import LinkRate, Reward
+from spn.core.measure import LinkRate, Reward, StampReward
 from spn.core.net.model import Net
+from spn.core.net.token_clocks import find_clocked_places, find_identity_places
 from spn.kernels import NetTables
 
 
@@ -21,6 +22,7 @@ class CompiledNet:
     rewards: tuple[Reward, ...]
     groups: tuple[Group, ...]
     clockwork: Clockwork
+    has_stamps: bool = False  # whether an observer follows single tokens
 
     @property
     def ticks(self) -> int:
@@ -40,10 +42,19 @@ class CompiledNet:
     @cached_property
     def tables(self) -> NetTables:
         """The net in C memory."""
-        return NetTables(Tables(self.net, self.rewards, self.groups, self.clockwork))
+        # If an exponential step races a deadline, the marking does not depend on whose deadline
+        # stops. But an observer would see steps that outlive their deadlines.
+        find_places = find_clocked_places if self.has_stamps else find_identity_places
+        tables = Tables(self.net, self.rewards, self.groups, self.clockwork, find_places(self.net))
+        return NetTables(tables)
 
 
 def compile_net(net: Net, rewards: Sequence[Reward] = ()) -> CompiledNet:
-    """Compile a validated net together with the rewards to measure."""
+    """Compile a validated net together with the rewards to measure.
+
+    The rewards of stamps are left to an observer; see :mod:`spn.simulation.engines.stamps`.
+    """
+    own = tuple(reward for reward in rewards if not isinstance(reward, StampReward))
+    has_stamps = len(own) < len(rewards)
     measured_links = {reward.link for reward in rewards if isinstance(reward, LinkRate)}
-    return CompiledNet(net, tuple(rewards), groups(net, measured_links), clockwork(net))
+    return CompiledNet(net, own, groups(net, measured_links), clockwork(net), has_stamps)

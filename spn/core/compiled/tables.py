@@ -41,7 +41,7 @@ from spn.core.net.model import (
     place_index,
     transition_index,
 )
-from spn.core.net.token_clocks import find_identity_places
+from spn.core.net.token_clocks import ClockedPlace
 from spn.kernels import ArcType, Op, RewardType, Sampler
 
 Record = dict[str, Any]
@@ -87,7 +87,12 @@ class Tables:
     """The public attributes are the fields of the C struct ``Net``, as lists and dicts."""
 
     def __init__(
-        self, net: Net, rewards: Sequence[Reward], groups: Sequence[Group], clockwork: Clockwork
+        self,
+        net: Net,
+        rewards: Sequence[Reward],
+        groups: Sequence[Group],
+        clockwork: Clockwork,
+        token_places: Sequence[ClockedPlace],
     ) -> None:
         self.indices: list[int] = []
         self.parameters: list[float] = []
@@ -133,7 +138,7 @@ class Tables:
         self._add_rewards(rewards)
         self._add_programs()
         shared, watchers = self._add_conditions(immediates)
-        self._add_token_places()
+        self._add_token_places(token_places)
         self._add_dependents(shared, immediates)
         counted = "transitions conditions programs leaves rewards groups components gates"
         self.size = {name: len(getattr(self, name)) for name in counted.split()} | {
@@ -413,11 +418,11 @@ class Tables:
             first_watcher += watchers[place]
         return shared, first_watcher
 
-    def _add_token_places(self) -> None:
+    def _add_token_places(self, places: Sequence[ClockedPlace]) -> None:
         self.token_places: list[Record] = []
         # By place: its index among the token places, and its per-token transitions.
         self._token_places: dict[str, tuple[int, list[int]]] = {}
-        for k, clocked in enumerate(find_identity_places(self._net)):
+        for k, clocked in enumerate(places):
             per_token = [self._transitions[t.name] for t in clocked.per_token]
             self._token_places[clocked.place.name] = k, per_token
             self.token_places.append(

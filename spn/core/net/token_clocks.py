@@ -86,7 +86,7 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
     found = []
     for name, own in per_token.items():
         consumers = neighbours[INPUT, name]
-        if len(consumers) < 2 or not (ageing := tuple(filter(_is_ageing, own))):
+        if len(consumers) < 2 or not (ageing := tuple(filter(is_ageing, own))):
             continue
         if _has_single_token(net, name, neighbours):
             continue
@@ -132,7 +132,8 @@ def _has_single_token(
     return sum(net.places[index[name]].initial for name in members) <= 1
 
 
-def _is_ageing(t: Timed) -> bool:
+def is_ageing(t: Timed) -> bool:
+    """Return whether it matters for how long a clock of a transition has been running."""
     if t.memory is Memory.REPEAT or places_of(t.scale) or (t.transfer and t.transfer.latency):
         return True
     phases = t.distribution.phase_type()

@@ -26,7 +26,7 @@ from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.latex import pair_text
 from spn.core.model import Model, Property
-from spn.core.net.model import timed_transitions
+from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.proofs import Z3_LOCK
@@ -48,6 +48,7 @@ from spn.solvers.verdicts import (
 )
 from spn.statespace.progress import PROGRESS
 from spn.statespace.properties import check_graph
+from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import Gradients
 
 UNDECIDED = "undecided"
@@ -215,12 +216,12 @@ class _Scope:
         nets = [self.model.net.folded or self.model.net]
         if self.names:
             nets = [prover.net for prover in self.search.provers]
+        ages_stopped = bool(nets) and all(map(_ages_stopped_workers, nets))
+        if ages_stopped and self._survival[0] not in (None, ZERO):
+            return self._describe_unbounded()
         cases = [Gradients(net) for net in nets]
         guesses = [ZERO]
         if not all(gradients.is_fresh for gradients in cases):
-            ages_stopped = all(x.ages_stopped_workers() for x in cases)
-            if ages_stopped and self._survival[0] not in (None, ZERO):
-                return self._describe_unbounded()
             guesses = guess_staleness(self.search.provers, self.names)
         # Each guess is the least that its argument can prove, so no smaller limit needs a trial.
         for limit in self._sort(guesses):
@@ -266,6 +267,19 @@ class _Scope:
         if list_values(ONE, (*self.search.domain, survived < 1), 1):
             return Finding("unbounded", condition=self._show(_is_positive(survived)))
         return Finding("unbounded")
+
+
+def _ages_stopped_workers(net: Net) -> bool:
+    """Return whether updates make the gradient of a stopped worker ever older, if they go on."""
+    with suppress(UnsupportedError):
+        gradients = Gradients(net)
+        if gradients.is_fresh:
+            return False
+        if gradients.ages_stopped_workers():
+            return True
+    with suppress(UnsupportedError):  # Unlike routes, stamps allow gradients to form batches.
+        return GradientFlow(net).ages_stopped_workers()
+    return False
 
 
 def _is_positive(count: Node) -> Node:

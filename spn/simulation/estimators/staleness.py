@@ -31,6 +31,7 @@ from spn.core.measure import (
     evaluate_measure,
 )
 from spn.core.net.model import Net
+from spn.core.result import Result
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Floats
@@ -237,6 +238,19 @@ class StalenessEstimation(AverageEstimation):
             possible = observed * self.control.max_firings / self.control.firings
             for name, level in self._levels.items():
                 yield name, level, observed, possible
+
+    def result(self) -> Result:
+        """Give each quantile the two ends of its interval, since "13 ± 1" would include 12."""
+        result = super().result()
+        measures = dict(result.measures)
+        for name in self._levels:
+            interval = self.assessment.intervals[name]
+            assert isinstance(interval, QuantileInterval)
+            is_unwidened = interval.half_width <= interval.high - interval.low
+            if interval.low < interval.high and is_unwidened and not measures[name].is_provisional:
+                ends = interval.low, interval.high
+                measures[name] = replace(measures[name], interval=ends, note="")
+        return replace(result, measures=measures)
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
         counts = np.trim_zeros(self._counts.sum(axis=0), "b")

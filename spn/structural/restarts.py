@@ -1,0 +1,120 @@
+"""Work that ends and starts again within one instant.
+
+Only tangible markings affect clocks. If a deadline cancels a step, and immediate transitions start the
+next step at once, the clocks of the old step therefore continue, unless a transition resets them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from spn.core.errors import Diagnostic, Severity
+from spn.core.expr.nodes import as_node
+from spn.core.expr.symbols import ZERO
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Immediate,
+    Net,
+    Place,
+    Timed,
+    Transition,
+)
+from spn.core.net.token_clocks import is_ageing
+
+
+class Cascades:
+    """Finds the immediate transitions that a firing sets off without waiting for any other."""
+
+    def __init__(self, places: Sequence[Place], transitions: Sequence[Transition]) -> None:
+        # A place that starts with tokens holds locks or credits, which are usually available.
+        self._marked = {p.name for p in places if as_node(p.initial) != ZERO}
+        self.consumers = defaultdict[str, list[Transition]](list)
+        for t in transitions:
+            for place in _list_places(t, INPUT, FLUSH):
+                self.consumers[place].append(t)
+
+    def follow(self, first: Transition) -> list[Transition]:
+        """Return a transition, followed by the immediate ones that fire because of it."""
+        emptied = _list_places(first, INPUT, FLUSH)
+        filled: set[str] = set()
+        cascade = {first.name: first}
+        pending = [first]
+        while pending:
+            outputs = _list_places(pending.pop(), OUTPUT)
+            filled |= outputs
+            for t in (t for place in sorted(outputs) for t in self.consumers[place]):
+                if t.name in cascade or not isinstance(t, Immediate):
+                    continue
+                missing = _list_places(t, INPUT, ArcKind.TEST) - filled
+                has_tokens = missing <= self._marked and missing.isdisjoint(emptied)
+                if has_tokens and filled.isdisjoint(_list_places(t, ArcKind.INHIBITOR)):
+                    cascade[t.name] = t
+                    pending.append(t)
+        return list(cascade.values())
+
+    def list_timed_consumers(self, place: str) -> list[Timed]:
+        """List the timed transitions whose clocks run while a place has tokens."""
+        timed = (t for t in self.consumers[place] if isinstance(t, Timed))
+        return [t for t in timed if place in _list_places(t, INPUT)]
+
+
+def reset_restarted_clocks(
+    places: Sequence[Place], transitions: Sequence[Transition], restored: Mapping[str, set[str]]
+) -> list[Transition]:
+    """Make ``resets INSTANCE`` end the clocks of the work that starts again in the same instant.
+
+    `restored` has the places that each such transition returns to their initial marking. The other
+    clocks of an instance stop anyway, and a net without resets suits more solvers.
+    """
+    cascades = Cascades(places, transitions)
+    result = []
+    for t in transitions:
+        clocks: list[str] = []
+        if t.name in restored:
+            refilled = {p for u in cascades.follow(t) for p in _list_places(u, OUTPUT)}
+            for place in sorted(refilled & restored[t.name]):
+                clocks += (u.name for u in cascades.list_timed_consumers(place) if u is not t)
+        result.append(
+            replace(t, resets=tuple(dict.fromkeys((*t.resets, *clocks)))) if clocks else t
+        )
+    return result
+
+
+def check_restarted_steps(net: Net) -> Iterator[Diagnostic]:
+    """Warn if a read follows the end of a step at once, and so continues that step's deadline."""
+    reads = set(net.roles.read)
+    if not reads:
+        return
+    cascades = Cascades(net.places, net.transitions)
+    for read in (t for t in net.transitions if t.name in reads and isinstance(t, Immediate)):
+        for place in sorted(_list_places(read, OUTPUT)):
+            for timer in filter(is_ageing, cascades.list_timed_consumers(place)):
+                rivals = (t for t in cascades.consumers[place] if t is not timer and t is not read)
+                for rival in rivals:
+                    cascade = cascades.follow(rival)
+                    is_reset = any(timer.name in t.resets for t in cascade)
+                    if any(t is read for t in cascade) and not is_reset:
+                        yield _create_warning(read, place, rival, timer)
+
+
+def _create_warning(read: Transition, place: str, rival: Transition, timer: Timed) -> Diagnostic:
+    advice = f"add `resets {timer.name}` to {rival.name}"
+    if timer.servers != 1:  # That would also restart the clocks of the other tokens.
+        advice = f"make {read.name} timed, with ~ det(0 s) servers inf"
+    return Diagnostic(
+        code="W0310",
+        message=f"{read.name} refills {place} in the instant in which {rival.name} fires, so the "
+        f"new step continues the old one's clock of {timer.name}",
+        span=timer.span,
+        help=f"to start a new clock, {advice}",
+        severity=Severity.WARNING,
+    )
+
+
+def _list_places(t: Transition, *kinds: ArcKind) -> set[str]:
+    return {arc.place for arc in t.arcs if arc.kind in kinds}
