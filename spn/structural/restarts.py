@@ -104,6 +104,8 @@ def check_restarted_steps(net: Net) -> Iterator[Diagnostic]:
 
 def _create_warning(read: Transition, place: str, rival: Transition, timer: Timed) -> Diagnostic:
     advice = f"add `resets {timer.name}` to {rival.name}"
+    if "[" in timer.name:
+        advice += ", and likewise for every other worker"
     if timer.servers != 1:  # That would also restart the clocks of the other tokens.
         advice = f"make {read.name} timed, with ~ det(0 s) servers inf"
     return Diagnostic(

@@ -19,8 +19,9 @@ OWN = Path(__file__).parents[1] / "data/mechanisms"
 FILES = {
     path.stem: path for folder in (FOLDER / "sgd", OWN) for path in sorted(folder.glob("*.spn"))
 }
-# The oracle cannot follow the gradients of a site, or explore version numbers that grow for ever.
-del FILES["gaia"], FILES["ringmaster"]
+# The oracle cannot follow the gradients of a site or a cohort, or explore version numbers that grow
+# for ever.
+del FILES["gaia"], FILES["rl_discard"], FILES["ringmaster"]
 TEXTS = {name: f'import "{path.as_posix()}"\n' for name, path in FILES.items()}
 TEXTS |= {
     "deadline with roles": TEXTS["deadline"] + "role fault : expire",
@@ -41,6 +42,7 @@ SMALL = {
     "drop_compute": {"workers": 2, "passes": 2},
     "drop_compute with roles": {"workers": 2, "passes": 2},
     "drop_stale": {"workers": 3},
+    "turns": {"workers": 3},
     "interleaved": {"workers": 2, "microbatches": 6},
     **{name: {"microbatches": 3} for name in ("gpipe", "1f1b", "zero_bubble")},
 }
@@ -51,7 +53,7 @@ FORMULAS = {
     "backup_workers": ("0 (all N)", "≥ backups (all N)"),
     "checkpoint": ("does not apply", "does not apply"),
     "deadline": ("0 (all N)", "≥ N - goal (all N) [1]"),
-    "deadline with roles": ("0 (all N)", "≥ N - goal (all N) [1]"),
+    "deadline with roles": ("0 (all N) [2]", "≥ N - goal (all N) [1]"),
     "delayed": ("≤ lag (all N)", "0 (all N)"),
     "drop_stale": ("≤ limit (all N)", "≥ N - 1 (all N)"),
     "fedbuff": ("unbounded (all N, if concurrency > 1)", "≥ concurrency - 1 (all N)"),
