@@ -44,7 +44,8 @@ class Simulator:
     """Creates and runs the trajectories of one net.
 
     The algorithm, event queue or direct method, depends only on the net and is described by
-    ``method``. The reference engine always uses the event queue.
+    ``method``. The reference engine always uses the event queue. `stamps` replaces those that are
+    derived from the net, whose initial marking must otherwise be the one in the model.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class Simulator:
         seed: int,
         control: Control,
         engine: EngineChoice = "auto",
+        stamps: StampRewards | None = None,
     ) -> None:
         self.net = net
         self.compiled = compile_net(net, rewards)
@@ -61,12 +63,12 @@ class Simulator:
         self.seed = seed
         self.control = control
         self.engine = engine
-        self.stamps = None
+        self.stamps = stamps
         if self.compiled.has_stamps:
             if engine == "python":
                 message = "the python engine does not follow gradients, as staleness requires"
                 raise make_error(AnalysisError, "E0705", message, help="use the default engine")
-            self.stamps = StampRewards(GradientFlow(net), self.rewards)
+            self.stamps = stamps or StampRewards(GradientFlow(net), self.rewards)
             obstruction = "gradients are followed"  # The direct method has no clocks to rank.
         elif engine == "python":
             obstruction = "reference engine"
@@ -91,7 +93,7 @@ class Simulator:
     def starting_in(self, marking: Marking) -> Simulator:
         """Return a simulator for the same net with another initial marking."""
         net = with_marking(self.net, marking)
-        return Simulator(net, self.rewards, self.seed, self.control, self.engine)
+        return Simulator(net, self.rewards, self.seed, self.control, self.engine, self.stamps)
 
     def trajectory(self, stream: int) -> Engine:
         """Create the trajectory for a random stream."""

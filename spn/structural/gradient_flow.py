@@ -433,8 +433,10 @@ def _collect_arcs(t: Transition) -> Arcs:
     for arc in t.arcs:
         if arc.kind is INPUT or arc.kind is OUTPUT:
             counts = arcs.inputs if arc.kind is INPUT else arcs.outputs
-            earlier = counts.get(arc.place)
-            counts[arc.place] = arc.multiplicity if earlier is None else earlier + arc.multiplicity
+            if arc.place in counts:
+                counts[arc.place] = fold(counts[arc.place] + arc.multiplicity)
+            else:
+                counts[arc.place] = arc.multiplicity
         elif arc.kind is FLUSH:
             arcs.flushed.append(arc.place)
         elif arc.kind is ArcKind.TEST:

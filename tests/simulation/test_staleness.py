@@ -237,6 +237,19 @@ def test_an_update_can_send_the_next_gradient():
     assert result["staleness"] == 1
 
 
+def test_parallel_arcs_add_up():
+    text = PAIRS.replace("2*computed ->", "computed, computed ->")
+    assert_covers(simulate(text + ROLES).measures["staleness"], 1)
+
+
+def test_each_recurrent_class_is_followed():
+    """One initial choice decides between two workers and three."""
+    text = GEOMETRIC.replace("idle = n", "idle = 2, choice = 1")
+    text += "immediate two : choice -> priority 2  immediate three : choice -> idle  priority 2"
+    result = simulate(text + " measure mean = E(staleness)")
+    assert_covers(result.measures["mean"], (2 * 1 + 3 * 2) / (2 + 3))
+
+
 def test_version_numbers_may_grow_for_ever():
     text = """import "ringmaster.spn"
     measure mean = E(staleness)

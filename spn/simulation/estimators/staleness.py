@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property, partial
@@ -32,7 +33,7 @@ from spn.core.measure import (
 )
 from spn.core.net.model import Net
 from spn.core.result import Result
-from spn.simulation.control import Control
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.averages import AverageEstimation
@@ -88,7 +89,8 @@ def sample_staleness(net: Net, atom: Staleness, seed: int, control: Control) -> 
     simulator = Simulator(net, [GradientRate()], seed, control)
     engine = simulator.trajectory(STREAMS)  # The runs of the estimate have lower numbers.
     assert isinstance(engine, CompiledTrajectory) and engine.observer
-    simulator.run(engine, PILOT_FIRINGS + PILOT_ROUNDS * len(net.transitions), np.inf)
+    with suppress(SimulationStoppedError):  # The estimate will report the limit.
+        simulator.run(engine, PILOT_FIRINGS + PILOT_ROUNDS * len(net.transitions), np.inf)
     counts = engine.observer.get_counts().astype(int)
     values = [evaluate_measure(atom.value, partial(_get_constant, k)) for k in range(len(counts))]
     sample: Floats = np.repeat(values, counts)
