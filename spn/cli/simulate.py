@@ -45,7 +45,7 @@ class Simulate(AnalysisCommand):
     replications: Annotated[int | None, option("Number of independent runs.", "N", min=2)] = None
     checkpoint: Checkpoint = None
     histogram: Annotated[
-        str | None, option("Distribution of an expression, such as '#queue'.", "EXPR")
+        str | None, option("Distribution of an expression, such as '#queue' or staleness.", "EXPR")
     ] = None
     trajectory: Annotated[
         str | None,

@@ -115,11 +115,12 @@ class Point:
         for name in self.measures or ():
             if name not in declared:
                 message = f"{model.name} has no measure {name}"
-                help = (
-                    explain_missing_staleness(model.net)
-                    if name == STALENESS
-                    else suggest(name, declared)
-                )
+                if name == STALENESS:
+                    help = explain_missing_staleness(model.net)
+                elif STALENESS in declared:
+                    help = suggest(name, [*declared, *STALENESS_COLUMNS])
+                else:
+                    help = suggest(name, declared)
                 raise make_error(ModelError, "E0201", message, help=help)
         return replace(model, measures=tuple(declared[n] for n in self.measures or declared))
 

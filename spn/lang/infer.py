@@ -565,9 +565,12 @@ class Inference:
         (argument,) = node.arguments
         if name in ("P", "E"):
             return self._average(node, argument)
-        if name == "applied" and not argument.given:
-            return as_number(self.infer(argument.value, where))
-        return self._of_node(node, argument)
+        if name != "applied":
+            return self._of_node(node, argument)
+        if argument.given:
+            self.report.error("E0207", f"applied(…) takes a rate: {USAGE[name]}", argument.span)
+            return None
+        return as_number(self.infer(argument.value, where))
 
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         if is_discarded_share(node):

@@ -26,7 +26,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import STALENESS, Discarded, Throughput, map_atoms
 from spn.core.model import Model
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Memory, Net, Roles, Timed, Transition
-from spn.structural.gradients import Gradients, get_array, get_worker
+from spn.structural.gradients import Gradients, find_reachable, get_array, get_worker
 
 # A place, and whether the stamps in it are finished.
 Stage = tuple[str, bool]
@@ -449,10 +449,4 @@ def _search(start: Iterable[object], links: Iterable[tuple[object, object]]) -> 
     successors = defaultdict(list)
     for source, target in links:
         successors[source].append(target)
-    found = set(start)
-    pending = list(found)
-    while pending:
-        new = set(successors[pending.pop()]) - found
-        found |= new
-        pending += new
-    return found
+    return find_reachable(list(start), successors.__getitem__)

@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import cached_property
+from typing import TypeVar
 
 from spn.core import budget
 from spn.core.expr.evaluate import fold
@@ -39,6 +40,7 @@ from spn.core.net.model import (
 FRESH = "each update takes the only gradient of its workers"
 MAX_TERMS = 2000  # in the mean, in which each update transition counts all gradients
 TRACING_WORK = 25  # per transition
+T = TypeVar("T")
 _INDEX = re.compile(r"\[.*?\]")
 Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by transition and place, or the reverse
 
@@ -86,11 +88,11 @@ class Gradients:
         receivers = {t for t, _ in arcs}.difference(roles.fault)
         # A transition that flushes late gradients may also pass on those that came in time.
         self._ends = self._reads | self._updates | {t for t, n in arcs if not find_places(n)}
-        self._feeders = _search(self._updates, self._list_predecessors, self._ends)
+        self._feeders = find_reachable(self._updates, self._list_predecessors, self._ends)
         self.takers = receivers & self._feeders
         self._check_updates()
         if others := receivers - self.takers:
-            related = _search(self._updates, self._list_influences, self._reads)
+            related = find_reachable(self._updates, self._list_influences, self._reads)
             if unclear := others & related:
                 raise UnsupportedError(f"{min(unclear)} may either apply or discard its gradient")
         for route in self.routes:
@@ -269,7 +271,7 @@ class Gradients:
         for t in self.net.roles.update:
             arrays[get_array(t)].append(t)
         for array, updates in arrays.items():
-            earlier = _search(updates, self._list_predecessors, self._ends) & self._updates
+            earlier = find_reachable(updates, self._list_predecessors, self._ends) & self._updates
             if others := earlier.difference(updates):
                 raise UnsupportedError(
                     f"the update {min(others)} feeds the update {array}; say with `role update` "
@@ -301,7 +303,7 @@ class Gradients:
             places = needed.intersection(self._outputs[t])
             return [u for place in places for u in self._consumers[place] if u in relays]
 
-        carriers = _search(self.takers - self._updates, follow, self._ends) - self._updates
+        carriers = find_reachable(self.takers - self._updates, follow, self._ends) - self._updates
         return sorted({p for t in carriers for p in self._outputs[t]} & needed)
 
     @cached_property
@@ -389,7 +391,7 @@ class Gradients:
             places = (*self._inputs[u], *self._tested[u])
             return [*(x for p in places for x in self._producers[p]), *self._list_switches(u)]
 
-        return _search([t], list_causes, {*self._timed, *self._updates}) & self._timed.keys()
+        return find_reachable([t], list_causes, {*self._timed, *self._updates}) & self._timed.keys()
 
     def count_left_waiting(self, update: str) -> Node:
         """Return the number of tokens that an update leaves in `waiting_places`."""
@@ -567,10 +569,10 @@ class Gradients:
         return True
 
 
-def _search(
-    start: Collection[str], follow: Callable[[str], Iterable[str]], ends: Collection[str]
-) -> set[str]:
-    """Return the transitions that `follow` leads to, without going beyond those in `ends`."""
+def find_reachable(
+    start: Collection[T], follow: Callable[[T], Iterable[T]], ends: Collection[T] = ()
+) -> set[T]:
+    """Return the nodes that `follow` leads to, without going beyond those in `ends`."""
     found = set(start)
     pending = list(start)
     while pending:

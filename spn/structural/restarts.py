@@ -25,6 +25,7 @@ from spn.core.net.model import (
     Transition,
 )
 from spn.core.net.token_clocks import is_ageing
+from spn.structural.token_identity import find_arc_places
 
 
 class Cascades:
@@ -35,24 +36,24 @@ class Cascades:
         self._marked = {p.name for p in places if as_node(p.initial) != ZERO}
         self.consumers = defaultdict[str, list[Transition]](list)
         for t in transitions:
-            for place in _list_places(t, INPUT, FLUSH):
+            for place in find_arc_places(t, INPUT, FLUSH):
                 self.consumers[place].append(t)
 
     def follow(self, first: Transition) -> list[Transition]:
         """Return a transition, followed by the immediate ones that fire because of it."""
-        emptied = _list_places(first, INPUT, FLUSH)
+        emptied = find_arc_places(first, INPUT, FLUSH)
         filled: set[str] = set()
         cascade = {first.name: first}
         pending = [first]
         while pending:
-            outputs = _list_places(pending.pop(), OUTPUT)
+            outputs = find_arc_places(pending.pop(), OUTPUT)
             filled |= outputs
             for t in (t for place in sorted(outputs) for t in self.consumers[place]):
                 if t.name in cascade or not isinstance(t, Immediate):
                     continue
-                missing = _list_places(t, INPUT, ArcKind.TEST) - filled
+                missing = find_arc_places(t, INPUT, ArcKind.TEST) - filled
                 has_tokens = missing <= self._marked and missing.isdisjoint(emptied)
-                if has_tokens and filled.isdisjoint(_list_places(t, ArcKind.INHIBITOR)):
+                if has_tokens and filled.isdisjoint(find_arc_places(t, ArcKind.INHIBITOR)):
                     cascade[t.name] = t
                     pending.append(t)
         return list(cascade.values())
@@ -60,7 +61,7 @@ class Cascades:
     def list_timed_consumers(self, place: str) -> list[Timed]:
         """List the timed transitions whose clocks run while a place has tokens."""
         timed = (t for t in self.consumers[place] if isinstance(t, Timed))
-        return [t for t in timed if place in _list_places(t, INPUT)]
+        return [t for t in timed if place in find_arc_places(t, INPUT)]
 
 
 def reset_restarted_clocks(
@@ -76,7 +77,7 @@ def reset_restarted_clocks(
     for t in transitions:
         clocks: list[str] = []
         if t.name in restored:
-            refilled = {p for u in cascades.follow(t) for p in _list_places(u, OUTPUT)}
+            refilled = {p for u in cascades.follow(t) for p in find_arc_places(u, OUTPUT)}
             for place in sorted(refilled & restored[t.name]):
                 clocks += (u.name for u in cascades.list_timed_consumers(place) if u is not t)
         result.append(
@@ -92,7 +93,7 @@ def check_restarted_steps(net: Net) -> Iterator[Diagnostic]:
         return
     cascades = Cascades(net.places, net.transitions)
     for read in (t for t in net.transitions if t.name in reads and isinstance(t, Immediate)):
-        for place in sorted(_list_places(read, OUTPUT)):
+        for place in sorted(find_arc_places(read, OUTPUT)):
             for timer in filter(is_ageing, cascades.list_timed_consumers(place)):
                 rivals = (t for t in cascades.consumers[place] if t is not timer and t is not read)
                 for rival in rivals:
@@ -116,7 +117,3 @@ def _create_warning(read: Transition, place: str, rival: Transition, timer: Time
         help=f"to start a new clock, {advice}",
         severity=Severity.WARNING,
     )
-
-
-def _list_places(t: Transition, *kinds: ArcKind) -> set[str]:
-    return {arc.place for arc in t.arcs if arc.kind in kinds}

@@ -47,10 +47,10 @@ def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:
         place = clocked.place.name
         for t, admit in product(clocked.per_token, immediate_transitions(net)):
             inherited = [u.name for u in clocked.ageing if u is not t and u.name not in t.resets]
-            released = _list_places(t, OUTPUT)
-            needed = _list_places(admit, INPUT)
+            released = find_arc_places(t, OUTPUT)
+            needed = find_arc_places(admit, INPUT)
             takes_next_job = needed & released and needed - released
-            if inherited and takes_next_job and place in _list_places(admit, OUTPUT):
+            if inherited and takes_next_job and place in find_arc_places(admit, OUTPUT):
                 yield Diagnostic(
                     code="W0310",
                     message=f"{admit.name} can refill {place} in the instant in which {t.name} "
@@ -62,8 +62,9 @@ def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:
                 break
 
 
-def _list_places(t: Transition, kind: ArcKind) -> set[str]:
-    return {arc.place for arc in t.arcs if arc.kind is kind}
+def find_arc_places(t: Transition, *kinds: ArcKind) -> set[str]:
+    """Return the places that a transition reaches by arcs of some kinds."""
+    return {arc.place for arc in t.arcs if arc.kind in kinds}
 
 
 def _may_leave_tokens(net: Net, t: Transition, place: str) -> bool:
