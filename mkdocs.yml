@@ -65,6 +65,7 @@ nav:
       - tutorials/new-mechanism.md
       - tutorials/staleness-limit.md
   - How-to guides:
+      - how-to/watch.md
       - how-to/solve.md
       - how-to/compare.md
       - how-to/prove.md

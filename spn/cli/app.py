@@ -31,6 +31,7 @@ COMMANDS = {
     "fit": ("spn.cli.fit:FitDurations", "Fit a distribution to measured durations."),
     "calibrate": ("spn.cli.calibrate:Calibrate", "Derive model parameters from traces."),
     "draw": ("spn.cli.draw:Draw", "Draw a net."),
+    "watch": ("spn.cli.watch:Watch", "Show models in a browser, updated at every save."),
     "play": ("spn.cli.play:Play", "Play the token game in a browser."),
     "export": ("spn.cli.export:Export", "Convert a model to another format."),
     "format": ("spn.cli.format:FormatFiles", "Format model files."),

@@ -57,6 +57,9 @@ def _parse_method(text: str) -> str:
 
 ModelFile = Annotated[str, Argument(metavar="FILE", help="Model file, or - for standard input.")]
 ModelFiles = Annotated[list[str], Argument(metavar="FILE...", help="Model files or folders.")]
+Assignments = Annotated[
+    list[str] | None, option("Set a parameter. Repeatable.", "NAME=VALUE", "-p", "--parameter")
+]
 Json = Annotated[bool, flag("--json", "Print JSON.")]
 Verbose = Annotated[bool, option("Print more detail.", None, "-v", "--verbose")]
 Seed = Annotated[int | None, option("Random seed.", "N", min=0)]
@@ -167,9 +170,7 @@ class TraceCommand(Command):
 class ModelCommand(Command):
     """A command that loads models."""
 
-    parameter: Annotated[
-        list[str] | None, option("Set a parameter. Repeatable.", "NAME=VALUE", "-p", "--parameter")
-    ] = None
+    parameter: Assignments = None
     params: Annotated[
         str | None, option("File of param statements; -p overrides them.", "FILE")
     ] = None

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import sys
-import webbrowser
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from threading import Thread
 from typing import Annotated
 
 from spn.cli.codes import Code
-from spn.cli.command import Lossy, ModelCommand, ModelFile, Seed, flag, option
-from spn.cli.terminal import echo, print_note
+from spn.cli.command import Lossy, ModelCommand, ModelFile, Seed, option
+from spn.cli.serving import PageCommand
+from spn.cli.terminal import echo
 from spn.core.files import write
 from spn.simulation.history_reader import read_path
 from spn.simulation.streams import fresh_seed
@@ -20,12 +17,11 @@ from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Games
 from spn.viz.tokengame.page import describe_game, page
 from spn.viz.tokengame.recordings import MAX_FIRINGS, Recording, counterexample, trajectory
-from spn.viz.tokengame.server import GameServer
 from spn.viz.tokengame.standalone import standalone
 
 
 @dataclass(kw_only=True)
-class Play(ModelCommand):
+class Play(ModelCommand, PageCommand):
     """Play the token game: fire transitions and watch tokens, clocks and estimates.
 
     Examples:
@@ -41,10 +37,6 @@ class Play(ModelCommand):
     property: Annotated[str | None, option("Replay the counterexample to a property.", "NAME")] = (
         None
     )
-    port: Annotated[
-        int | None, option("Port of the server (default: any free one).", "N", min=1, max=65535)
-    ] = None
-    no_browser: Annotated[bool, flag("--no-browser", "Only print the address.")] = False
     output: Annotated[
         str | None, option("Write a standalone page with a recorded run.", "FILE", "-o", "--output")
     ] = None
@@ -69,17 +61,7 @@ class Play(ModelCommand):
             echo(f"wrote {self.output}")
             return Code.OK
         html = page({**describe_game(view, seed=seed, recording=recording), "live": True})
-        with (
-            GameServer(Games(view.model), html, self.port or 0) as server,
-            suppress(KeyboardInterrupt),
-        ):
-            echo(f"serving {view.model.name} at {server.address}")
-            sys.stdout.flush()
-            print_note("press Ctrl-C to stop")
-            if not self.no_browser:  # Some browsers block until they are closed.
-                Thread(target=webbrowser.open, args=(server.address,), daemon=True).start()
-            server.serve_forever()
-        return Code.OK
+        return self.serve(view.model.name, html, {"play": Games(view.model).respond})
 
     def _recording(self, view: View) -> Recording | None:
         if self.property:

@@ -1,11 +1,29 @@
-"""Writing output files, with errors that name the file."""
+"""Writing output files, and noticing when an input file has changed."""
 
 from __future__ import annotations
 
 import os
+import stat
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error
+
+FileVersion = tuple[int, ...]
+
+
+def read_version(path: Path) -> FileVersion:
+    """Return a value that changes whenever a file, or any file in a folder, is saved or replaced.
+
+    The value is empty if there is no such file.
+    """
+    try:
+        status = path.stat()
+        if stat.S_ISDIR(status.st_mode):  # A trace can be a folder with a file for each rank.
+            files = sorted(file for file in path.rglob("*") if file.is_file())
+            return status.st_ino, hash(tuple(map(read_version, files)))
+    except (OSError, ValueError):
+        return ()
+    return status.st_dev, status.st_ino, status.st_mtime_ns, status.st_ctime_ns, status.st_size
 
 
 def writable(path: str | os.PathLike[str]) -> None:

@@ -8,6 +8,8 @@ import stat
 import sys
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from copy import copy
 from dataclasses import replace
 from fractions import Fraction
@@ -29,6 +31,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.core.expr.nodes import Exact
+from spn.core.files import FileVersion, read_version, write
 from spn.core.keywords import convert_mapping, strict_keywords
 from spn.core.measure import Measure
 from spn.core.model import (
@@ -327,6 +330,14 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
     return names(resolve_includes(parse_text(_read(file)), Files(file.parent)))
 
 
+def read_declarations(path: Path) -> File | None:
+    """Return the statements of a file and its imports, or None for another tool's format."""
+    file, _ = split_net_name(path)
+    if format_of(_read_bytes(file), file.name):
+        return None
+    return resolve_includes(parse_text(_read(file)), Files(file.parent))
+
+
 def get_definition(model: Model) -> tuple[Source, Path, Mapping[str, Setting]]:
     """Return the text of a model, its data directory and its overrides, or raise ModelError."""
     variant = model.variant
@@ -608,8 +619,6 @@ def export(
     >>> len(spn.load("queue.pnml").net.places)
     2
     """
-    from spn.core.files import write
-
     model = load_if_path(model)
     exported = serialize_model(model, to, os.fspath(path), lossy=lossy)
     for file, text in exported.placed(Path(path)).items():
@@ -624,6 +633,30 @@ REPLACED = {
     "stale_sync": "ssp",
     "sync_server": "sync_ps sharing=tcp",
 }
+
+_tracked_files: ContextVar[dict[Path, FileVersion] | None] = ContextVar("files", default=None)
+
+
+@contextmanager
+def track_files() -> Iterator[dict[Path, FileVersion]]:
+    """Collect the files that models read in this block, each with its version before it was read.
+
+    Files that were looked for in vain are included, because creating one would change the model.
+    """
+    _read_bundled.cache_clear()  # In a checkout, the bundled models can be edited too.
+    versions: dict[Path, FileVersion] = {}
+    token = _tracked_files.set(versions)
+    try:
+        yield versions
+    finally:
+        _tracked_files.reset(token)
+
+
+def _track(*paths: Path) -> None:
+    versions = _tracked_files.get()
+    for path in paths:
+        if versions is not None and path not in versions:
+            versions[path] = read_version(path)
 
 
 def find(path: str | os.PathLike[str]) -> Path:
@@ -668,6 +701,7 @@ def _read_bundled(folder: Path, file: str) -> Source | None:
 def _read_bytes(path: Path) -> bytes:
     if path == STDIN:
         return _read_stdin(sys.stdin)
+    _track(path)
     try:
         status = path.stat()
         if stat.S_ISDIR(status.st_mode):
@@ -847,6 +881,7 @@ class Files(Resolver, Reader):
         if is_installed and (bundled := _read_bundled(beside, file)):
             self._folders[bundled.name] = Path(bundled.name).parent
             return bundled
+        _track(beside / file, Path(file))
         for path in (beside / file, find(file)):
             if path.is_file():
                 source = _read(_normalise(path))
@@ -871,6 +906,7 @@ class Files(Resolver, Reader):
         """
         folders = self._folders.get(file.span.source.name, self.base), self.base, Path()
         paths = [folder / file.value for folder in folders]
+        _track(*paths)
         return next(filter(Path.exists, paths), paths[0])
 
     def locate(self, file: Text) -> str:

@@ -389,11 +389,11 @@ def _indices(rank: int) -> str:
 def _no_instance(step: ast.Step, scope: Scope, within: str, report: Report) -> None:
     near = report.nearest(step.text, scope.instances)
     of = f" in component {quoted(within)}" if within else ""
-    help = (
-        f"did you mean {quoted(near)}?"
-        if near
-        else "the name before a dot must be declared by `use`"
-    )
+    if near:
+        help = f"did you mean {quoted(near)}?"
+    else:  # The measures of library/worker.spn, for one, need an instance from the importing file.
+        index = "[i in 1..n]" if step.indices else ""
+        help = f"declare it in your model, as in `use COMPONENT {quoted(step.text)}{index}(…)`"
     report.error("E0201", f"there is no instance {quoted(step.text)}{of}", step.span, help=help)
 
 

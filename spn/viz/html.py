@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from itertools import count, groupby
 from pathlib import Path
@@ -31,15 +31,23 @@ _FIGURE_SPACE: Final = "\u2007"  # as wide as a digit
 
 def page(document: Document) -> str:
     """Render a report as a self-contained page. The output is reproducible."""
-    script = (_HERE / "page.js").read_text(encoding="utf-8")
-    return render_template(
-        "report.html",
-        document=document,
-        figures=_Figures(),
-        style=(_HERE / "page.css").read_text(encoding="utf-8"),
-        script=script,
-        digest=base64.b64encode(hashlib.sha256(script.encode()).digest()).decode(),
-    )
+    return render_page("report.html", ["page"], document=document, figures=_Figures())
+
+
+def render_page(template: str, assets: Sequence[str], **context: object) -> str:
+    """Render a page that embeds the style sheet and the script of each name in `assets`."""
+
+    def read_all(suffix: str) -> str:
+        return "".join((_HERE / f"{name}.{suffix}").read_text(encoding="utf-8") for name in assets)
+
+    script = read_all("js")
+    digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    return render_template(template, style=read_all("css"), script=script, digest=digest, **context)
+
+
+def render_blocks(blocks: Iterable[Block], prefix: str) -> str:
+    """Render a part of a page. The `prefix` keeps the IDs of its figures apart from all others."""
+    return render_template("blocks.html", blocks=blocks, figures=_Figures(prefix))
 
 
 def render_template(name: str, **context: object) -> str:
@@ -69,8 +77,8 @@ def _environment() -> jinja2.Environment:
 class _Figures:
     """Renders figures as inline SVG, with identifiers that are unique within the page."""
 
-    def __init__(self) -> None:
-        self._numbers = count(1)
+    def __init__(self, prefix: str = "") -> None:
+        self._numbers = (f"{prefix}{number}" for number in count(1))
 
     def draw_chart(self, chart: Chart) -> str:
         svg = render_charts([chart], "svg").decode()

@@ -1,7 +1,7 @@
 // Tooltips and legend toggles for the charts, which matplotlib has already drawn.
 "use strict";
 
-for (const plot of document.querySelectorAll(".plot")) {
+function activatePlot(plot) {
   JSON.parse(plot.dataset.series).forEach(({ name, tips }, i) => {
     plot.querySelectorAll(`.targets-${i} use`).forEach((target, k) => {
       const title = document.createElementNS(target.namespaceURI, "title");
@@ -23,6 +23,8 @@ for (const plot of document.querySelectorAll(".plot")) {
     entry.onkeydown = (event) => event.key === "Enter" && entry.onclick();
   });
 }
+
+document.querySelectorAll(".chart .plot").forEach(activatePlot);
 
 for (const figure of document.querySelectorAll("figure.net")) {
   if (figure.querySelector("svg").width.baseVal.value <= 1.5 * figure.clientWidth) continue;

@@ -133,11 +133,11 @@ def model_blocks(
         yield _parameter_table(model, set(varied))
     definitions = (
         *(
-            (m.name, m.span.text.partition("=")[2].strip(), _comment(m.doc, m.span))
+            (m.name, m.span.text.partition("=")[2].strip(), find_comment(m.doc, m.span))
             for m in model.measures
             if m.span
         ),
-        *((p.name, p.text, _comment(p.doc, p.span)) for p in model.properties),
+        *((p.name, p.text, find_comment(p.doc, p.span)) for p in model.properties),
     )
     if definitions:
         yield Table(tuple(map(Column, ("name", "definition", "description"))), definitions)
@@ -160,7 +160,7 @@ def _parameter_table(model: Model, varied: set[str]) -> Table:
         else:
             value = p.word or quantity(p.value, NUMBER if model.unitless else p.dimension)
             origin = "override" if p.given else "default"
-        rows.append((p.name, value, origin, _comment(p.doc, p.span)))
+        rows.append((p.name, value, origin, find_comment(p.doc, p.span)))
     columns = (
         Column("parameter"),
         Column("value", Align.RIGHT),
@@ -170,7 +170,7 @@ def _parameter_table(model: Model, varied: set[str]) -> Table:
     return Table(columns, tuple(rows))
 
 
-def _comment(doc: str, span: Span | None) -> str:
+def find_comment(doc: str, span: Span | None) -> str:
     """Return the doc comment of a statement, or else its trailing comment."""
     if doc or span is None:
         return doc

@@ -40,6 +40,7 @@ PRINTED_BY = {
     "traces": "trace fit calibrate predict",
     "traces/readers/registry": "trace calibrate",
     "viz/diagram": "draw",
+    "viz/server": "play watch",
     "viz/tokengame": "play",
 }
 MODES = [
@@ -78,7 +79,7 @@ def files(spn):
 
 def test_the_interface_stays_small():
     """Version 0.3.0 added record, prove and plan, and plan needs the options of predict too."""
-    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 24
+    assert len(COMMANDS) <= 21 and max(len(options(name)) for name in COMMANDS) <= 24
 
 
 def messages(path):

@@ -110,7 +110,7 @@ def compare(
     )
 
 
-def _is_mechanism(model: Model) -> bool:
+def is_mechanism(model: Model) -> bool:
     """Return whether a model declares a step, or has the measures of one that should."""
     roles = (model.net.folded or model.net).roles
     return bool(roles.step) or {"steps", "step_time"} <= {m.name for m in model.measures}
@@ -127,7 +127,7 @@ def _conclude(
             names = {
                 name
                 for name, model in first_models(points).items()
-                if wanted or _is_mechanism(model)
+                if wanted or is_mechanism(model)
             }
             alternatives = [
                 Alternative(row.coordinates, point.load(), row.result)

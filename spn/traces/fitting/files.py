@@ -10,6 +10,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
+from spn.core.files import FileVersion, read_version
 from spn.core.immutable import immutable
 from spn.traces.files import open_sources
 from spn.traces.fitting.arrays import Flags
@@ -72,7 +73,7 @@ def fit_file(  # noqa: PLR0913 (one keyword for each option)
     request = _FitRequest(
         name, family, criterion, mark, seed, samples, method, zeros, censored, every
     )
-    return _fit_cached(file, _version(file), request, tuple(sorted(options.items())))
+    return _fit_cached(file, read_version(file), request, tuple(sorted(options.items())))
 
 
 @immutable()
@@ -89,18 +90,9 @@ class _FitRequest:
     every: bool
 
 
-def _version(path: Path) -> tuple[int, ...]:
-    """Return a cache key for the file; zeros if it is missing, which the reader reports."""
-    try:
-        status = path.stat()
-    except OSError:
-        return 0, 0
-    return status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size
-
-
 @lru_cache(maxsize=256)
 def _fit_cached(
-    path: Path, version: tuple[int, ...], request: _FitRequest, options: tuple[tuple[str, str], ...]
+    path: Path, version: FileVersion, request: _FitRequest, options: tuple[tuple[str, str], ...]
 ) -> Fit:
     trace = _read(path, version, options)
     values, label = durations(trace, request.name, request.mark)
@@ -145,5 +137,5 @@ def _read_censoring(
 
 
 @lru_cache(maxsize=4)
-def _read(path: Path, version: tuple[int, ...], options: tuple[tuple[str, str], ...]) -> Trace:
+def _read(path: Path, version: FileVersion, options: tuple[tuple[str, str], ...]) -> Trace:
     return read(path, **dict(options))

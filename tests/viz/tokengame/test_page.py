@@ -15,11 +15,11 @@ import pytest
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.io.loading import load
+from spn.viz.server import PageServer
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Game, Games
 from spn.viz.tokengame.page import describe_game, page
 from spn.viz.tokengame.recordings import Recording, counterexample
-from spn.viz.tokengame.server import GameServer
 from spn.viz.tokengame.standalone import standalone
 
 SECONDS = {"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
@@ -42,7 +42,7 @@ SHOWN = """(() => {
 def served(model: Model, seed: int, recording: Recording | None = None) -> Iterator[str]:
     """The address of a live game."""
     text = page({**describe_game(View(model), seed=seed, recording=recording), "live": True})
-    with GameServer(Games(model), text) as server:
+    with PageServer(text, {"play": Games(model).respond}) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         yield server.address
         server.shutdown()

@@ -16,23 +16,23 @@ import pytest
 
 from spn.core.errors import AnalysisError
 from spn.io.loading import load
+from spn.viz.server import PageServer
 from spn.viz.tokengame.games import Games
-from spn.viz.tokengame.server import GameServer
 from tests.cli.conftest import Run, spn
 
 __all__ = ["spn"]
 
 
 @pytest.fixture
-def server() -> Iterator[GameServer]:
-    with GameServer(Games(load("basics/ring.spn")), "the page") as game_server:
+def server() -> Iterator[PageServer]:
+    with PageServer("the page", {"play": Games(load("basics/ring.spn")).respond}) as game_server:
         Thread(target=game_server.serve_forever, daemon=True).start()
         yield game_server
         game_server.shutdown()
 
 
 def send_request(
-    server: GameServer, method: str, path: str, body: str | None = None, host: str | None = None
+    server: PageServer, method: str, path: str, body: str | None = None, host: str | None = None
 ) -> tuple[int, str]:
     connection = HTTPConnection("127.0.0.1", server.server_port, timeout=10)
     connection.request(method, path, body, {} if host is None else {"Host": host})
@@ -40,7 +40,7 @@ def send_request(
     return response.status, response.read().decode()
 
 
-def test_the_page_and_a_game(server: GameServer) -> None:
+def test_the_page_and_a_game(server: PageServer) -> None:
     base = f"/{server.secret}/"
     assert send_request(server, "GET", base) == (200, "the page")
     status, text = send_request(server, "POST", f"{base}play", json.dumps({"begin": 1}))
@@ -49,7 +49,7 @@ def test_the_page_and_a_game(server: GameServer) -> None:
     assert status == 200 and "error" in json.loads(text)
 
 
-def test_foreign_requests_are_rejected(server: GameServer) -> None:
+def test_foreign_requests_are_rejected(server: PageServer) -> None:
     base = f"/{server.secret}/"
     assert send_request(server, "GET", "/")[0] == 404
     assert send_request(server, "GET", "/x/")[0] == 404
@@ -59,9 +59,9 @@ def test_foreign_requests_are_rejected(server: GameServer) -> None:
     assert send_request(server, "POST", f"{base}play", "")[0] == 400
 
 
-def test_occupied_port_is_reported(server: GameServer) -> None:
+def test_occupied_port_is_reported(server: PageServer) -> None:
     with pytest.raises(AnalysisError, match=f"port {server.server_port}") as error:
-        GameServer(server.games, "", server.server_port)
+        PageServer("", {}, server.server_port)
     assert error.value.diagnostics[0].code == "E0933"
 
 

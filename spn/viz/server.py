@@ -1,27 +1,36 @@
-"""Loopback HTTP server for live games. A secret URL keeps other web pages out."""
+"""The local HTTP server behind ``spn play`` and ``spn watch``.
+
+It listens only on the loopback address. Other web pages and other users of the machine can reach
+that address too, so every request must contain a secret path.
+"""
 
 from __future__ import annotations
 
 import json
 import secrets
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
-from spn.viz.tokengame.games import Games
 
 HOST = "127.0.0.1"
 MAX_REQUEST = 10_000_000  # bytes
 
+# Answers a JSON object that the page has posted. It runs in the thread of that request.
+Action = Callable[[dict[str, Any]], object]
 
-class GameServer(ThreadingHTTPServer):
-    """Serves the game at ``address`` once ``serve_forever`` is called."""
+
+class PageServer(ThreadingHTTPServer):
+    """Serves one page at ``address``, and each of its actions at ``address + name``."""
 
     daemon_threads = True
 
-    def __init__(self, games: Games, page: str, port: int = 0) -> None:
+    def __init__(self, page: str, actions: Mapping[str, Action], port: int = 0) -> None:
         """Bind to ``port`` (0 for any free port), or raise AnalysisError (E0933)."""
-        self.games = games
+        self.actions = actions
         self.page = page.encode()
         self.secret = secrets.token_urlsafe(16)
         try:
@@ -35,13 +44,19 @@ class GameServer(ThreadingHTTPServer):
 
     @property
     def address(self) -> str:
-        """The URL of the game, including its secret path."""
+        """The URL of the page, including its secret path."""
         return f"http://{HOST}:{self.server_port}/{self.secret}/"
 
 
 class _Handler(BaseHTTPRequestHandler):
-    server: GameServer
+    server: PageServer
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True  # It would hold back each short answer for 40 ms.
+
+    def handle(self) -> None:
+        """Answer requests until the connection ends, as it does when a tab is closed."""
+        with suppress(ConnectionError):
+            super().handle()
 
     def do_GET(self) -> None:
         """Serve the page."""
@@ -49,18 +64,20 @@ class _Handler(BaseHTTPRequestHandler):
             self._respond(HTTPStatus.OK, "text/html; charset=utf-8", self.server.page)
 
     def do_POST(self) -> None:
-        """Handle a game request."""
-        if not self._check_address("play"):
+        """Handle an action of the page."""
+        name = self.path.rpartition("/")[2]
+        if not self._check_address(name):
             return
         length = int(self.headers.get("Content-Length") or 0)
-        if not 0 < length <= MAX_REQUEST:
+        if name not in self.server.actions or not 0 < length <= MAX_REQUEST:
+            self.close_connection = True
             self._respond(HTTPStatus.BAD_REQUEST)
             return
         try:
             request = json.loads(self.rfile.read(length))
         except ValueError:
             request = None
-        response = self.server.games.respond(request if isinstance(request, dict) else {})
+        response = self.server.actions[name](request if isinstance(request, dict) else {})
         self._respond(
             HTTPStatus.OK, "application/json", json.dumps(response, separators=(",", ":")).encode()
         )

@@ -1,0 +1,87 @@
+"""The ``spn watch`` command, a page that follows model files while the user edits them.
+
+The page consists of *panels*, such as the diagram or the measures of one model. Read the modules
+in this order:
+
+- ``tasks`` defines a task, which holds everything that one panel is computed from;
+- ``panels`` and ``controls`` compute the contents;
+- ``session`` decides which tasks are due, and which results are still current;
+- ``workers`` runs tasks in processes that can be stopped at any moment.
+
+The page itself is ``templates/watch.html``, ``watch.js`` and ``watch.css`` in :mod:`spn.viz`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+from typer import Argument
+
+from spn.cli.command import Assignments, option
+from spn.cli.inputs import model_file, parse_assignments
+from spn.cli.serving import PageCommand
+from spn.core.errors import DataError, ModelError, SpnError, make_error, suggest
+from spn.core.formatting import join_names
+from spn.io.loading import overridable_names, split_net_name
+
+
+@dataclass(kw_only=True)
+class Watch(PageCommand):
+    """Show models in a browser, and update the page whenever a file is saved.
+
+    The page shows errors, the diagram, the measures and the properties. It also follows imported
+    files and fitted traces. Its controls change parameters without writing to any file.
+
+    Examples:
+      spn watch net.spn
+      spn watch sgd/ssp.spn sgd/async_ps.spn -p workers=8
+      spn watch net.spn --no-browser --port 8000
+    """
+
+    files: Annotated[list[str], Argument(metavar="FILE...", help="Model files.")]
+    parameter: Assignments = None
+    seed: Annotated[int, option("Random seed.", "N", min=0)] = 1
+
+    def run(self) -> int:
+        from spn.cli.watch.workers import start_fork_server
+
+        paths = {argument: _find_file(argument) for argument in self.files}
+        settings = parse_assignments(self.parameter)
+        _check_names(settings, list(paths.values()))
+        start_fork_server()  # It warms up while this process imports the rest.
+
+        from spn.cli.watch.session import Session
+        from spn.viz.html import render_page
+
+        with Session(paths, settings, self.seed) as session:
+            page = render_page("watch.html", ["page", "watch"], files=list(paths))
+            actions = {
+                "state": session.wait_for_state,
+                "change": session.change_view,
+                "download": session.render_figure,
+            }
+            return self.serve(join_names(paths), page, actions)
+
+
+def _find_file(argument: str) -> Path:
+    path = model_file(argument)
+    if argument == "-" or not split_net_name(path)[0].is_file():
+        message = f"cannot watch {argument}, because it is not a regular file"
+        raise make_error(DataError, "E0902", message, help="save the model in a file first")
+    return path
+
+
+def _check_names(settings: dict[str, str], paths: list[Path]) -> None:
+    """Reject a value of -p that none of the files declares."""
+    if not settings:
+        return
+    try:
+        declared = [name for path in paths for name in overridable_names(path)]
+    except SpnError:
+        return  # The page will show this error, and list the unused values once it is repaired.
+    for name in settings:
+        if name not in declared:
+            message = f"there is no parameter or distribution {name}"
+            raise make_error(ModelError, "E0212", message, help=suggest(name, declared))

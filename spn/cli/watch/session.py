@@ -1,0 +1,368 @@
+"""The state of the live page.
+
+From the saved files and the user's choices follows a *plan*: the list of tasks whose results the
+page should show, the most urgent first. Every change replaces the plan. Each worker computes the
+first of its tasks that has no result, and gives up as soon as another task comes first. A panel
+whose task has no result keeps its earlier content, marked as out of date.
+"""
+
+from __future__ import annotations
+
+import base64
+import threading
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Self
+
+import watchfiles
+
+from spn.cli.watch import panels
+from spn.cli.watch.controls import Control
+from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Revision, Summary, Task
+from spn.cli.watch.workers import Worker
+from spn.core.errors import SpnError
+from spn.core.files import FileVersion, read_version
+from spn.core.result import Estimate
+from spn.io.loading import split_net_name
+from spn.viz.chart import Chart
+from spn.viz.diagram.draw import choose_format
+from spn.viz.render_chart import render_charts
+
+# Editors save in several steps, such as truncating and writing, which should count as one save.
+QUIET_MILLISECONDS = 30
+# Network file systems send no events, so the files are also examined at this interval.
+POLL_MILLISECONDS = 300
+HEARTBEAT_SECONDS = 5  # A page that hears nothing for much longer knows that it is cut off.
+
+
+@dataclass
+class _WatchedModel:
+    """A file on the command line, with what is known about it and how the user wants it drawn."""
+
+    index: int
+    revision: Revision
+    files: dict[Path, FileVersion] = field(default_factory=dict)
+    summary: Summary = field(default_factory=Summary)
+    estimates: Mapping[str, Estimate] = field(default_factory=dict)
+    diagram: DiagramOptions = field(default_factory=DiagramOptions)
+
+    def __post_init__(self) -> None:
+        self._file, _ = split_net_name(self.revision.path)
+        self.reset_files()
+
+    def reset_files(self) -> None:
+        """Watch only the model file, until a task tells which other files the new text reads."""
+        self.files = {self._file: read_version(self._file)}
+
+    @property
+    def check(self) -> Task:
+        """The task that must succeed before any other uses this revision."""
+        return Task(f"check-{self.index}", panels.check_model, (self.revision,), is_quick=True)
+
+    def revise(self, **changes: Any) -> None:
+        self.revision = replace(self.revision, previous=self.estimates, **changes)
+
+    def learn_from(self, panel: Panel) -> None:
+        """Keep what later tasks need from the result of a task for this model."""
+        self.estimates = panel.estimates or self.estimates
+        if panel.summary is None:
+            return
+        if panel.error:  # The page keeps its panels and typed controls until the repair.
+            typed = {control.name: control for control in self.summary.controls}
+            controls = tuple(typed.get(x.name, x) for x in panel.summary.controls)
+            self.summary = replace(self.summary, controls=controls)
+        else:
+            self.summary = panel.summary
+            existing = tuple(x for x in self.diagram.opened if x in self.summary.instances)
+            self.diagram = replace(self.diagram, opened=existing)
+
+
+class Session:
+    """Keeps the panels up to date while its ``with`` block runs. All browser tabs share it."""
+
+    def __init__(self, paths: Mapping[str, Path], settings: Mapping[str, str], seed: int) -> None:
+        self._settings = dict(settings)
+        self._models = []
+        for index, (argument, path) in enumerate(paths.items()):
+            revision = Revision(
+                argument=argument, path=path, seed=seed, settings=(*settings.items(),)
+            )
+            self._models.append(_WatchedModel(index, revision))
+        self._plot = PlotOptions()
+        self._plan: list[Task] = []
+        self._results: dict[Task, Panel] = {}  # only of tasks in the plan
+        self._shown: dict[str, tuple[int, Panel]] = {}  # by slot, with the version that changed it
+        self._version = 0  # counts the changes of everything above
+        self._changed = threading.Condition()  # Its lock guards everything above.
+        self._render_lock = threading.Lock()  # matplotlib has global state.
+        self._closed = threading.Event()
+        jobs = (
+            partial(self._work, is_quick=True),
+            partial(self._work, is_quick=False),
+            self._watch,
+        )
+        self._threads = [threading.Thread(target=job, daemon=True) for job in jobs]
+
+    def __enter__(self) -> Self:
+        with self._changed:
+            self._update()
+        for thread in self._threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._changed:
+            self._closed.set()
+            self._changed.notify_all()
+        for thread in self._threads:
+            thread.join()
+
+    # --- planning
+
+    def _update(self) -> None:
+        """Renew the plan after any change, and wake the workers and the waiting pages."""
+        self._version += 1
+        self._plan = [*self._plan_quick_tasks(), *self._plan_analyses()]
+        self._results = {task: self._results[task] for task in self._plan if task in self._results}
+        # If a slot has two tasks, the later one refines the earlier one.
+        newest = {task.slot: panel for task, panel in self._results.items() if panel.html}
+        for slot, panel in newest.items():
+            if slot not in self._shown or self._shown[slot][1] is not panel:
+                self._shown[slot] = self._version, panel
+        self._changed.notify_all()
+
+    def _plan_quick_tasks(self) -> Iterator[Task]:
+        for model in self._models:
+            yield model.check
+        for model in self._models:
+            plain = replace(model.diagram, results=False)
+            slot = f"diagram-{model.index}"
+            yield Task(slot, panels.draw_diagram, (model.revision,), plain, is_quick=True)
+        mechanisms = [model for model in self._models if model.summary.is_mechanism]
+        for model in mechanisms:
+            others = [x.revision for x in mechanisms if x is not model and not self._has_error(x)]
+            revisions = model.revision, *others
+            yield Task(f"gantt-{model.index}", panels.draw_gantt_chart, revisions, is_quick=True)
+
+    def _plan_analyses(self) -> Iterator[Task]:
+        for model in self._models:
+            if model.summary.measures:
+                yield Task(f"measures-{model.index}", panels.compute_measures, (model.revision,))
+        for model in self._models:
+            if model.diagram.results:
+                slot = f"diagram-{model.index}"
+                yield Task(slot, panels.draw_diagram, (model.revision,), model.diagram)
+        measure = self._plot.measure if self._plot.measure in self._list_measures() else ""
+        if plotted := self._list_plotted():
+            yield Task("plot", panels.plot_measure, plotted, replace(self._plot, measure=measure))
+        for model in self._models:
+            if model.summary.has_properties:
+                yield Task(f"properties-{model.index}", panels.check_properties, (model.revision,))
+        revisions = tuple(model.revision for model in self._models)
+        if len(revisions) > 1 and all(model.summary.measures for model in self._models):
+            yield Task("comparison", panels.compare_models, revisions, measure)
+        elif len(revisions) == 1 and self._models[0].summary.is_mechanism:
+            yield Task("guarantees", panels.prove_guarantees, revisions)
+
+    def _list_plotted(self) -> tuple[Revision, ...]:
+        """Return the models that have the plotted parameter, without a value for it."""
+        parameter = self._plot.parameter
+        settings = tuple(item for item in self._settings.items() if item[0] != parameter)
+        return tuple(
+            replace(model.revision, settings=settings)
+            for model in self._models
+            if any(control.name == parameter for control in model.summary.controls)
+        )
+
+    def _list_measures(self) -> list[str]:
+        """Return the measures that all models have."""
+        first, *others = (model.summary.measures for model in self._models)
+        return [name for name in first if all(name in measures for measures in others)]
+
+    def _list_models(self, task: Task) -> list[_WatchedModel]:
+        arguments = {revision.argument for revision in task.revisions}
+        return [model for model in self._models if model.revision.argument in arguments]
+
+    def _has_error(self, model: _WatchedModel) -> bool:
+        return model.check in self._results and bool(self._results[model.check].error)
+
+    def _is_finished(self, task: Task) -> bool:
+        return task in self._results and not self._results[task].progress
+
+    def _find_next_task(self, is_quick: bool) -> Task | None:
+        """Return the most urgent task that a worker can compute now."""
+        for task in self._plan:
+            if task.is_quick != is_quick or self._is_finished(task):
+                continue
+            awaited = [model for model in self._list_models(task) if model.check != task]
+            if all(self._is_finished(x.check) and not self._has_error(x) for x in awaited):
+                return task
+        return None
+
+    # --- computing
+
+    def _work(self, is_quick: bool) -> None:
+        worker = Worker()
+        while task := self._wait_for_task(is_quick):
+            for panel in worker.run(task, partial(self._is_most_urgent, task)):
+                self._accept(task, panel)
+        worker.stop()
+
+    def _wait_for_task(self, is_quick: bool) -> Task | None:
+        with self._changed:
+            while not self._closed.is_set():
+                if task := self._find_next_task(is_quick):
+                    return task
+                self._changed.wait()
+        return None
+
+    def _is_most_urgent(self, task: Task) -> bool:
+        with self._changed:
+            return not self._closed.is_set() and task == self._find_next_task(task.is_quick)
+
+    def _accept(self, task: Task, panel: Panel) -> None:
+        """Store a result, unless a file has changed since its task was planned."""
+        with self._changed:
+            if task not in self._plan:
+                return
+            models = self._list_models(task)
+            known = {path for model in models for path in model.files}
+            for model in models:
+                model.files |= {path: x for path, x in panel.files.items() if path not in known}
+            self._examine_files()  # The event of a save may still be on its way.
+            if task in self._plan:
+                self._results[task] = panel
+                models[0].learn_from(panel)
+                self._update()
+
+    # --- watching files
+
+    def _examine_files(self) -> None:
+        """Begin a new revision of each model that has read a file which has since changed."""
+        with self._changed:
+            for model in self._models:
+                if any(read_version(path) != version for path, version in model.files.items()):
+                    model.reset_files()
+                    model.revise(saves=model.revision.saves + 1)
+                    self._update()
+
+    def _list_folders(self) -> set[Path]:
+        """Return the folders to watch. A watch on a file would end when an editor replaces it."""
+        with self._changed:
+            folders = {path.parent for model in self._models for path in model.files}
+        return {folder.absolute() for folder in folders if folder.is_dir()}
+
+    def _watch(self) -> None:
+        while not self._closed.is_set():
+            try:
+                folders = self._list_folders()
+                for _ in watchfiles.watch(
+                    *folders,
+                    watch_filter=None,
+                    recursive=False,
+                    step=QUIET_MILLISECONDS,
+                    debounce=POLL_MILLISECONDS,
+                    rust_timeout=POLL_MILLISECONDS,
+                    yield_on_timeout=True,
+                    stop_event=self._closed,
+                ):
+                    self._examine_files()
+                    if self._list_folders() - folders:
+                        break
+            except (OSError, RuntimeError):  # A folder is gone, or the system has no watches left.
+                self._closed.wait(POLL_MILLISECONDS / 1000)
+                self._examine_files()
+
+    # --- the actions of the page
+
+    def wait_for_state(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Describe the page as soon as it differs from the ``version`` that the browser has."""
+        known_version = request.get("version", 0)
+        with self._changed:
+            self._changed.wait_for(lambda: self._version != known_version, HEARTBEAT_SECONDS)
+            last_tasks = {task.slot: task for task in self._plan}
+            return {
+                "version": self._version,
+                "panels": {
+                    slot: self._describe_panel(task, known_version)
+                    for slot, task in last_tasks.items()
+                },
+                "diagrams": [
+                    {"instances": model.summary.instances, **asdict(model.diagram)}
+                    for model in self._models
+                ],
+                "controls": [asdict(control) for control in self._merge_controls()],
+                "settings": list(self._settings.items()),
+                "measures": self._list_measures(),
+                "plot": asdict(self._plot),
+            }
+
+    def _describe_panel(self, task: Task, known_version: int) -> dict[str, Any]:
+        result = self._results.get(task, Panel())
+        changed_in, shown = self._shown.get(task.slot, (0, Panel()))
+        is_blocked = any(map(self._has_error, self._list_models(task)))
+        return {
+            "html": shown.html if changed_in > known_version else None,
+            "command": shown.command,
+            "isCurrent": any(shown is panel for panel in self._results.values()),
+            "isBusy": not (self._is_finished(task) or is_blocked),
+            "progress": result.progress,
+            "error": result.error,
+        }
+
+    def _merge_controls(self) -> list[Control]:
+        """Return one control for each name, since a value applies to all models that declare it."""
+        merged: dict[str, Control] = {}
+        for model in self._models:
+            for control in model.summary.controls:
+                first = merged.get(control.name, control)
+                if (first.value, first.suffix) != (control.value, control.suffix):
+                    first = replace(first, value="")
+                is_inherited = first.is_inherited and control.is_inherited
+                merged[control.name] = replace(first, is_inherited=is_inherited)
+        return list(merged.values())
+
+    def change_view(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Apply what the user has chosen: a parameter's value, a diagram's options, or the plot."""
+        with self._changed:
+            match request:
+                case {"name": str(name), "value": str(value)}:
+                    self._set_parameter(name, value.strip())
+                case {"model": int(index), "opened": opened, "values": values, "results": results}:
+                    self._models[index].diagram = DiagramOptions(tuple(opened), values, results)
+                case {"measure": str(measure), "parameter": str(parameter), "values": str(values)}:
+                    self._plot = PlotOptions(measure, parameter, values)
+                case _:
+                    return {"error": "the request is not understood"}
+            self._update()
+        return {}
+
+    def _set_parameter(self, name: str, value: str) -> None:
+        """Override a parameter. An empty value restores the one in the file."""
+        if value == self._settings.get(name, ""):
+            return
+        if value:
+            self._settings[name] = value
+        else:
+            del self._settings[name]
+        for model in self._models:
+            model.revise(settings=tuple(self._settings.items()))
+
+    def render_figure(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Return the figure of a ``slot`` as a Base64 file, in the light colours that suit paper."""
+        with self._changed:
+            _, panel = self._shown.get(request.get("slot", ""), (0, Panel()))
+        if panel.figure is None:
+            return {"error": "there is no figure to download"}
+        try:
+            form = choose_format("", request.get("format"), ("svg", "pdf"))
+            with self._render_lock:
+                if isinstance(panel.figure, Chart):
+                    content = render_charts([panel.figure], form)
+                else:
+                    content = replace(panel.figure, theme="light").render(form)
+        except SpnError as error:
+            return {"error": str(error)}
+        return {"content": base64.b64encode(content).decode()}

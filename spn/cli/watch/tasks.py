@@ -1,0 +1,122 @@
+"""The messages between the server of the live page and its worker processes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from spn.core.files import FileVersion
+from spn.core.immutable import immutable
+
+if TYPE_CHECKING:
+    from spn.cli.watch.controls import Control
+    from spn.core.result import Estimate
+    from spn.viz.chart import Chart
+    from spn.viz.diagram.draw import Drawing
+    from spn.viz.document import Block
+
+
+@immutable(kw_only=True)
+class Revision:
+    """A model as it is after a certain number of saves, with the values that the user has set.
+
+    Attributes
+    ----------
+    argument, path : str, Path
+        The file as it was named on the command line, and where it was found.
+    saves : int
+        How often the file, or a file that it reads, has changed.
+    settings : tuple of (str, str)
+        Parameter values as for ``-p``. They may include parameters of the other models.
+    previous : mapping of str to Estimate
+        The latest measures of an earlier revision, against which changes are shown.
+    """
+
+    argument: str
+    path: Path
+    seed: int
+    saves: int = 0
+    settings: tuple[tuple[str, str], ...] = ()
+    previous: Mapping[str, Estimate] = field(default_factory=dict, compare=False)
+
+
+@immutable(kw_only=True)
+class Summary:
+    """What the page can offer for a model: its controls, and which panels apply."""
+
+    controls: tuple[Control, ...] = ()
+    instances: tuple[str, ...] = ()
+    measures: tuple[str, ...] = ()
+    has_properties: bool = False
+    is_mechanism: bool = False
+
+
+@immutable(kw_only=True)
+class Panel:
+    """The result of a task.
+
+    Attributes
+    ----------
+    blocks, html : tuple of Block, str
+        The content. A worker converts the blocks to HTML before it sends the panel.
+    error : str
+        Why there is no content, formatted as in a terminal.
+    progress : str
+        What the task is still doing. It is empty in the final result.
+    command : str
+        The command that reproduces the content.
+    figure : Drawing, Chart or None
+        What the user can download.
+    summary, estimates
+        What later tasks need to know about the model and its measures.
+    files : mapping of Path to FileVersion
+        The files that the task has read.
+    """
+
+    blocks: tuple[Block, ...] = ()
+    html: str = ""
+    error: str = ""
+    progress: str = ""
+    command: str = ""
+    figure: Drawing | Chart | None = None
+    summary: Summary | None = None
+    estimates: Mapping[str, Estimate] = field(default_factory=dict)
+    files: Mapping[Path, FileVersion] = field(default_factory=dict)
+
+
+Report = Callable[[Panel], None]  # receives preliminary results
+
+
+@immutable()
+class Task:
+    """The call ``compute(task, report)``, which fills the page's element with the ID `slot`.
+
+    A task holds all inputs of its result. A result is therefore current exactly as long as the
+    session would create an equal task.
+    """
+
+    slot: str
+    compute: Callable[[Task, Report], Panel]
+    revisions: tuple[Revision, ...]
+    options: Any = None
+    is_quick: bool = False  # Quick tasks have their own process, so no solver holds them up.
+
+
+@immutable()
+class DiagramOptions:
+    """The options ``--open``, ``--values`` and ``--results`` of ``spn draw``."""
+
+    opened: tuple[str, ...] = ()
+    values: bool = False
+    results: bool = False
+
+
+@immutable()
+class PlotOptions:
+    """A measure, and the parameter over whose values it is plotted, written as for ``--over``."""
+
+    measure: str = ""
+    parameter: str = ""
+    values: str = ""
