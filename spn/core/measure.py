@@ -17,9 +17,11 @@ from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import (
     ONE,
     Atom,
+    Conditional,
     Exact,
     Node,
     Tokens,
+    as_node,
     places_of,
     rebuild_expression,
     reject_numbers,
@@ -34,6 +36,10 @@ from spn.core.source import Span
 STALENESS = "staleness"
 DISCARDED = "discarded"  # as in P(discarded)
 STALENESS_P99 = "staleness_p99"  # the name of quantile(0.99, staleness) in tables
+INFINITE_TOTAL = (
+    "a total until a condition that may never hold is infinite by definition, so add the other "
+    "endings to the condition with `or`"
+)
 
 
 @reject_numbers
@@ -142,14 +148,34 @@ class Passage(Atom):
 
     The time is 0 if the condition holds initially. The default statistic is the mean, which is
     infinite if the condition may never hold. ``within`` selects P(time <= within), and ``quantile``
-    selects a quantile. With a ``reward``, the mean is that of its integral over the passage.
+    selects a quantile. With a ``reward``, the mean is that of its integral over the passage, which
+    for a throughput is the number of firings.
+
+    ``outcome`` selects the probability that the passage ends, and does so in a marking that
+    satisfies this second condition. ``P(A before B)`` is the outcome ``not B`` of ``A or B``.
     """
 
     condition: Node
     within: Exact | None = None
     quantile: Exact | None = None
-    reward: Node = ONE
+    reward: Average | Throughput | None = None
+    outcome: Node | None = None
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
+
+    @property
+    def is_probability(self) -> bool:
+        """Whether the statistic is a probability."""
+        return self.within is not None or self.outcome is not None
+
+    @property
+    def is_mean(self) -> bool:
+        """Whether the statistic is the mean of the time or of a reward."""
+        return self.quantile is None and not self.is_probability
+
+    @property
+    def is_about_time(self) -> bool:
+        """Whether the statistic depends only on the duration of the passage."""
+        return self.reward is None and self.outcome is None
 
 
 @reject_numbers
@@ -212,8 +238,10 @@ def expressions_in(atom: Node) -> tuple[Node, ...]:
             return (v,)
         case Horizon(measure=m):
             return expressions_in(m)
-        case Passage(condition=c, reward=r):
-            return (c,) if r == ONE else (c, r)
+        case Passage(condition=c, reward=Average(value=v)):
+            return (c, v)
+        case Passage(condition=c, outcome=outcome):
+            return (c,) if outcome is None else (c, outcome)
     return ()
 
 
@@ -378,16 +406,27 @@ def _inflow(place: str, net: Net) -> tuple[Reward, ...]:
     )
 
 
+def accumulated_reward(passage: Passage) -> TimeAverage | FiringRate:
+    """Return what a passage with a ``reward`` accumulates."""
+    assert passage.reward is not None
+    if isinstance(passage.reward, Throughput):
+        return FiringRate(passage.reward.transition)
+    # The reward may be undefined at the target, as in E(1 / #up) total until #up == 0.
+    return TimeAverage(
+        Conditional(passage.condition, as_node(0), passage.reward.value, span=passage.span)
+    )
+
+
 def reject_passage_rewards(measures: Iterable[Measure]) -> list[Diagnostic]:
-    """Return a diagnostic for each measure that accumulates a reward until a condition holds."""
+    """Return a diagnostic for each measure that needs the reward or the outcome of a passage."""
     return [
         Diagnostic(
             code="E0623",
-            message=f"{m.name} is a reward until a condition, which needs the ctmc method",
+            message=f"{m.name} uses `before` or `total until`, which need ctmc or a simulation",
             span=m.span,
         )
         for m in measures
-        if any(isinstance(a, Passage) and a.reward != ONE for a in atoms(m.body))
+        if any(isinstance(a, Passage) and not a.is_about_time for a in atoms(m.body))
     ]
 
 

@@ -138,7 +138,7 @@ def to_guarded_commands(
     passages = {
         n: _when_tangible(b.condition, commands)
         for n, b in bodies.items()
-        if isinstance(b, Passage) and b.within is None and b.quantile is None and b.reward == ONE
+        if isinstance(b, Passage) and b.is_mean and b.is_about_time
     }
     other = [
         m.name for m in model.measures if not {titles[m.name]} & {*averages, *firings, *passages}

@@ -629,7 +629,8 @@ class _Reader(Importer):
         reward = total(self._reward_terms(query.get("exp"), accumulate or ["time"], rates=True))
         bounds = query.keys() - {"op", "exp", "accumulate", "comment"}
         if bounds == {"reach"} and accumulate:
-            return Passage(self._target(query["reach"]), reward=reward)
+            accumulated = None if reward == ONE else Average(reward)
+            return Passage(self._target(query["reach"]), reward=accumulated)
         if bounds == {"time-instant"} and (
             end := self._constant(query["time-instant"], "the time")
         ):

@@ -106,7 +106,7 @@ class Inference:
                 return self._reduction(node, where)
             case ast.Value(dimension=dimension):
                 return Type(self.dimension(dimension))
-            case ast.Timed() | ast.Until() | ast.FromTo():
+            case ast.Timed() | ast.Until() | ast.TotalUntil() | ast.Before() | ast.FromTo():
                 return self.infer_query(node, where)
         if isinstance(node, ast.ListOf):
             what = "a list"
@@ -117,7 +117,7 @@ class Inference:
         )
         return None
 
-    def infer_query(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
+    def infer_query(self, node: ast.Query, where: Context) -> Type | None:
         """Reject a transient or passage-time query; :mod:`spn.lang.queries` overrides this."""
         help = "it is allowed only in `measure` and `expect`"
         self.report.error(

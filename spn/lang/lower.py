@@ -47,7 +47,11 @@ class Lowering(Evaluator):
         # The builder sets these once the net is complete, since they are derived from it.
         self.trace_gradients: Callable[[], GradientFlow] | None = None
         self.count_applied: Callable[[Node], Node] = lambda rate: rate
-        self._rules |= {ast.Marking: self._marking, ast.Timed: self._transient}
+        self._rules |= {
+            ast.Marking: self._marking,
+            ast.Timed: self._transient,
+            ast.TotalUntil: self._total_until,
+        }
         self._variables: dict[int, list[str]] = {}
         self._expressions: dict[Hashable, Node] = {}
 
@@ -105,6 +109,10 @@ class Lowering(Evaluator):
         argument = node.arguments[-1]
         if name == "applied":
             return self.count_applied(self._tree(argument.value, frame))
+        if isinstance(argument.value, ast.Before):
+            first = self._tree(argument.value.first, frame)
+            second = self._tree(argument.value.second, frame)
+            return Passage(first | second, outcome=~second, span=node.span)
         if is_discarded_share(node):
             return self._require_gradients(node).derive_discarded_share()
         level = self._constant(node.arguments[0].value, frame) if name == "quantile" else None
@@ -150,6 +158,10 @@ class Lowering(Evaluator):
         start = None if node.start is None else self._constant(node.start, frame)
         end = self._constant(node.end, frame)
         return Horizon(self._call(node.measure, frame), start, end, node.total, span=node.span)
+
+    def _total_until(self, node: ast.TotalUntil, frame: Frame) -> Node:
+        condition = self._tree(node.condition, frame)
+        return Passage(condition, reward=self._call(node.measure, frame), span=node.span)
 
     def _tree(self, node: ast.Expr, frame: Frame) -> Node:
         return self.to_node(self.evaluate(node, frame), node.span, frame)

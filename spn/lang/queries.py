@@ -7,7 +7,16 @@ from dataclasses import dataclass
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import COMPARISONS, BinaryOp
-from spn.lang.infer import USAGE, Context, Inference, Type, as_number, excerpt, is_about_staleness
+from spn.lang.infer import (
+    USAGE,
+    Context,
+    Inference,
+    Type,
+    as_number,
+    excerpt,
+    is_about_staleness,
+    is_discarded_share,
+)
 from spn.lang.scope import Kind, Symbol
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import CLAIMS, COUNT_CLAIMS, PLAIN_CLAIMS, quoted
@@ -26,14 +35,39 @@ PASSAGE_USAGE = (
 )
 
 
+def _describe_unless_rate(measure: ast.Call) -> str:
+    """Return what a measure is if it has no value at each instant, and otherwise ""."""
+    if len(measure.arguments) != 1:
+        return ""
+    (argument,) = measure.arguments
+    if argument.given:
+        return "an average over firings"
+    if isinstance(argument.value, ast.Until | ast.FromTo):
+        return "a time until"
+    if isinstance(argument.value, ast.Before):
+        return "a probability with `before`"
+    is_average = measure.function.text != "throughput"
+    if is_average and (is_about_staleness(argument) or is_discarded_share(measure)):
+        return "an average over gradients"
+    return ""
+
+
 @dataclass(slots=True)
 class QueryChecker(Inference):
     """Type inference extended to queries, properties and sweeps."""
 
     # --- measures
 
-    def infer_query(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
+    def infer_query(self, node: ast.Query, where: Context) -> Type | None:
         """Infer the type of a transient query, and report queries that are misplaced."""
+        if isinstance(node, ast.Before):
+            message = "`before` is allowed only inside P(…)"
+            self.report.error(
+                "E0220", message, node.span, help="write P(#won > 0 before #lost > 0)"
+            )
+            return None
+        if where.measures and isinstance(node, ast.TotalUntil):
+            return self._infer_total_until(node, where)
         if where.measures and isinstance(node, ast.Timed):
             return self._infer_transient(node, where)
         if where.measures:
@@ -49,11 +83,7 @@ class QueryChecker(Inference):
 
     def _infer_transient(self, node: ast.Timed, where: Context) -> Type | None:
         """Infer the type of a transient measure such as ``P(...) at 10 s``."""
-        argument = node.measure.arguments[0] if len(node.measure.arguments) == 1 else None
-        if argument is not None and (
-            argument.given or isinstance(argument.value, ast.Until | ast.FromTo)
-        ):
-            what = "an average over firings" if argument.given else "a time until"
+        if what := _describe_unless_rate(node.measure):
             self.report.error(
                 "E0220",
                 f"{what} cannot be evaluated at a given time",
@@ -70,6 +100,17 @@ class QueryChecker(Inference):
             return None
         return Type(inferred.dimension * self.dimension(TIME)) if node.total else inferred
 
+    def _infer_total_until(self, node: ast.TotalUntil, where: Context) -> Type | None:
+        if what := _describe_unless_rate(node.measure):
+            message = f"{what} cannot be accumulated"
+            self.report.error("E0220", message, node.span, help="leave `total until` out")
+            return None
+        inferred = self._measure_call(node.measure, where)
+        inside = Context("the condition after `total until`", markings=True)
+        if not self.condition(node.condition, inside) or inferred is None:
+            return None
+        return Type(inferred.dimension * self.dimension(TIME))
+
     def _measure_call(self, node: ast.Call, where: Context) -> Type | None:
         first = node.arguments[0].value if node.arguments else None
         if where.measures and node.function.text == "quantile":
@@ -81,6 +122,11 @@ class QueryChecker(Inference):
             and len(node.arguments) == 1
         ):
             return self._infer_passage(node, first)
+        is_probability = where.measures and node.function.text == "P" and len(node.arguments) == 1
+        if is_probability and isinstance(first, ast.Before):
+            inside = Context("each side of `before`", markings=True)
+            valid = [self.condition(side, inside) for side in (first.first, first.second)]
+            return Type() if all(valid) else None
         return Inference._measure_call(self, node, where)
 
     def _infer_passage(self, node: ast.Call, time: ast.Until | ast.FromTo) -> Type | None:

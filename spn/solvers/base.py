@@ -49,7 +49,7 @@ class Solver(ABC):
     name: ClassVar[str]
     title: ClassVar[str]
     exact: ClassVar[bool] = True
-    passage_rewards: ClassVar[bool] = False  # whether Passage.reward is supported
+    passage_rewards: ClassVar[bool] = False  # whether a Passage may have a reward or outcome
 
     @classmethod
     def option_names(cls) -> frozenset[str]:

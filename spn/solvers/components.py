@@ -20,6 +20,7 @@ from spn.core.measure import (
     Delay,
     Horizon,
     Measure,
+    Passage,
     Quantile,
     Sojourn,
     Throughput,
@@ -213,6 +214,7 @@ def _references(atom: Atom) -> Iterator[tuple[str, str]]:
             | Quantile(given=str(t))
             | Throughput(transition=t)
             | Utilisation(target=t)
+            | Passage(reward=Throughput(transition=t))
         ):
             yield "", t
         case Sojourn(place=p):

@@ -187,6 +187,10 @@ def _truncate(model: Model, limit: int) -> Model:
     elif ends := [a.end for a in _list_atoms(model) if isinstance(a, Horizon)]:
         total = Horizon(Average(population), Fraction(0), max(ends), total=True)
         measures.append(Measure(name=POPULATION, body=total))
+    # An overloaded queue may never empty, but every truncated copy does. Only the time shows this.
+    for k, atom in enumerate(_list_atoms(model)):
+        if isinstance(atom, Passage) and not atom.is_about_time:
+            measures.append(Measure(name=f"duration of passage {k}", body=Passage(atom.condition)))
     return replace(
         model, net=replace(net, transitions=tuple(transitions)), measures=tuple(measures)
     )

@@ -72,6 +72,7 @@ def _deeper(below: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     )
     waiting = st.one_of(
         until,
+        st.builds(lambda a, b: ast.Before(a, b, SPAN), below, below),
         below.filter(lambda c: not _bounds(c)).map(lambda c: ast.Until(c, None, None, SPAN)),
         st.builds(lambda a, b: ast.FromTo(a, b, None, None, SPAN), _paths(small), _paths(small)),
         st.builds(
@@ -105,6 +106,7 @@ def _deeper(below: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
         st.builds(lambda c, a, b: ast.Conditional(c, a, b, SPAN), below, below, below),
         st.lists(below, max_size=3).map(lambda items: ast.ListOf(tuple(items), SPAN)),
         plain_calls,
+        st.builds(lambda m, c: ast.TotalUntil(m, c, SPAN), measured, below),
         measured,
         st.builds(lambda f, b, r: ast.Reduction(f, b, r, SPAN), names, below, ranges),
         st.builds(

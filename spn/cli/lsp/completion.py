@@ -174,9 +174,8 @@ def _after(cursor: _Cursor) -> list[Proposal]:
     """Propose the keywords that may follow a complete expression."""
     if cursor.keyword in TRANSITIONS:
         return _complete_transition(cursor)
-    more = {"measure": ("at", "total over"), "expect": ("at", "total over", "within", "where")}.get(
-        cursor.keyword, ()
-    )
+    queries = ("at", "total over", "total until", "before")
+    more = {"measure": queries, "expect": (*queries, "within", "where")}.get(cursor.keyword, ())
     keywords = {w: help.MEASURE_CLAUSES[w] for w in more}
     if more:
         keywords["over"] = help.CLAUSES["over"]

@@ -83,7 +83,8 @@ FUNCTIONS = {
     "any": "true if the condition holds for some index: any(#a[i] > 0 for i in 1..n)",
 }
 MEASURES = {
-    "P": "probability: P(#queue > 0), P(condition | t), P(time until condition <= 5 s)",
+    "P": "probability: P(#queue > 0), P(condition | t), P(A before B), "
+    "P(time until condition <= 5 s)",
     "E": "mean: E(#queue), E(#queue | t), E(time until condition), E(time from t1 to t2)",
     "throughput": "mean firings per unit of time: throughput(t)",
     "utilisation": "of a transition: running clocks over servers; of a link: rate used over "
@@ -111,6 +112,8 @@ CLAIMS = {
 MEASURE_CLAUSES = {
     "at": "the value at a time: P(#up == k) at 10 s",
     "total over": "the value summed over a time",
+    "total until": "the value summed until a condition first holds",
+    "before": "P(A before B): the probability that condition A holds before B does",
     "within": "the tolerance of an expected value: 1 %, or abs 1e-6",
     "where": "values of parameters for this expectation",
 }

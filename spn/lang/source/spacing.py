@@ -35,15 +35,17 @@ DEEPER = 1000
 # A long statement continues after this mark, so that its body has the whole width.
 _BODY_MARKS = {"let": "=", "dist": "=", "measure": "=", "property": ":", "require": ":"}
 _RANKS = {
-    **dict.fromkeys(("within", "where", "in", "for", "at", "over", "total", "as", "|"), _CLAUSE),
+    **dict.fromkeys(
+        ("within", "where", "in", "for", "at", "over", "total", "before", "as", "|"), _CLAUSE
+    ),
     **dict.fromkeys(("==", "!=", "<", "<=", ">", ">="), _COMPARE),
     **dict.fromkeys(("*", "/", "mod", "div"), _PRODUCT),
     **{"or": _OR, "and": _AND, "+": _SUM, "-": _SUM},
 }
 # contextual words that are keywords there too
-_INSIDE_BRACKETS = frozenset({"until", "from", "to", "at", "over", "total"})
+_INSIDE_BRACKETS = frozenset({"until", "before", "from", "to", "at", "over", "total"})
 _AFTER_KEYWORDS = frozenset(
-    {("within", "abs"), ("total", "over"), (":", "always"), (":", "invariant")}
+    {("within", "abs"), ("total", "over"), ("total", "until"), (":", "always"), (":", "invariant")}
 )
 
 

@@ -53,7 +53,7 @@ def _precedence(node: ast.Expr) -> int:
             return _NOT if op is UnaryOp.NOT else _UNARY
         case ast.Value(value=value, dimension=dimension):
             return _value(value, dimension)[1]
-        case ast.Until() | ast.FromTo():
+        case ast.Until() | ast.FromTo() | ast.TotalUntil() | ast.Before():
             return _ANY
         case ast.Timed():  # An operator after it would seem to apply to its time.
             return _COMPARE
@@ -182,7 +182,7 @@ def _transient(t: ast.Timed) -> str:
 
 def _until(u: ast.Until) -> str:
     bound = "" if u.op is None or u.bound is None else f" {u.op} {_operand(u.bound, _SUM)}"
-    return f"time until {write(u.condition)}{bound}"
+    return f"time until {_operand(u.condition, _OR)}{bound}"
 
 
 def _from_to(n: ast.FromTo) -> str:
@@ -410,6 +410,8 @@ RULES: dict[type, Rule] = {
     ast.Reduction: lambda n: f"{write(n.function)}({write(n.body)} for {_list(n.ranges)})",
     ast.Timed: _transient,
     ast.Until: _until,
+    ast.TotalUntil: lambda n: f"{write(n.measure)} total until {_operand(n.condition, _OR)}",
+    ast.Before: lambda n: f"{write(n.first)} before {write(n.second)}",
     ast.FromTo: _from_to,
     ast.UnitsNone: lambda s: "units none",
     ast.Param: _param,

@@ -196,6 +196,24 @@ class Until:
 
 
 @immutable()
+class TotalUntil:
+    """An accumulated reward: ``measure total until condition``."""
+
+    measure: Call
+    condition: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@immutable()
+class Before:
+    """The event ``first before second`` in P(…), where both are conditions."""
+
+    first: Expr
+    second: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@immutable()
 class FromTo:
     """A token delay ``time from t1 to t2``, optionally compared with ``bound``."""
 
@@ -206,6 +224,7 @@ class FromTo:
     span: Span = field(compare=False, repr=False)
 
 
+Query = Timed | Until | TotalUntil | Before | FromTo
 Written = (
     Name
     | Number
@@ -218,9 +237,7 @@ Written = (
     | Conditional
     | ListOf
     | Call
-    | Timed
-    | Until
-    | FromTo
+    | Query
 )
 Expr = Written | Reduction | Star | Value
 
@@ -503,7 +520,11 @@ def children(node: Expr) -> tuple[Expr, ...]:
     match node:
         case Unary(operand=operand):
             return (operand,)
-        case Binary(left=left, right=right):
+        case (
+            Binary(left=left, right=right)
+            | Before(first=left, second=right)
+            | TotalUntil(measure=left, condition=right)
+        ):
             return (left, right)
         case Conditional(test=test, then=then, otherwise=otherwise):
             return (test, then, otherwise)

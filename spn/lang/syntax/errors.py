@@ -262,10 +262,12 @@ def _of_times(m: ErrorContext) -> Diagnostic | None:
         return m.error(
             "E0122", "`over` takes the beginning and the end of a time", "write over 0 s..10 s"
         )
+    if misplaced := _of_stopping_conditions(m):
+        return misplaced
     if m.last.text == "total" and word != "over":
         return m.error(
             "E0122",
-            "expected `over` after `total`",
+            "expected `over` or `until` after `total`",
             f"for instance throughput(t) {_TIMES['total']}",
         )
     if m.last.text in ("at", "over", "..") and "NUMBER" in m.expected and "IF" not in m.expected:
@@ -280,6 +282,25 @@ def _of_times(m: ErrorContext) -> Diagnostic | None:
 
 
 _TIMES = {"at": "at 10 s", "over": "over 0 s..10 s", "total": "total over 0 s..10 s"}
+
+
+def _of_stopping_conditions(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose malformed ``before`` and ``total until``."""
+    words = [token.text for token in m.before]
+    lacks_condition = "IF" in m.expected
+    if m.token.text == "before" or (m.last.text == "before" and lacks_condition):
+        message = "`before` stands between two conditions inside P(…)"
+        return m.error("E0122", message, "write P(#won > 0 before #lost > 0)")
+    example = "E(#queue) total until #queue == 0"
+    if m.token.text == "until" and m.last.text == "total":
+        message = "`total until` needs parentheses inside a larger expression"
+        return m.error("E0122", message, f"write ({example})")
+    if m.token.text == "until" and "TOTAL" in m.expected:
+        return m.error("E0122", "`until` needs `total` before it", f"write {example}")
+    if words[-2:] == ["total", "until"]:
+        message = "expected a condition after `total until`"
+        return m.error("E0122", message, f"write {example}", m.at(m.last))
+    return None
 
 
 def _of_waiting(m: ErrorContext) -> Diagnostic | None:

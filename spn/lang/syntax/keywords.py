@@ -58,6 +58,7 @@ CONTEXTUAL = (
             "invariant",
             "time",
             "until",
+            "before",
             "from",
             "to",
         }

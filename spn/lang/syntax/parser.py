@@ -795,6 +795,15 @@ class _Builder(lark.Transformer[Token, Any]):
         measure, _, _, start, end = parts
         return ast.Timed(measure, start, end, True, self._span(parts))
 
+    def total_until(self, parts: list[Part]) -> ast.Expr:
+        measure, _, _, condition = parts
+        return ast.TotalUntil(measure, condition, self._span(parts))
+
+    def before(self, parts: list[Part]) -> ast.Argument:
+        first, _, second = parts
+        span = self._span(parts)
+        return ast.Argument(ast.Before(first, second, span), span)
+
     def until(self, parts: list[Part]) -> ast.Argument:
         _, condition, *bound = parts
         span = self._span(parts)

@@ -41,8 +41,10 @@ def _is_fraction(atom: Node, *, means: bool = True) -> bool:
         return not atom.total and _is_fraction(atom.measure, means=means)
     if isinstance(atom, Average | Staleness):
         return means or deficit(atom.value) is not None
+    if isinstance(atom, Passage):
+        return atom.is_probability
     return isinstance(atom, Utilisation | Discarded) or (
-        isinstance(atom, Passage | Delay) and atom.within is not None
+        isinstance(atom, Delay) and atom.within is not None
     )
 
 

@@ -495,9 +495,7 @@ class Estimation:
         activity = get_mean_activity(sample)
         if activity is None or not activity[1] or not sample.random:
             return []
-        open_ended = any(
-            isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
-        )
+        open_ended = any(isinstance(p, Passage) and p.is_mean for p in self.rewards)
         return check_replications(self.facts, *activity, sample.replications, open_ended=open_ended)
 
     def _replication_end(self) -> float:

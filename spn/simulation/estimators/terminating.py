@@ -10,10 +10,19 @@ from functools import cached_property, partial
 import numpy as np
 
 from spn.core.expr.nodes import constant
-from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewards, ratio
+from spn.core.measure import (
+    INFINITE_TOTAL,
+    FiringRate,
+    Horizon,
+    Passage,
+    Reward,
+    accumulated_reward,
+    measure_rewards,
+    ratio,
+)
 from spn.core.model import Property
 from spn.core.net import semantics
-from spn.core.net.absorbing import make_absorbing
+from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
@@ -25,7 +34,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_rate_bound,
 )
 from spn.simulation.estimators.quantiles import confirm_single_value, order_statistic_interval
-from spn.simulation.estimators.recurrent_classes import closed_classes
+from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
 from spn.simulation.estimators.transient import (
     at_times,
     length,
@@ -101,9 +110,12 @@ class PassageEstimation(TransientEstimation):
     """Estimates first-passage measures that share one target condition."""
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
-        self.condition = next(p.condition for p in self.rewards if isinstance(p, Passage))
+        self.passages = [p for p in self.rewards if isinstance(p, Passage)]
+        self.condition = self.passages[0].condition
         self.stopped = make_absorbing(self.model.net, self.condition)
-        return Simulator(self.stopped, (), self.options.seed, self.control, engine)
+        self.proofs = ValueRanges(marking_graph(self.stopped), closed=False)
+        totals = dict.fromkeys(accumulated_reward(p) for p in self.passages if p.reward is not None)
+        return Simulator(self.stopped, tuple(totals), self.options.seed, self.control, engine)
 
     def _replications(self) -> Replications:
         self.reason = "first passages, by independent replications"
@@ -124,7 +136,7 @@ class PassageEstimation(TransientEstimation):
 
     @property
     def _is_decided(self) -> bool:
-        """Whether all rewards are mean times that are known to be infinite."""
+        """Whether all rewards are means that are known to be infinite."""
         return len(self._means()) == len(self.rewards) and bool(self._can_be_missed)
 
     @cached_property
@@ -149,12 +161,8 @@ class PassageEstimation(TransientEstimation):
         return None
 
     def _means(self) -> list[int]:
-        """Return the positions of the mean times among the rewards."""
-        return [
-            k
-            for k, p in enumerate(self.rewards)
-            if isinstance(p, Passage) and p.within is None and p.quantile is None
-        ]
+        """Return the positions of the mean times and totals among the rewards."""
+        return [k for k, p in enumerate(self.passages) if p.is_mean]
 
     def _estimate(self, sample: Outcome) -> None:
         """Estimate the measures. A mean is infinite if the target can be missed."""
@@ -208,9 +216,14 @@ class PassageEstimation(TransientEstimation):
     def _may_vary(self, p: Reward, value: float) -> bool:
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
         assert isinstance(p, Passage)
-        return p.within is not None
+        if p.reward is not None:
+            return value == 0 and self.proofs.range(accumulated_reward(p)) != (0, 0)
+        return p.is_probability
 
     def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
+        assert isinstance(p, Passage)
+        if p.reward is not None:
+            return math.inf  # Nothing bounds what a rare run accumulates.
         return unobserved_probability_bound(self.options.confidence, sample.replications)
 
     def _notes(self, sample: Outcome) -> Iterable[str]:
@@ -231,3 +244,6 @@ class PassageEstimation(TransientEstimation):
                 "all replications met the condition, but the untimed net may miss it; if the timed "
                 "net can too, the mean time is infinite"
             )
+        if self.simulator.rewards and (self._can_be_missed or np.isinf(sample.each).any()):
+            yield INFINITE_TOTAL
+        yield from describe_uncounted_firings(self.model.net, self.passages)

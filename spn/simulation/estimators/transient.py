@@ -26,9 +26,9 @@ from spn.core.measure import (
     Reward,
     Staleness,
     Throughput,
+    accumulated_reward,
     atoms,
     ratio,
-    reject_passage_rewards,
 )
 from spn.core.model import Model
 from spn.core.net import semantics
@@ -96,7 +96,6 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each measure that simulation cannot estimate."""
     yield from check_token_delays(model)
-    yield from reject_passage_rewards(model.measures)
     for m in model.measures:
         for atom in atoms(m.body):
             yield from _check_atom(atom)
@@ -244,11 +243,23 @@ def run_until(
     """Return a task that runs ``repeats`` trajectories until ``condition`` holds, with one row each.
 
     The time is infinite if the condition can no longer hold, or not within ``horizon`` seconds.
+    So are the accumulated rewards, and such a trajectory has no outcome.
     """
     r = semantics.rules(stopped)
     traps = [c for c in closed_classes(stopped) or () if not c.absorbing]
     selected = [q for q in queries if isinstance(q, Passage)]
     is_target = lru_cache(lambda marking: semantics.value(r, condition, marking) != 0)
+    outcomes = [q.outcome for q in selected if q.outcome is not None]
+    read_outcomes = lru_cache(
+        lambda marking: [semantics.value(r, x, marking) != 0 for x in outcomes]
+    )
+
+    def read_column(q: Passage, times: Floats, totals: Floats, endings: Floats) -> Floats:
+        if q.outcome is not None:
+            return endings[:, outcomes.index(q.outcome)]
+        if q.reward is not None:
+            return totals[:, simulator.rewards.index(accumulated_reward(q))]
+        return times if q.within is None else (times <= float(q.within)).astype(float)
 
     def passage_time(engine: Engine) -> float:
         firings = FIRST_CHECK
@@ -261,13 +272,19 @@ def run_until(
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         start = engine.snapshot() if repeats > 1 else None
         times = np.empty(repeats)
+        totals = np.full((repeats, len(simulator.rewards)), math.inf)
+        endings = np.zeros((repeats, len(outcomes)))
         firings = 0
         for k in range(repeats):
             if start is not None:
                 firings += engine.firings
                 engine.restore(start, draws=False)
             times[k] = passage_time(engine)
-        columns = [times if q.within is None else times <= float(q.within) for q in selected]
+            if simulator.rewards and times[k] < math.inf:
+                totals[k] = engine.totals()
+            if outcomes and times[k] < math.inf:
+                endings[k] = read_outcomes(engine.marking)
+        columns = [read_column(q, times, totals, endings) for q in selected]
         return np.column_stack([np.ones(repeats), *columns]), FinalState(
             key=None, marking=engine.marking, absorbed=False, size=0, earlier_firings=firings
         )

@@ -258,6 +258,8 @@ def _check_supported(model: Model) -> Iterable[Diagnostic]:
 
 def _unsupported_reason(p: Reward) -> tuple[str, str] | None:
     match p:
+        case Passage(is_about_time=False):
+            return "it uses `before` or `total until`", "simulate without splitting"
         case Passage(within=None):
             return (
                 "it is the time of a first passage",

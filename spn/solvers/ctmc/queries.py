@@ -12,7 +12,6 @@ import numpy as np
 from spn.core.errors import Diagnostic, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import (
     COMPARISONS,
-    ONE,
     Atom,
     Binary,
     BinaryOp,
@@ -27,6 +26,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.formatting import DIGITS
 from spn.core.measure import (
+    INFINITE_TOTAL,
     Delay,
     FiringRate,
     Horizon,
@@ -36,6 +36,7 @@ from spn.core.measure import (
     Reward,
     Special,
     TimeAverage,
+    accumulated_reward,
     atoms,
     measure_rewards,
     ratio,
@@ -43,6 +44,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Net
+from spn.solvers.markov.longrun import long_run
 from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
@@ -304,6 +306,14 @@ def group_by_endpoints(queries: Iterable[Special]) -> list[list[Delay]]:
     return list(groups.values())
 
 
+def list_passage_rewards(queries: Sequence[Passage]) -> tuple[Reward, ...]:
+    """Return the rewards that the passages to one condition need in each state."""
+    rewards: list[Reward] = [TimeAverage(queries[0].condition)]
+    rewards += [TimeAverage(q.outcome) for q in queries if q.outcome is not None]
+    rewards += [accumulated_reward(q) for q in queries if q.reward is not None]
+    return tuple(dict.fromkeys(rewards))
+
+
 def passages(
     queries: Sequence[Passage],
     space: StateSpace,
@@ -313,14 +323,23 @@ def passages(
 ) -> None:
     """Evaluate first-passage queries in a state space whose target states are absorbing."""
     target = rewards[TimeAverage(queries[0].condition)] != 0
+    if outcomes := {q: TimeAverage(q.outcome) for q in queries if q.outcome is not None}:
+        ends = long_run(space.rates, space.initial, tolerance)
+        results.residual = max(results.residual, ends.residual)
+        results.converged = results.converged and ends.converged
+        for q, outcome in outcomes.items():
+            results.values[q] = _mean(rewards[outcome][target], ends.pi[target])
+            results.bounds[q] = ends.absolute_error
+    queries = [q for q in queries if q not in outcomes]
+    if not queries:
+        return
     chain = Chain(space.rates, space.initial, target, tolerance)
     for q in queries:
         try:
-            results.values[q] = (
-                _passage(q, chain)
-                if q.reward == ONE
-                else chain.mean(rewards[TimeAverage(q.reward)][~target])
-            )
+            if q.reward is None:
+                results.values[q] = _passage(q, chain)
+            else:
+                results.values[q] = chain.mean(rewards[accumulated_reward(q)][~target])
         except StiffnessError as stiff:
             raise stiffness_error(q, stiff) from None
         if q.within is not None:
@@ -336,7 +355,8 @@ def passages(
             "model smaller, or use the splitting method"
         )
     if chain.probability < 1:
-        results.notes.append(unreachable_note(queries[0], chain.probability))
+        shown = next((q for q in queries if q.reward is not None), queries[0])
+        results.notes.append(unreachable_note(shown, chain.probability))
     results.methods.extend(chain.methods)
     results.residual = max(results.residual, chain.residual)
     results.converged = results.converged and chain.converged
@@ -351,7 +371,8 @@ def _passage(q: Passage, chain: Chain) -> float:
 def unreachable_note(q: Passage, probability: float) -> str:
     """Return the note for a condition that is reached with probability below 1."""
     shown = "just below 1" if f"{probability:.6g}" == "1" else f"{probability:.6g}"
-    return f"{_text(q)} is reached with probability {shown}, so the mean time is infinite"
+    note = f"{_text(q)} is reached with probability {shown}, so the mean time is infinite"
+    return note if q.reward is None else f"{note}; {INFINITE_TOTAL}"
 
 
 def out_of_range_note(q: Passage) -> str:

@@ -20,13 +20,11 @@ from spn.core.measure import (
     Quantile,
     Reward,
     Special,
-    TimeAverage,
-    expressions_in,
     measure_rewards,
     value,
 )
 from spn.core.model import Model
-from spn.core.net.absorbing import make_absorbing
+from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import bounds_check, recurrent_classes
@@ -278,8 +276,9 @@ class _Solution:
         return solution
 
     def _passages(self, condition: Node, passages: Sequence[Passage]) -> None:
-        values = dict.fromkeys(TimeAverage(x) for q in passages for x in expressions_in(q))
-        explored = self._explore(make_absorbing(self.model.net, condition), tuple(values))
+        values = queries.list_passage_rewards(passages)
+        explored = self._explore(make_absorbing(self.model.net, condition), values)
+        self.others.notes += describe_uncounted_firings(self.model.net, passages)
         queries.passages(
             passages,
             explored.space,

@@ -191,8 +191,9 @@ def _atom(node: Node) -> Tree:
             return Tree("sojourn", (_place(p),))
         case Horizon(measure=m, start=a, end=b, total=cumulative):
             return Tree(("horizon", a, b, cumulative), (expression(m),))
-        case Passage(condition=c, within=w, quantile=q, reward=r):
-            return Tree(("passage", w, q), (expression(c), expression(r)))
+        case Passage(condition=c, within=w, quantile=q, reward=r, outcome=o):
+            parts = tuple(expression(x) for x in (c, r, o) if x is not None)
+            return Tree(("passage", w, q), parts)
         case Delay(first=a, second=b, quantile=q, within=w):
             return Tree(("delay", w, q), (_transition(a), _transition(b)))
         case Quantile(level=x, value=v, given=t):

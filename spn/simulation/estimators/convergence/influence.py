@@ -55,11 +55,7 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
     """Yield the places, transitions and links that some rewards read directly."""
     for reward in terms:
         match reward:
-            case (
-                TimeAverage(value=value)
-                | Passage(condition=value)
-                | Quantile(value=value, given=None)
-            ):
+            case TimeAverage(value=value) | Quantile(value=value, given=None):
                 yield from (("place", name) for name in reads(value))
             case (
                 FiringRate(transition=transition, value=value)
@@ -71,6 +67,10 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
                 yield "transition", transition
             case LinkRate(link=link):
                 yield "link", link
+            case Passage(condition=condition, reward=accumulated):
+                yield from (("place", name) for name in reads(condition))
+                if accumulated is not None:
+                    yield from measured_elements(measure_rewards(accumulated, net), net)
             case Horizon(measure=measure):
                 yield from measured_elements(measure_rewards(measure, net), net)
             case GradientRate() | ReadRate() | Staleness():
