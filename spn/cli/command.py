@@ -359,6 +359,7 @@ class AnalysisCommand(ModelCommand):
 
         `data` and `blocks` replace the result's own JSON and text.
         """
+        from spn.core.result import FAILED
         from spn.viz.output import output_format, save
 
         if self.json:
@@ -366,7 +367,8 @@ class AnalysisCommand(ModelCommand):
         else:
             blocks = result.blocks(self.verbose) if blocks is None else blocks
             print_blocks(b for b in blocks if not (isinstance(b, str) and b in self._printed))
-        is_random = any(record.get("confidence") for record in result.to_records())
+        records = result.to_records()
+        is_random = any(record.get("confidence") for record in records)
         command = self.command_line(result.seed if is_random else None)
         status.finishing = True
         for path in self.output or ():
@@ -376,4 +378,7 @@ class AnalysisCommand(ModelCommand):
                 with budget.suspended():
                     save(result, path, models=models, command=command)
             print_note(f"wrote {path}")
-        return exit_code(converged=result.converged, interrupted=result.interrupted)
+        has_failures = any(record.get("kind") == FAILED for record in records)
+        return exit_code(
+            converged=result.converged and not has_failures, interrupted=result.interrupted
+        )

@@ -139,7 +139,7 @@ class Solve(AnalysisCommand):
             result = replace(
                 result,
                 notes=(*result.notes, *table.notes),
-                converged=table.converged,
+                converged=result.converged and table.complete,
                 provenance=provenance,
                 seconds=table.seconds,
             )

@@ -113,8 +113,10 @@ def percent(share: float, digits: int = 3) -> str:
 
 
 def label_note(text: str) -> str:
-    """Prefix a remark with ``note:``, unless it is already labelled as a note or a warning."""
-    return text if text.startswith(("note: ", "warning: ", "warning[")) else f"note: {text}"
+    """Prefix a remark with ``note:``, unless it is already labelled."""
+    return (
+        text if text.startswith(("note: ", "warning: ", "warning[", "error[")) else f"note: {text}"
+    )
 
 
 def count(n: int, noun: str, plural: str = "") -> str:

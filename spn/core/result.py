@@ -9,7 +9,7 @@ from numbers import Real
 from typing import Any, Literal
 
 from spn.core.display import Tabular
-from spn.core.errors import Diagnostic
+from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.expr.units import name_base_unit
 from spn.core.formatting import (
     DIGITS,
@@ -30,6 +30,7 @@ from spn.core.table import Align, Column, Table
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
 NOT_CONVERGED = "not converged"  # the note of a provisional estimate
+FAILED = "failed"  # shown in place of a value that could not be computed
 MAX_REASON = 70  # characters in the table of properties
 
 
@@ -60,6 +61,8 @@ class Estimate:
         A remark on this value.
     digits : int
         Significant digits to display if the error does not determine them.
+    failure : Diagnostic or None
+        Why the measure could not be computed. `value` is then NaN.
 
     Examples
     --------
@@ -78,6 +81,7 @@ class Estimate:
     samples: int | None = None
     note: str = ""
     digits: int = field(default=DIGITS, repr=False)
+    failure: Diagnostic | None = field(default=None, repr=False)
 
     @property
     def base_unit(self) -> str:
@@ -118,6 +122,8 @@ class Estimate:
 
     def cells(self) -> tuple[str, str]:
         """Format the value and its error. Numerical errors beyond the last digit are omitted."""
+        if self.failure:
+            return FAILED, ""
         e = self.scaled(1 / self.unit_factor)
         negligible = not e.confidence and (e.half_width or 0.0) <= abs(e.value) * 10**-e.digits
         width = None if negligible else e.half_width
@@ -130,6 +136,8 @@ class Estimate:
         return value, error and f"± {error}"
 
     def __str__(self) -> str:
+        if self.failure:
+            return FAILED
         return with_unit(" ".join(self.cells()).strip(), self.unit)
 
     def to_record(self) -> dict[str, Any]:
@@ -138,9 +146,10 @@ class Estimate:
         for name in ("half_width", "low", "high"):
             record[name] = None if self.half_width is None else float(getattr(self, name))
         record |= {"confidence": self.confidence, "unit": self.base_unit}
-        return record | {
-            name: getattr(self, name) for name in ("kind", "method", "samples", "note")
-        }
+        record |= {name: getattr(self, name) for name in ("kind", "method", "samples", "note")}
+        if self.failure:
+            record |= {"kind": FAILED, "note": self.failure.headline()}
+        return record
 
 
 @immutable(kw_only=True, enforced=True)
@@ -251,7 +260,8 @@ class Result(Tabular):
     """The result of :func:`spn.solve` or :func:`spn.simulate`.
 
     ``result[name]`` is the value of a measure in base units (seconds, bytes). As with a dictionary,
-    ``in``, ``len`` and iteration refer to the names of the measures.
+    ``in``, ``len`` and iteration refer to the names of the computed measures. A measure that
+    could not be computed is listed in :attr:`failures`, and ``result[name]`` raises its error.
 
     Attributes
     ----------
@@ -262,7 +272,7 @@ class Result(Tabular):
     residual : float or None
         Residual of a numerical solution. None for simulation.
     converged : bool
-        False if the requested accuracy was not reached.
+        False if a computed measure did not reach the requested accuracy.
     classes : tuple of RecurrentClass
         The recurrent classes, if there are several or a marking is absorbing.
     properties : mapping of str to Verdict
@@ -315,23 +325,36 @@ class Result(Tabular):
         """Whether Ctrl-C ended a simulation early."""
         return bool(self.details.get("interrupted"))
 
+    @property
+    def failures(self) -> dict[str, Diagnostic]:
+        """The reason for each measure that could not be computed, by name."""
+        return {name: e.failure for name, e in self.measures.items() if e.failure}
+
+    def require_all_measures(self) -> Result:
+        """Return the result itself, or raise AnalysisError if a measure could not be computed."""
+        if failures := self.failures:
+            raise AnalysisError(*dict.fromkeys(failures.values()))
+        return self
+
     def __getitem__(self, name: str) -> float:
-        """Return the value of a measure in base units, or raise KeyError."""
+        """Return the value of a measure in base units, or raise KeyError or AnalysisError."""
         if name not in self.measures:
             raise KeyError(
                 f"there is no measure {name!r}; there are {', '.join(self.measures) or 'none'}"
             )
+        if failure := self.measures[name].failure:
+            raise AnalysisError(failure)
         return self.measures[name].value
 
     def keys(self) -> list[str]:
-        """Return the names of the measures, so that ``dict(result)`` gives their values."""
-        return list(self.measures)
+        """Return the names of the computed measures, so that ``dict(result)`` gives their values."""
+        return [name for name, e in self.measures.items() if not e.failure]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self.measures)
+        return iter(self.keys())
 
     def __len__(self) -> int:
-        return len(self.measures)
+        return len(self.keys())
 
     def __bool__(self) -> bool:
         """Return True, also for a result that has only properties."""
@@ -350,7 +373,7 @@ class Result(Tabular):
         """Return one record per measure, in base units, and one per property."""
         return [
             *(
-                {"measure": name, **e.to_record(), "converged": self.converged}
+                {"measure": name, **e.to_record(), "converged": self.converged and not e.failure}
                 for name, e in self.measures.items()
             ),
             *({"property": name, "holds": p.holds} for name, p in self.properties.items()),
@@ -429,6 +452,12 @@ class Result(Tabular):
 
     def warnings(self) -> Iterator[str]:
         """Yield what a reader must know before using the values."""
+        failed: dict[Diagnostic, list[str]] = {}
+        for name, failure in self.failures.items():
+            failed.setdefault(failure, []).append(name)
+        for failure, names in failed.items():
+            reason = "; ".join(filter(None, (failure.message, failure.help)))
+            yield f"error[{failure.code}]: {join_names(names)} failed: {reason}"
         if not self.converged:
             yield f"NOT CONVERGED: {self._imprecise_measures()} did not reach the requested accuracy"
         first_with: dict[str, str] = {}
@@ -496,6 +525,8 @@ def describe_accuracy(estimates: Iterable[Estimate], seed: int | None) -> str:
     methods: dict[str, dict[str, None]] = {}
     is_random = False
     for e in estimates:
+        if e.failure:
+            continue
         kind = f"{percent(e.confidence, 5)} intervals" if e.confidence else e.kind
         methods.setdefault(kind, {})[e.method] = None
         is_random |= bool(e.confidence)

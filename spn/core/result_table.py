@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Any, overload
 
@@ -164,8 +164,8 @@ class ResultTable(Tabular):
 
     @property
     def converged(self) -> bool:
-        """Whether every point was solved to the requested accuracy."""
-        return self.complete and all(row.result and row.result.converged for row in self.rows)
+        """Whether every measure of every point was computed to the requested accuracy."""
+        return self.complete and all(map(_is_converged, self.rows))
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -388,9 +388,10 @@ class ResultTable(Tabular):
             yield name, [own[name].holds if name in own else None for own in verdicts]
         for name in dict.fromkeys(name for row in self.rows for name in row.guarantees):
             yield name, [row.guarantees.get(name) for row in self.rows]
-        yield "converged", [bool(row.result and row.result.converged) for row in self.rows]
-        if any(row.error for row in self.rows):
-            yield "failed", [_reason(row) for row in self.rows]
+        yield "converged", [_is_converged(row) for row in self.rows]
+        reasons = [_reason(row, row.measures) for row in self.rows]
+        if any(reasons):
+            yield "failed", reasons
 
     def to_records(self) -> list[dict[str, Any]]:
         """Return one record per point and measure, in base units.
@@ -401,7 +402,7 @@ class ResultTable(Tabular):
         base_units = self.base_units
         units = {f"{name}_unit": base_units[name] for name in self.coordinates if base_units[name]}
         records = [
-            (row, record | {"failed": _reason(row)} | units)
+            (row, record | {"failed": _reason(row, [record.get("measure")])} | units)
             for row in self.rows
             for record in (row.result.to_records() if row.result else [{"converged": False}])
         ]
@@ -454,10 +455,15 @@ def split_result(result: Result, measure: str, points: Mapping[str, Coordinates]
     )
 
 
-def _reason(row: Row) -> str:
-    return (
-        "".join(f"{d.message} [{d.code}]" for d in row.error.diagnostics[:1]) if row.error else ""
-    )
+def _is_converged(row: Row) -> bool:
+    return bool(row.result and row.result.converged and not row.result.failures)
+
+
+def _reason(row: Row, measures: Container[object] = ()) -> str:
+    """Return why a point failed, or why some of the named measures did."""
+    failures = [e.failure for name, e in row.measures.items() if e.failure and name in measures]
+    diagnostics = row.error.diagnostics[:1] if row.error else failures
+    return "; ".join(f"{d.message} [{d.code}]" for d in diagnostics)
 
 
 def _from_columns(columns: Iterable[tuple[Column, list[str]]], title: str = "") -> Table:

@@ -149,7 +149,7 @@ def _solve_sides(
     if method == "auto":
         result = solve_exactly(without_replicas(model))
     elif method != simulation.NAME:
-        result = solve(model, method)
+        result = solve(model, method).require_all_measures()
     if not isinstance(result, Result):
         return simulation.compute(model, confidence=CONFIDENCE, until=is_decided, **options)
     if not result.converged:

@@ -9,7 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from spn.core.errors import DataError, make_error
+from spn.core.errors import DataError, Diagnostic, make_error
 from spn.core.files import write
 from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
 
@@ -47,6 +47,9 @@ class Journal:
 
 
 def _restore_result(data: dict[str, Any]) -> Result:
+    for e in data["measures"].values():
+        if failure := e.get("failure"):
+            e["failure"] = Diagnostic(**failure | {"notes": tuple(failure["notes"])})
     data["measures"] = {name: Estimate(**e) for name, e in data["measures"].items()}
     for p in data["properties"].values():
         p.update({key: tuple(x) for key, x in p.items() if isinstance(x, list)})

@@ -83,6 +83,8 @@ class Point:
         Tells points apart that share their coordinates, or that repeat a net independently.
     options : mapping
         Solver options for this point, unless the experiment sets them.
+    needs_all_measures : bool
+        Whether the whole point fails if one of its measures cannot be computed.
     """
 
     coordinates: Coordinates
@@ -94,6 +96,7 @@ class Point:
     stream: Coordinates | None = None
     variant: str = ""
     options: Mapping[str, Any] = field(default_factory=dict)
+    needs_all_measures: bool = True
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -359,7 +362,10 @@ def _solve_task(task: _Task) -> _Outcome:
                     # An override may matter only at other points; see describe_unused.
                     model = replace(model, overrides=())
                     options = _assign_seed(task, model)
-                    outcome.result = solve(replace(model, sweeps=()), task.solver, **options)
+                    result = solve(replace(model, sweeps=()), task.solver, **options)
+                if task.point.needs_all_measures:
+                    result.require_all_measures()
+                outcome.result = result
     except SpnError as error:
         outcome.error = error
     except MemoryError:
@@ -450,7 +456,7 @@ class _Batch:
 
     def _is_final(self, result: Result) -> bool:
         """Return whether to keep a result. Another time limit may let it converge."""
-        return result.converged or math.isinf(self.cutoff)
+        return (result.converged and not result.failures) or math.isinf(self.cutoff)
 
     def _record(self, i: int, outcome: _Outcome) -> None:
         result = outcome.result

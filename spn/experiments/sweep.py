@@ -67,7 +67,8 @@ def sweep(
     Returns
     -------
     ResultTable
-        One row per model and combination. Failed points keep their error.
+        One row per model and combination. Failed points keep their error. A measure that cannot
+        be computed at a point is NaN there, and ``row.result.failures`` gives the reason.
 
     Raises
     ------
@@ -92,7 +93,10 @@ def sweep(
         if len({p.coordinates[MODEL] for p in points}) < len(models):
             help = 'pass a grid such as {"workers": [1, 2, 4]}, or add a sweep statement'
             raise make_error(AnalysisError, "E0616", "a model has nothing to sweep", help=help)
-    points = [replace(p, measures=measures, properties=properties) for p in points]
+    points = [
+        replace(p, measures=measures, properties=properties, needs_all_measures=False)
+        for p in points
+    ]
     with context.session(len(points) * (uncertainty or 1)) as session:
         notes += describe_unused(points)
         table = run(points, method, session)

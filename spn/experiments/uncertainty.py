@@ -83,6 +83,8 @@ def add_input_uncertainty(
     notes = [f"the intervals include input uncertainty ({replicates} bootstrap replicates)"]
     for i, row in enumerate(table.rows):
         results = [r for t in tables if (r := t.rows[i].result) and r.converged]
+        computed = set(row.result or ())
+        results = [r for r in results if computed.isdisjoint(r.failures)]
         if row.result and len(results) < replicates:
             notes.append(
                 f"only {len(results)} replicates converged at {table.label(row.coordinates)}"
@@ -95,6 +97,7 @@ def add_input_uncertainty(
                 independent=not context.paired,
             )
             for name, e in row.measures.items()
+            if name in computed
         }
         rows.append(_drop_confidence_note(row.with_measures(widened)))
     complete = table.complete and len(notes) == 1

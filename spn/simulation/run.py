@@ -13,6 +13,7 @@ from typing import Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
+from spn.core.failures import attribute_errors, drop_measures, find_unsupported, with_failures
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
@@ -128,7 +129,7 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
         Receives a progress report a few times per second.
     until : callable, optional
         Replaces the precision target. It receives the estimates by name and returns whether to
-        stop.
+        stop. Since it may need any measure, one that cannot be estimated then raises its error.
     engine : {"auto", "python", "compiled"}
         "compiled" is the event simulator, and "python" its slow reference version. "auto" uses the
         max-plus recursion for the long-run throughputs of a net without races, unless `horizon`,
@@ -143,14 +144,15 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
     -------
     Result
         ``converged`` is False if a limit ended the run before its target, Ctrl-C was pressed or a
-        convergence check failed. ``notes`` then names the cause.
+        convergence check failed. ``notes`` then names the cause. ``failures`` lists the measures
+        that cannot be estimated.
 
     Raises
     ------
     SemanticsError
         If an expression is undefined in a reached marking, or the net has a zero-time loop.
     AnalysisError
-        If an option is invalid, a measure is not supported, a limit is reached before any measure
+        If an option is invalid, no measure is supported, a limit is reached before any measure
         has an estimate, or a cluster loses all its workers.
     DataError
         If the checkpoint is damaged or belongs to another simulation.
@@ -249,8 +251,9 @@ def _run(
     try:
         result = _estimate_folded(model, control, options, execution.until, execution.engine)
         if result is None:
-            limits = execution.max_seconds, execution.max_firings
-            result = _estimate_each_kind(_prepare(model, options), estimate, make_control, *limits)
+            result = _estimate_each_kind(
+                _prepare(model, options), estimate, make_control, execution
+            )
     finally:
         if store is not None:
             store.record.write()
@@ -300,13 +303,10 @@ def _run_recursion(
 
 
 def _prepare(model: Model, options: SimulationOptions) -> Model:
-    """Return an equivalent model for the estimators, or raise AnalysisError."""
+    """Return an equivalent model for the estimators."""
     if options.horizon is None and (folded := get_folded(model)):
         model = reduce_to_tokens(model) or copy_replicas(folded) or model
     model = substitute_constant_averages(expand_mean_delays(model))
-    unsupported = list(check_measures_supported(model))
-    if unsupported:
-        raise AnalysisError(*unsupported)
     return wrap_cyclic_counters(model)
 
 
@@ -314,19 +314,22 @@ def _estimate_each_kind(
     model: Model,
     estimate: Callable[[MeasureKind, Model, Control], Result],
     make_control: Callable[..., Control],
-    max_seconds: float,
-    max_firings: float,
+    execution: _Execution,
 ) -> Result:
-    """Share the limits among the kinds of measures, and merge their results."""
-    parts = split_by_kind(model) or {LONG_RUN: model}
+    """Share the limits among the kinds of measures, and merge their results and failures."""
+    max_seconds = execution.max_seconds
+    failures = find_unsupported(model, check_measures_supported)
+    if failures and execution.until:
+        raise AnalysisError(*dict.fromkeys(failures.values()))
+    parts = list(split_by_kind(drop_measures(model, failures)).items()) or [(LONG_RUN, model)]
     results: list[Result] = []
     errors: list[Exception] = []  # of the parts that stopped before their first estimate
     started = time.monotonic()
-    for done, (kind, part) in enumerate(parts.items()):
+    for done, (kind, part) in enumerate(parts):
         left = max_seconds - (time.monotonic() - started)
         control = make_control(
             max_seconds=max(max_seconds / len(parts), left / (len(parts) - done)),
-            max_firings=max_firings / len(parts),
+            max_firings=execution.max_firings / len(parts),
         )
         if control.record is not None:
             control.record.select_part(done)
@@ -335,14 +338,21 @@ def _estimate_each_kind(
         except SimulationStoppedError:
             errors.append(no_estimate_error(control))
         except SpnError as error:
-            if error.diagnostics[0].code != "E0706":
+            failed = {} if execution.until else attribute_errors(error.diagnostics, part.measures)
+            if not failed and error.diagnostics[0].code != "E0706":
                 raise
+            failures |= failed
+            if 0 < len(failed) < len(part.measures):
+                parts.append((kind, drop_measures(part, failed)))  # The loop runs the rest again.
             errors.append(error)
         if control.interrupted:
             break
     if not results:
         raise errors[-1]
-    result = results[0] if len(parts) == 1 else merge_results(model, results)
+    result = (
+        results[0] if len(parts) == 1 else merge_results(drop_measures(model, failures), results)
+    )
+    result = with_failures(result, model.measures, failures)
     if not errors:
         return result
     details = {**result.details, "interrupted": control.interrupted}

@@ -63,6 +63,7 @@ def merge_results(first: Result, second: Result, names: list[str]) -> Result:
         measures={name: values[name] for name in names},
         residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
         converged=first.converged and second.converged,
+        classes=first.classes or second.classes,
         details=details,
         notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
         seconds=first.seconds + second.seconds,

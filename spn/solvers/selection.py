@@ -17,9 +17,11 @@ from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
     RunInterruptedError,
+    SemanticsError,
+    SpnError,
     make_error,
 )
-from spn.core.formatting import join_names
+from spn.core.failures import attribute_errors, with_failures
 from spn.core.keywords import check_keywords
 from spn.core.measure import STALENESS, Measure, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, validate_model
@@ -128,11 +130,12 @@ def solve(
         Values and verdicts. Under "auto", ``reason`` explains the choice of method. If "ctmc" or
         "mrp" truncated an open net, ``details["truncation"]`` lists for each independent part the
         ``places``, the ``limit`` on their tokens, and the estimated relative ``error``.
+        If only some measures can be computed, ``failures`` gives the reasons for the others.
 
     Raises
     ------
     NotApplicableError
-        If the method does not support the net or a measure.
+        If the method does not support the net, or any of the measures.
     LimitExceededError
         If the requested method reaches a limit on states, memory or work.
     AnalysisError
@@ -162,35 +165,113 @@ def solve(
 
 def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any]) -> Result | None:
     """Run the first stage of :func:`solve`. Return None if the model has only properties."""
-    solver_type = resolve_method(method, options)
+    resolve_method(method, options)
     if validate_model(model).properties and not model.measures:
         return None
     with budget.share(MEASURES_SHARE if model.properties else 1):
         check_precise_for(model, options)
         check_targets(options)
-        followed = [m.name for m in model.measures if follows_gradients(m)]
-        is_one_run = solver_type is Simulation or any(map(options.get, SINGLE_RUN_OPTIONS))
-        may_separate = not is_one_run and (solver_type is None or followed == [STALENESS])
-        if may_separate and 0 < len(followed) < len(model.measures):
-            return _solve_beside_gradients(model, followed, method, options)
-        folded = get_folded(model)
-        if folded and solver_type is Simulation:
-            return with_notes(
-                replace(Simulation(**options).solve(model), reason="requested"), folded, options
+        try:
+            return _solve_together(model, method, options)
+        except (AnalysisError, SemanticsError) as error:
+            groups = [] if options.get("until") else _separate_measures(model, method, error)
+            result = _solve_groups(model, groups, method, options)
+            if result is None:
+                raise
+            return result
+
+
+def _separate_measures(model: Model, method: str | Solver, error: SpnError) -> list[list[str]]:
+    """Return groups of measures that may be solvable on their own, or [] if there are none.
+
+    A measure at which the error points is tried alone. If there is none, the kinds of measures are
+    separated: an overloaded queue has no steady state, but it has a time until it is full.
+    """
+    from spn.simulation.estimators.transient import measure_kinds
+
+    diagnostics = list(error.diagnostics)
+    is_declined = isinstance(error, NotApplicableError | LimitExceededError)
+    if is_declined and method == AUTO:
+        diagnostics += Simulation().check(model)  # These kept the simulator from taking over.
+    suspects = attribute_errors(diagnostics, model.measures)
+    others: dict[object, list[str]] = {}
+    for m in model.measures:
+        if m.name not in suspects:
+            kinds = measure_kinds((m.folded or m).body) if is_declined and not suspects else None
+            others.setdefault(kinds, []).append(m.name)
+    groups = [*([name] for name in suspects), *others.values()]
+    return groups if len(groups) > 1 else []
+
+
+def _solve_groups(
+    model: Model, groups: Sequence[Sequence[str]], method: str | Solver, options: Mapping[str, Any]
+) -> Result | None:
+    """Solve groups of measures one by one and record their failures. Return None if all fail."""
+    pending = list(groups)
+    failures: dict[str, Diagnostic] = {}
+    merged = None
+    while pending and not (merged and merged.interrupted):
+        group = pending.pop(0)
+        part, own_options = _select_measures(model, group, options)
+        if merged and merged.seed is not None:  # One seed must reproduce all runs.
+            own_options["seed"] = merged.seed
+        try:
+            with budget.share(1 / (len(pending) + 1)):
+                result = _solve_together(part, method, own_options)
+        except RunInterruptedError:
+            raise
+        except (AnalysisError, SemanticsError) as error:
+            if smaller := _separate_measures(part, method, error):
+                pending = [*smaller, *pending]
+            else:
+                failures |= dict.fromkeys(group, error.diagnostics[0])
+            continue
+        if merged is not None:
+            solved = {*merged.measures, *result.measures}
+            result = merge_results(
+                merged, result, [m.name for m in model.measures if m.name in solved]
             )
-        keeps_replicas = options.get("horizon") or "lump" in options
-        reduced = model if keeps_replicas else without_replicas(model)
-        if folded and reduced is model and not solver_type and (reasons := _rule_out_exact(folded)):
-            sampling = _select_options(options, SIMULATION_OPTIONS)
-            result = simulation.compute(
-                model, reason=f"{_summarise(reasons)}: simulated", **sampling
-            )
-            return with_notes(result, folded, options)
-        result = counters.solve_reduced(
-            substitute_constant_averages(expand_mean_delays(reduced)),
-            options,
-            lambda part, own: _dispatch(part, solver_type, own),
+        merged = result
+    if merged is None:
+        return None
+    provenance = merged.provenance and replace(merged.provenance, digest=digest(model))
+    return with_failures(replace(merged, provenance=provenance), model.measures, failures)
+
+
+def _select_measures(
+    model: Model, names: Sequence[str], options: Mapping[str, Any]
+) -> tuple[Model, dict[str, Any]]:
+    """Restrict a model and its options to some measures."""
+    own_options = dict(options)
+    if precise_for := options.get("precise_for"):
+        own_options["precise_for"] = [name for name in precise_for if name in names] or None
+    return replace(model, measures=tuple(m for m in model.measures if m.name in names)), own_options
+
+
+def _solve_together(model: Model, method: str | Solver, options: Mapping[str, Any]) -> Result:
+    """Compute all measures with as few state spaces and runs as possible."""
+    solver_type = resolve_method(method, options)
+    followed = [m.name for m in model.measures if follows_gradients(m)]
+    is_one_run = solver_type is Simulation or any(map(options.get, SINGLE_RUN_OPTIONS))
+    may_separate = not is_one_run and (solver_type is None or followed == [STALENESS])
+    if may_separate and 0 < len(followed) < len(model.measures):
+        return _solve_beside_gradients(model, followed, method, options)
+    folded = get_folded(model)
+    if folded and solver_type is Simulation:
+        return with_notes(
+            replace(Simulation(**options).solve(model), reason="requested"), folded, options
         )
+    keeps_replicas = options.get("horizon") or "lump" in options
+    reduced = model if keeps_replicas else without_replicas(model)
+    if folded and reduced is model and not solver_type and (reasons := _rule_out_exact(folded)):
+        sampling = _select_options(options, SIMULATION_OPTIONS)
+        result = simulation.compute(model, reason=f"{_summarise(reasons)}: simulated", **sampling)
+        return with_notes(result, folded, options)
+    result = counters.solve_reduced(
+        substitute_constant_averages(expand_mean_delays(reduced)),
+        options,
+        lambda part, own: _dispatch(part, solver_type, own),
+    )
     if folded and result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     return result
@@ -207,12 +288,8 @@ def _solve_beside_gradients(
     names = [m.name for m in model.measures]
 
     def solve_only(chosen: Sequence[str], own_options: dict[str, Any]) -> Result:
-        if precise_for := own_options.get("precise_for"):
-            own_options["precise_for"] = [name for name in precise_for if name in chosen] or None
-        measures = tuple(m for m in model.measures if m.name in chosen)
-        result = solve_measures(replace(model, measures=measures), method, own_options)
-        assert result is not None
-        return result
+        part, own_options = _select_measures(model, chosen, own_options)
+        return _solve_together(part, method, own_options)
 
     result = solve_only([name for name in names if name not in followed], dict(options))
     if result.interrupted:
@@ -229,7 +306,10 @@ def _solve_beside_gradients(
             return merge_results(result, solve_only(followed, seeded), names)
         except budget.TimeLimitError:
             return with_missing(result, names)
-    note = f"{join_names(followed)} is left out: {obstacle}"
+    if followed != [STALENESS]:  # The mean alone may have been added by the roles, not the user.
+        failures = dict.fromkeys(followed, Diagnostic(code="E0623", message=obstacle))
+        return with_failures(result, model.measures, failures)
+    note = f"{STALENESS} is left out: {obstacle}"
     return replace(result, notes=(*result.notes, note))
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, LimitExceededError
+from spn.core.failures import drop_measures
 from spn.core.formatting import join_names, percent
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
@@ -244,7 +245,8 @@ def verify(
     """
     if not result.measures:
         return _unverified_table("there are no measures to compare")
-    model = without_replicas(model)
+    result = replace(result, measures={name: result.measures[name] for name in result})
+    model = without_replicas(drop_measures(model, {m.name for m in model.measures} - {*result}))
     reason = "no other method applies"
     passed_over = ""
     related: ResultTable | None = None  # agreement of a method that shares code with the first
@@ -254,7 +256,7 @@ def verify(
             continue
         try:
             with budget.allow(math.inf if name == simulation.NAME else find_exact_allowance()):
-                second = _solve_without_counters(solver, model)
+                second = _solve_without_counters(solver, model).require_all_measures()
         except AnalysisError as error:
             reason = error.diagnostics[0].message
             continue

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import spn
+from spn.simulation.splitting import splitting
 
 both_methods = pytest.mark.parametrize("method", ["ctmc", "simulate"])
 
@@ -72,8 +73,8 @@ def test_truncation_does_not_empty_an_overloaded_queue() -> None:
     net = """place queue = 1  timed arrive : -> queue ~ exp(rate = 2)
         timed serve : queue -> ~ exp(rate = 1) servers 1"""
     model = parse(net, "P(#queue == 0 before false)")
-    with pytest.raises(spn.AnalysisError, match="E0600"):
-        spn.solve(model, "ctmc")
+    with pytest.raises(spn.AnalysisError, match="E0602"):
+        spn.solve(model, "ctmc", max_states=2000)
     with pytest.raises(spn.AnalysisError, match="E0706"):
         spn.simulate(model, seed=1, max_firings=1e5, n_jobs=1)
 
@@ -144,7 +145,7 @@ def test_other_methods_and_exporters_decline(query: str, tmp_path: Path) -> None
         with pytest.raises(spn.AnalysisError, match="E0623"):
             spn.solve(model, method)
     with pytest.raises(spn.AnalysisError, match="E0732"):
-        spn.splitting(model)
+        splitting(model)
     for name in ("net.jani", "net.prism", "net.pnpro"):
         assert "m0" in str(spn.export(model, tmp_path / name))
 

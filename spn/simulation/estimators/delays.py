@@ -204,7 +204,11 @@ class TokenDelayEstimation(Estimation):
                 "of replications"
             )
             raise make_error(
-                AnalysisError, "E0705", message, help="leave horizon, warmup and replications out"
+                AnalysisError,
+                "E0705",
+                message,
+                help="leave horizon, warmup and replications out",
+                span=self._first_delay().span,
             )
         if self.graph is not None and not self.graph.one_long_run:
             raise make_error(

@@ -12,6 +12,7 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators
+from spn.core.failures import drop_measures, find_unsupported, with_failures
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
@@ -120,10 +121,9 @@ def splitting(  # noqa: PLR0913 (one keyword for each option)
         single live recurrent class (E0732), or ``replications`` is given although all measures are
         long-run averages (E0705).
     """
-    model = expand_mean_delays(validate_model(model))
-    unsupported = [*check_measures_supported(model), *_check_supported(model)]
-    if unsupported:
-        raise AnalysisError(*unsupported)
+    whole_model = expand_mean_delays(validate_model(model))
+    failures = find_unsupported(whole_model, _check_supported)
+    model = drop_measures(whole_model, failures)
     check_types(
         whole={"seed": seed, "replications": replications},
         real={
@@ -170,7 +170,8 @@ def splitting(  # noqa: PLR0913 (one keyword for each option)
         results.append(run(part, options, control, engine, sort, how, request.thresholds).result())
         if control.interrupted:
             break
-    return results[0] if len(parts) == 1 else _merge_with_levels(model, results)
+    result = results[0] if len(parts) == 1 else _merge_with_levels(model, results)
+    return with_failures(result, whole_model.measures, failures)
 
 
 @immutable()
@@ -226,7 +227,8 @@ def _run_kind(p: Reward) -> _RunKind:
 
 
 def _check_supported(model: Model) -> Iterable[Diagnostic]:
-    """Yield a diagnostic for each measure that only plain simulation supports."""
+    """Yield a diagnostic for each measure that splitting does not support."""
+    yield from check_measures_supported(model)
     if not model.measures:
         yield Diagnostic(
             code="E0732",

@@ -31,7 +31,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
     overlay_model = replace(
         model, measures=tuple(measures.values()), expectations=(), properties=(), sweeps=()
     )
-    result = solve(overlay_model)
+    result = solve(overlay_model).require_all_measures()
     estimates = {key: result.measures[m.name] for key, m in measures.items()}
     values = {key: v.value for key, v in estimates.items() if math.isfinite(v.value)}
     maxima = {
