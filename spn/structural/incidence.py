@@ -14,12 +14,12 @@ and priorities only disable firings, so these conclusions still hold with them.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from fractions import Fraction
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import ONE, Node, Number, Tokens
+from spn.core.expr.nodes import ONE, Node, Number, Tokens, as_node
 from spn.core.immutable import immutable
 from spn.core.net.model import Arc, ArcKind, Net, Transition, cached_by_net, place_index
 
@@ -95,6 +95,23 @@ def incidence(net: Net) -> Incidence:
         initial=tuple(p.initial for p in net.places),
         columns=(*first, *rest),
     )
+
+
+def express_changes(net: Net, places: Container[str]) -> dict[int, Node]:
+    """Return what each transition adds to the total of some places, as a marking expression.
+
+    The keys are the indices of the transitions that change the total.
+    """
+    matrix = incidence(net)
+    changes: dict[int, Node] = {}
+    for column in matrix.columns:
+        if gain := sum(v for p, v in column.changes.items() if matrix.places[p] in places):
+            term = as_node(Fraction(gain, column.scale))
+            if column.amount is not None:
+                term *= column.amount
+            t = column.transition
+            changes[t] = changes[t] + term if t in changes else term
+    return changes
 
 
 Parts = dict[Node | None, dict[int, Fraction | int]]

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from spn.core.errors import Diagnostic
-from spn.core.expr.nodes import Binary, Call, Conditional, Node, Unary
+from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
 from spn.core.measure import Average, Delay, Throughput, atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
-from spn.structural.token_path import NoTokenPathError, find_token_path
+from spn.structural.token_path import NoTokenPathError, TokenPath, find_token_path
 
 LITTLE = "if all tokens follow the same path, the mean is the sum of sojourn(p) over its places"
 
@@ -40,15 +40,22 @@ def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnos
                 help=f"its mean is known whatever the order: E(time from {delay.first} to "
                 f"{delay.second})",
             )
-        parallel = [stage.transition for stage in path.stages if stage.parallel]
-        if exact and parallel and not is_mean(delay):
+        elif exact and not is_mean(delay) and (obstacle := _find_tagging_obstacle(path)):
             yield Diagnostic(
                 code="E0627",
-                message=f"the exact methods do not follow tokens through {parallel[0]}, which has "
-                "several servers",
+                message=f"the exact methods do not follow tokens {obstacle}",
                 span=delay.span,
                 help="simulate, or measure the mean",
             )
+
+
+def _find_tagging_obstacle(path: TokenPath) -> str:
+    for stage in path.stages:
+        if stage.parallel:
+            return f"through {stage.transition}, which has several servers"
+    if path.arrivals != ONE or path.stages[-1].batch != ONE:
+        return "that arrive or leave in batches"
+    return ""
 
 
 def is_mean(delay: Delay) -> bool:
@@ -78,7 +85,12 @@ def _apply_littles_law(node: Node, net: Net) -> Node:
                 path = find_token_path(net, first, second)
             except NoTokenPathError:
                 return node
-            return Average(path.held, span=node.span) / Throughput(first, span=node.span)
+            rate: Node = Throughput(first, span=node.span)
+            if not isinstance(path.arrivals, Number):
+                rate *= Average(path.arrivals, first, span=node.span)
+            elif path.arrivals != ONE:
+                rate *= path.arrivals
+            return Average(path.held, span=node.span) / rate
         case Unary(operand=x):
             return replace(node, operand=_apply_littles_law(x, net))
         case Binary(left=a, right=b):

@@ -5,9 +5,12 @@ other transition changes the total. Candidates lie on directed paths from t1 to 
 sets count, which excludes resources that are acquired and released in between. If several remain,
 their initial token counts must agree, or the path is ambiguous, and all must be FIFO for the path to be.
 
+If there is no such set, t1 and t2 may add and remove *batches*: any number of tokens, which may
+depend on the marking. Each token of a batch has its own delay.
+
 The path is FIFO if it never holds more than one token, or if it is a chain: each place has one
-producer and one consumer, which moves single tokens and is immediate or single-server. With n
-initial tokens, firing k of t1 then matches firing k + n of t2.
+producer and one consumer, which is immediate or single-server. With n initial tokens, the k-th
+token that t1 adds is then token k + n of those that t2 removes.
 
 Tokens overtake each other at a transition with several servers. They enter service in order of
 arrival, so if no clock is ever discarded, the k-th token of its input place leaves when its k-th
@@ -19,9 +22,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from functools import reduce
 
-from spn.core.expr.nodes import Node, tokens
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import ONE, Node, tokens
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     ArcKind,
@@ -32,13 +37,15 @@ from spn.core.net.model import (
     Transition,
     initial_marking,
     place_index,
+    transition_index,
 )
 from spn.core.net.phase_expansion import is_persistent
 from spn.core.net.token_clocks import clocked_input
-from spn.structural.incidence import Incidence, constant, incidence
+from spn.structural.incidence import Incidence, constant, express_changes, incidence
 from spn.structural.proof import prove
 
 MAX_SETS = 2000  # sets of places looked at
+TAKING = (ArcKind.INPUT, ArcKind.FLUSH)
 Places = frozenset[str]
 
 
@@ -49,6 +56,7 @@ class Stage:
     places: tuple[str, ...]
     transition: str
     parallel: bool = False
+    batch: Node = ONE  # the tokens that leave per firing
 
 
 @immutable(kw_only=True)
@@ -61,6 +69,7 @@ class TokenPath:
     places: tuple[str, ...]
     stages: tuple[Stage, ...] = ()
     overtaking: str = ""
+    arrivals: Node = ONE  # the tokens that enter per firing of the first transition
 
     @property
     def held(self) -> Node:
@@ -78,11 +87,12 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     if first == second:
         raise NoTokenPathError(f"{first} is at both ends")
     finder = _Finder(net, first, second)
-    candidates = _minimal_sets(finder.sets())
+    candidates = _minimal_sets(finder.sets(batches=False) or finder.sets(batches=True))
     if not candidates:
         raise NoTokenPathError(finder.why())
     held = {sum(finder.initial[p] for p in s) for s in candidates}
-    if len(held) > 1:
+    batches = {(finder.count_added(first, s), finder.count_removed(second, s)) for s in candidates}
+    if len(held) > 1 or len(batches) > 1:
         raise NoTokenPathError(
             f"it is ambiguous which tokens between {first} and {second} move on and which stay"
         )
@@ -90,34 +100,37 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     paths = [TokenPath(places=tuple(p.name for p in net.places if p.name in s)) for s in candidates]
     # A counter of the tokens in flight keeps their order even if they themselves do not.
     unordered = [path for path in paths if not _is_fifo(net, path)]
-    places = paths[0].places
+    ((arrivals, departures),) = batches
+    shortest = replace(paths[0], arrivals=arrivals)
     if not unordered:
-        return TokenPath(places=places, stages=(Stage(places=places, transition=second),))
+        stage = Stage(places=shortest.places, transition=second, batch=departures)
+        return replace(shortest, stages=(stage,))
     for path in unordered:
         if why := _find_obstacle(net, path):
-            return TokenPath(places=places, overtaking=why)
+            return replace(shortest, overtaking=why)
     if sum(len(path.places) > 1 for path in paths) > 1:
         why = "tokens overtake one another on one of several parallel branches"
-        return TokenPath(places=places, overtaking=why)
-    return TokenPath(places=places, stages=tuple(_list_stages(net, finder, unordered[-1])))
+        return replace(shortest, overtaking=why)
+    return replace(shortest, stages=tuple(_list_stages(net, finder, unordered[-1])))
 
 
 class _Finder:
     def __init__(self, net: Net, first: str, second: str) -> None:
+        self.net = net
         self.first = first
         self.second = second
         self.transitions = {t.name: t for t in net.transitions}
-        self.takes = {t.name: _places(t, ArcKind.INPUT) for t in net.transitions}
+        self.takes = {t.name: _places(t, *TAKING) for t in net.transitions}
         self.gives = {t.name: _places(t, ArcKind.OUTPUT) for t in net.transitions}
         index = place_index(net)
         self.initial = {p: initial_marking(net)[i] for p, i in index.items()}
         matrix = incidence(net)
         self.varying = _varying(matrix)
-        self.changes = {
-            name: {matrix.places[p]: v for p, v in column.changes.items()}
-            for name, column in zip(matrix.transitions, matrix.columns, strict=False)
-        }
-        self.between = self._between() - self.varying
+        self.columns = [
+            (matrix.transitions[c.transition], {matrix.places[p]: v for p, v in c.changes.items()})
+            for c in matrix.columns
+        ]
+        self.between = self._between()
 
     def _between(self) -> Places:
         """Return the places on paths between the two transitions that revisit neither."""
@@ -132,50 +145,61 @@ class _Finder:
         )
         return onward & back
 
-    def gain(self, t: str, places: Places) -> int:
+    def count_added(self, t: str, places: Places) -> Node:
         """Return the net change that a firing makes to the tokens in a set of places."""
-        return sum(v for p, v in self.changes[t].items() if p in places)
+        return express_changes(self.net, places)[transition_index(self.net)[t]]
 
-    def sets(self) -> list[Places]:
+    def count_removed(self, t: str, places: Places) -> Node:
+        """Return the negative of :meth:`count_added`."""
+        return fold(-self.count_added(t, places))
+
+    def _list_gains(self, places: Places) -> Iterator[tuple[str, int]]:
+        """Yield each column of the incidence matrix that changes a set, as (transition, sum)."""
+        for t, changes in self.columns:
+            if gain := sum(v for p, v in changes.items() if p in places):
+                yield t, gain
+
+    def sets(self, *, batches: bool) -> list[Places]:
         """Return the place sets that conserve tokens between the two transitions."""
-        waiting = deque(frozenset({p}) for p in sorted(self.gives[self.first] & self.between))
+        between = self.between if batches else self.between - self.varying
+        ends = (self.first, self.second) if batches else (self.second,)
+        waiting = deque(frozenset({p}) for p in sorted(self.gives[self.first] & between))
         seen = set(waiting)
         candidates = []
         while waiting and len(seen) < MAX_SETS:
             places = waiting.popleft()
             leaking = next(
-                (t for t in self.transitions if t != self.second and self.gain(t, places) < 0), None
+                (t for t, gain in self._list_gains(places) if t not in ends and gain < 0), None
             )
             if leaking is None:
-                if self._is_path(places):
+                if self._is_path(places, batches=batches):
                     candidates.append(places)
                 continue
-            for p in sorted((self.gives[leaking] & self.between) - places):
+            for p in sorted((self.gives[leaking] & between) - places):
                 more = places | {p}
                 if more not in seen:
                     seen.add(more)
                     waiting.append(more)
         return candidates
 
-    def _is_path(self, places: Places) -> bool:
-        expected = {self.first: 1, self.second: -1}
-        return all(self.gain(t, places) == expected.get(t, 0) for t in self.transitions)
+    def _is_path(self, places: Places, *, batches: bool) -> bool:
+        gains = dict(self._list_gains(places))
+        if not batches:
+            return gains == {self.first: 1, self.second: -1}
+        is_one_way = places.isdisjoint(self.takes[self.first] | self.gives[self.second])
+        return is_one_way and gains.keys() == {self.first, self.second}
 
     def why(self) -> str:
         """Explain why no path was found."""
-        if not self._between():
+        if not self.between:
             return f"no token goes from {self.first} to {self.second}"
-        if self._between() & self.varying:
-            where = ", ".join(sorted(self._between() & self.varying))
-            return (
-                f"on the way from {self.first} to {self.second}, at {where}, a firing moves a "
-                "number of tokens that depends on the marking"
-            )
-        return f"tokens enter or leave between {self.first} and {self.second}, or several at a time"
+        return (
+            f"tokens enter or leave between {self.first} and {self.second}, or are split or merged"
+        )
 
 
-def _places(t: Transition, kind: ArcKind) -> Places:
-    return frozenset(a.place for a in t.arcs if a.kind is kind)
+def _places(t: Transition, *kinds: ArcKind) -> Places:
+    return frozenset(a.place for a in t.arcs if a.kind in kinds)
 
 
 def _varying(matrix: Incidence) -> Places:
@@ -204,7 +228,7 @@ def _minimal_sets(sets: list[Places]) -> list[Places]:
 
 
 def _list_consumers(net: Net, places: Iterable[str]) -> list[Transition]:
-    return [t for t in net.transitions if not _places(t, ArcKind.INPUT).isdisjoint(places)]
+    return [t for t in net.transitions if not _places(t, *TAKING).isdisjoint(places)]
 
 
 def _is_parallel(t: Transition) -> bool:
@@ -222,12 +246,14 @@ def _find_obstacle(net: Net, path: TokenPath) -> str:
     if why := _branching(net, frozenset(path.places)):
         return why
     reset = {name for t in net.transitions for name in t.resets}
-    consumers = _list_consumers(net, path.places)
-    has_parallel = any(map(_is_parallel, consumers))
-    for t in consumers:
-        arc, *others = (a for a in t.arcs if a.kind is ArcKind.INPUT and a.place in path.places)
-        if others or (has_parallel and constant(arc) != 1):
-            return f"{t.name} consumes several tokens from the path at once"
+    for t in _list_consumers(net, path.places):
+        arcs = [a for a in t.arcs if a.kind in TAKING and a.place in path.places]
+        arc = arcs[0]
+        if any(other.place != arc.place for other in arcs):
+            return f"{t.name} consumes tokens from several places of the path at once"
+        takes_one = len(arcs) == 1 and arc.kind is ArcKind.INPUT and constant(arc) == 1
+        if _is_parallel(t) and not takes_one:
+            return f"{t.name} has several servers that each consume several tokens at once"
         if net.places[place_index(net)[arc.place]].order is Order.RANDOM and not clocked_input(t):
             return f"{t.name} takes the tokens of {arc.place} in random order"
         if isinstance(t, Timed) and t.servers != 1:
@@ -243,17 +269,14 @@ def _list_stages(net: Net, finder: _Finder, chain: TokenPath) -> Iterator[Stage]
         places = tuple(finder.gives[name].intersection(chain.places))
         (t,) = _list_consumers(net, places)
         name = t.name
-        yield Stage(places=places, transition=name, parallel=_is_parallel(t))
+        batch = finder.count_removed(name, frozenset(places))
+        yield Stage(places=places, transition=name, parallel=_is_parallel(t), batch=batch)
 
 
 def _branching(net: Net, places: Places) -> str:
     for p in sorted(places):
-        for kind, what in ((ArcKind.INPUT, "empty"), (ArcKind.OUTPUT, "fill")):
-            names = [
-                t.name
-                for t in net.transitions
-                if any(a.kind is kind and a.place == p for a in t.arcs)
-            ]
+        for kinds, what in ((TAKING, "empty"), ((ArcKind.OUTPUT,), "fill")):
+            names = [t.name for t in net.transitions if p in _places(t, *kinds)]
             if len(names) > 1:
                 return (
                     f"{', '.join(names)} {what} {p}, so tokens can follow paths of different "

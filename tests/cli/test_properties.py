@@ -99,12 +99,12 @@ def test_parameters_that_are_set_are_not_swept(machine: Run) -> None:
     ]
 
 
-def test_unsupported_measure_is_located(machine: Run) -> None:
+def test_unsupported_measure_is_named(machine: Run) -> None:
     Path("delay.spn").write_text(MACHINE + "measure x = E(time from fail to fail)\n")
     for command in ("solve", "simulate"):
         done = machine(command, "delay.spn")
         assert done.code == 3
-        assert "delay.spn:9:13: error[E0621]" in done.err and "^^^^^^^^^^^^^" in done.err
+        assert "error[E0621]: x failed" in done.out and "mttf" in done.out
 
 
 # --- spn test -------------------------------------------------------------------------------------

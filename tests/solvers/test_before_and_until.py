@@ -68,6 +68,7 @@ def test_busy_period_with_erlang_service(method: str) -> None:
     check(net, expected, method)
 
 
+@pytest.mark.heavy
 def test_truncation_does_not_empty_an_overloaded_queue() -> None:
     """The probability is 1/2, but it is 1 with any limit on the queue."""
     net = """place queue = 1  timed arrive : -> queue ~ exp(rate = 2)
@@ -192,7 +193,7 @@ def test_tandem_queue_agrees_with_storm(tmp_path: Path) -> None:
     program = stormpy.parse_prism_program(str(path), prism_compatibility=True)
     properties = stormpy.parse_properties(";".join(formulas.values()), program)
     chain = stormpy.build_model(program, properties)
-    values = [stormpy.model_checking(chain, p)[chain.initial_states[0]] for p in properties]
+    values = [float(stormpy.model_checking(chain, p)[chain.initial_states[0]]) for p in properties]
     net = """place a = 1 capacity 4, b capacity 3  timed arrive : -> a ~ exp(rate = 2)
         timed move : a -> b ~ exp(rate = 3) servers 1
         timed leave : b -> ~ exp(rate = 2.5) servers 1"""

@@ -89,14 +89,14 @@ LOST = (
     [
         (LOST + "timed l : q -> f ~ exp(rate = 1)", "a", "u", "enter or leave"),
         (LOST + "timed l : f -> r ~ exp(rate = 1)", "a", "u", "enter or leave"),
-        (LOST + "timed l : flush r -> f ~ exp(rate = 1)", "a", "u", "depends on the marking"),
+        (LOST + "timed l : flush r -> f ~ exp(rate = 1)", "a", "u", "enter or leave"),
         (LOST, "a", "a", "both ends"),
         (LOST + "place x = 1, y timed l : x -> y ~ exp(rate = 1)", "a", "l", "no token goes"),
         (
-            "place f = 3, q timed a : f -> 2*q ~ exp(rate = 1) timed s : 2*q -> f ~ exp(rate = 1)",
+            LOST.replace("s : q", "s : 2*q"),
             "a",
-            "s",
-            "several at a time",
+            "u",
+            "split or merged",
         ),
     ],
 )

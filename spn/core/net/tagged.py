@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from spn.core.expr.nodes import Binary, BinaryOp, Node, call, equal, places_of, tokens
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, call, equal, places_of, tokens
 from spn.core.immutable import immutable
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Transition
@@ -87,13 +87,15 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
 def ignores_later_arrivals(net: Net, first: str) -> bool:
     """Return whether the tokens that ``first`` brings cannot affect those that came before them.
 
-    This holds for queues in series, where each other transition looks only at its one input.
+    This holds for queues in series, where each other transition looks only at its one input. A
+    transition that takes several tokens at once waits for later ones.
     """
     if net.links or any(p.capacity is not None for p in net.places):
         return False
     for t in net.transitions:
-        conditions = [a.kind for a in t.arcs if a.kind is not ArcKind.OUTPUT]
-        is_plain = conditions == [ArcKind.INPUT] and not any(map(places_of, list_expressions(t)))
+        conditions = [(a.kind, a.multiplicity) for a in t.arcs if a.kind is not ArcKind.OUTPUT]
+        takes_one = conditions == [(ArcKind.INPUT, ONE)]
+        is_plain = takes_one and not any(map(places_of, list_expressions(t)))
         if t.resets or not (is_plain or t.name == first):
             return False
     return True

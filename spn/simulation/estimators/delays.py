@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.expr.nodes import ONE
 from spn.core.measure import Delay, FiringRate, Reward, measure_rewards
 from spn.core.model import Model
 from spn.core.net.model import place_index, transition_index
@@ -33,6 +34,7 @@ from spn.simulation.estimators.batch_means import (
     Outcome,
     Sample,
 )
+from spn.simulation.estimators.batch_sizes import BatchSizes
 from spn.simulation.estimators.intervals import (
     Function,
     Interval,
@@ -66,13 +68,18 @@ class StageQueue:
         self.numbers = np.arange(1, tokens + 1)
         self.arrivals = np.full((tokens, 2), np.nan)
 
-    def advance(self, entering: Floats, log: NDArray[np.void]) -> Floats:
-        """Add tokens, and return the arrival instants of those that the logged firings remove."""
+    def advance(self, entering: Floats, log: NDArray[np.void], sizes: NDArray[np.int64]) -> Floats:
+        """Add tokens, and return the arrival instants of those that the logged firings remove.
+
+        ``sizes`` holds the number of tokens that each firing moves.
+        """
         arrivals = np.vstack([self.arrivals, entering])
-        clocks = log["clock"][log["transition"] == self.transition]
+        is_own = log["transition"] == self.transition
         if not self.parallel:
-            self.arrivals = arrivals[len(clocks) :]
-            return arrivals[: len(clocks)]
+            count = int(sizes @ is_own)
+            self.arrivals = arrivals[count:]
+            return arrivals[:count]
+        clocks = log["clock"][is_own]
         numbers = np.append(self.numbers, self.entered + 1 + np.arange(len(entering)))
         self.entered += len(entering)
         leaving = np.searchsorted(numbers, clocks)
@@ -99,6 +106,7 @@ class TokenStream(Stream):
         summarise: Callable[[Floats], Floats],
     ) -> None:
         super().__init__(simulator, number, batch)
+        self.first_batch = batch  # about the tokens of FIRST_BATCH firings, or more
         self.summarise = summarise
         index = transition_index(simulator.net)
         places = place_index(simulator.net)
@@ -109,6 +117,9 @@ class TokenStream(Stream):
         for stage in token_path.stages:
             tokens = sum(self.engine.marking[places[p]] for p in stage.places)
             self.queues.append(StageQueue(index[stage.transition], tokens, parallel=stage.parallel))
+        moved = {index[stage.transition]: stage.batch for stage in token_path.stages}
+        moved[self.ends[0]] = token_path.arrivals
+        self.sizes = BatchSizes(simulator.net, moved, self.engine.marking)
         self.times: list[Floats] = []  # of each batch
         self.open: Floats = np.zeros(0)
         self._rng = np.random.default_rng(number)
@@ -127,16 +138,17 @@ class TokenStream(Stream):
 
     def _advance(self) -> None:
         """Fire about as often as is needed to fill the batch, and match the departures."""
-        per_token = max(1.0, self.engine.firings / ((len(self.rows) + 1) * self.batch))
-        firings = min(CHUNK, math.ceil(per_token * max(FIRST_BATCH, self.batch - len(self.open))))
+        observed = self.engine.firings / ((len(self.rows) + 1) * self.batch)
+        per_token = max(FIRST_BATCH / self.first_batch, observed)
+        tokens = max(self.first_batch, self.batch - len(self.open))
+        firings = min(CHUNK, math.ceil(per_token * tokens))
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
         self.firings = self.engine.firings
         log = self.engine.take_log()
-        arrived, departed = (
-            log["instant"].compress(log["transition"] == t, axis=0) for t in self.ends
-        )
+        sizes = self.sizes.read(log["transition"])
+        arrived, departed = (_list_instants(log, sizes, t) for t in self.ends)
         for queue in self.queues:
-            arrived = queue.advance(arrived, log)
+            arrived = queue.advance(arrived, log, sizes)
         high, low = (departed - arrived)[~np.isnan(arrived[:, 0])].T
         self.open = np.append(self.open, (high + low) / float(self.simulator.compiled.ticks))
 
@@ -162,8 +174,14 @@ class TokenBatches(Batches):
         token_path: TokenPath,
         summarise: Callable[[Floats], Floats],
     ) -> None:
+        batch = FIRST_BATCH
+        if token_path.arrivals != ONE:
+            # Tokens that arrive together are one observation, so a batch needs many such groups.
+            pilot = TokenStream(simulator, STREAMS, batch, token_path, summarise)
+            pilot.extend(1)
+            batch *= 1 + len(pilot.open) // max(1, pilot.firings)
         self.token_streams = [
-            TokenStream(simulator, k, FIRST_BATCH, token_path, summarise) for k in range(STREAMS)
+            TokenStream(simulator, k, batch, token_path, summarise) for k in range(STREAMS)
         ]
         self.pooled: list[list[Floats]] = []
         super().__init__(simulator, None if warmup is None else 0.0, self.token_streams)
@@ -340,6 +358,13 @@ class TokenDelayEstimation(Estimation):
         return unobserved_probability_bound(
             self.options.confidence, sample.batches * sample.streams
         )
+
+
+def _list_instants(log: NDArray[np.void], sizes: NDArray[np.int64], transition: int) -> Floats:
+    """Return the instant of a transition's firing for each token that it has moved."""
+    firings = np.flatnonzero(log["transition"] == transition)
+    instants: Floats = log["instant"].take(firings.repeat(sizes[firings]), axis=0)
+    return instants
 
 
 def _group_rows(run: Floats) -> Floats:

@@ -142,9 +142,7 @@ def test_the_text_of_a_share() -> None:
 def test_mean_only_methods_reject_distributions(
     distribution: str, arrival: str, method: str, code: str
 ) -> None:
-    """Shares and quantiles are rejected with their lines, and simulated by auto."""
+    """Shares and quantiles are rejected, and simulated by auto."""
     model = spn.parse(QUEUE.format(distribution=distribution).replace("exp(rate = 0.8)", arrival))
-    with pytest.raises(spn.AnalysisError) as raised:
-        spn.solve(model, method=method)
-    assert {d.code for d in raised.value.diagnostics} == {code}
+    assert {d.code for d in spn.solve(model, method=method).failures.values()} == {code}
     assert spn.solve(model, seed=1, precision=0.3).method == "simulate"
