@@ -139,10 +139,14 @@ def test_variations(case: str, old: str, new: str, measure: str, value: float) -
     ] == pytest.approx(value)
 
 
-@pytest.mark.parametrize("method", ["simulate", "mrp"])
-def test_other_methods_reject_a_reward_until_a_condition(method: str) -> None:
+def test_a_reward_until_a_condition_is_simulated_but_rejected_by_mrp() -> None:
+    """Twice the half-width has a false-alarm probability of 1e-4 per value."""
+    model = spn.load(FIELD / "jani-reward-until" / "model.jani")
+    exact = spn.solve(model, "ctmc")
+    for name, estimate in spn.simulate(model, seed=1, precision=0.05).measures.items():
+        assert estimate.value == pytest.approx(exact[name], abs=2 * (estimate.error or 0))
     with pytest.raises(SpnError, match="E0623"):
-        spn.solve(spn.load(FIELD / "jani-reward-until" / "model.jani"), method=method)
+        spn.solve(model, "mrp").require_all_measures()
 
 
 @pytest.mark.parametrize(("factor", "tokens"), [("5 + (0-7)/2", 2), ("2 * (1e1/4)", 5)])

@@ -289,7 +289,7 @@ def test_other_measures_stay_exact():
     exact = spn.solve(model, "ctmc")
     assert "staleness" not in exact.measures and "staleness is left out" in exact.notes[-1]
     with pytest.raises(spn.AnalysisError, match="tail follows single gradients"):
-        spn.solve(spn.parse(PAIRS + ROLES + STATISTICS), "ctmc")
+        spn.solve(spn.parse(PAIRS + ROLES + STATISTICS), "ctmc").require_all_measures()
 
 
 def test_steps_count_only_applied_gradients():

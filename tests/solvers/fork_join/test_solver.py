@@ -150,7 +150,7 @@ def test_other_nets_are_rejected(line, message):
 def test_unsupported_measures_are_rejected():
     model = parse(ROUND.format("det(2)") + "measure late = P(#done >= 3)\n")
     with pytest.raises(AnalysisError, match="measure late does not follow"):
-        solve(model, method="fork-join")
+        solve(model, method="fork-join").require_all_measures()
 
 
 def test_a_cycle_without_time_is_an_error():

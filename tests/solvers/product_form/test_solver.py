@@ -304,7 +304,7 @@ def test_bounded_distributions_alone_are_rejected():
 def test_joint_measures_are_rejected_by_name():
     text = ROUND + "measure both = P(#a > 0 and #b > 0)\n"
     with pytest.raises(AnalysisError, match="joint distribution"):
-        exact(text)
+        exact(text).require_all_measures()
     assert solve(parse(text)).method == "ctmc"
 
 
