@@ -24,15 +24,6 @@ from spn.core.errors import (
 from spn.core.resources import folder
 
 MAX_POINTS = 100_000
-NANOSECONDS = {
-    "ns": 1,
-    "us": 10**3,
-    "ms": 10**6,
-    "s": 10**9,
-    "min": 60 * 10**9,
-    "h": 3600 * 10**9,
-    "d": 86400 * 10**9,
-}
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)"
 
 
@@ -160,10 +151,12 @@ def parse_values(text: str) -> list[int | str]:
 
 def parse_duration(text: str, *, allow_zero: bool = False) -> float:
     """Parse a duration such as ``90`` or ``10 min`` into seconds; 0 requires `allow_zero`."""
-    match = re.fullmatch(rf"{_NUMBER}\s*({'|'.join(NANOSECONDS)})?", str(text).strip())
+    from spn.core.expr.units import TIME_UNITS
+
+    match = re.fullmatch(rf"{_NUMBER}\s*({'|'.join(TIME_UNITS)})?", str(text).strip())
     if not match or not (allow_zero or Fraction(match[1])):
         raise BadParameter(f"expected a positive duration such as 90 or '10 min', got {text!r}")
-    return float(Fraction(match[1]) * NANOSECONDS[match[2] or "s"] / 10**9)
+    return float(Fraction(match[1]) * TIME_UNITS[match[2] or "s"])
 
 
 def parse_fraction(text: str) -> float:

@@ -15,7 +15,7 @@ from spn.core.expr.units import UNITS, Unit
 from spn.core.net.model import Memory, Order
 from spn.lang import joint
 from spn.lang.distributions import check_distribution, fix_dimension, is_distribution
-from spn.lang.infer import CONDITION, Context, Type, as_number, describe_dimension
+from spn.lang.infer import ALIASES, CONDITION, Context, Type, as_number, describe_dimension
 from spn.lang.queries import QueryChecker
 from spn.lang.scope import Kind
 from spn.lang.syntax import ast
@@ -160,7 +160,6 @@ class Checker(QueryChecker):
             "size": "bytes",
             "data": "bytes",
             "duration": "time",
-            "seconds": "time",
             "string": "number",
         }
         close = near.get(text) or closest_match(text, KINDS)
@@ -216,7 +215,7 @@ class Checker(QueryChecker):
             return
         unit = display_unit(m.unit)
         if unit is None:
-            near = closest_match(m.unit.span.text, UNITS)
+            near = ALIASES.get(m.unit.span.text) or closest_match(m.unit.span.text, UNITS)
             self.report.error(
                 "E0302",
                 f"{m.unit.span.text} is not a unit",

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from spn.core.expr.dimensions import Dimension
-from spn.core.expr.units import UNITS
 from spn.core.source import position
 from spn.lang import joint
 from spn.lang.check import Checker, kind_of
@@ -26,6 +25,7 @@ from spn.lang.scope import (
 )
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.units import is_reserved_unit
 
 MAX_INSTANCES = 40  # nesting depth
 JOINABLE = ("when", "resets", "speed", "share", "cap")
@@ -155,7 +155,7 @@ class Composition(Checker):
         inner = Composition(scope, self.report, types=dict(self.types))
         for formal in function.formals:
             name = formal.name
-            if name.text in UNITS:
+            if is_reserved_unit(name.text):
                 message = f"an argument cannot be called {name.text}, which is a unit"
                 self.report.error("E0203", message, name.span, help="choose another name")
             inner.types.pop(name.text, None)

@@ -92,7 +92,7 @@ def define_constant(s: ast.Param, given: Any, frame: Frame, evaluator: Evaluator
             given,
             lambda x, what: evaluator.number(x, frame, what),
             evaluator.report,
-            frame.scope.unitless,
+            frame.scope,
         )
     if s.default is None and given is None:
         evaluator.report.error("E0411", f"{quoted(s.name.text)} needs a value", s.name.span)

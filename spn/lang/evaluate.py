@@ -137,9 +137,11 @@ class Frame:
         """Return the value of a plain name; None for other expressions and for invalid values."""
         if type(node) is not ast.Name or node.path:
             return None
-        if node.text in UNITS and not node.in_quotes:
+        if node.text in self.indices:
+            return self.indices[node.text]
+        if self.scope.means_unit(node):
             return to_scalar(UNITS[node.text][1])
-        return self.indices[node.text] if node.text in self.indices else self.values.get(node.text)
+        return self.values.get(node.text)
 
 
 def format_index(index: Sequence[object]) -> str:

@@ -16,7 +16,6 @@ import numpy as np
 from spn.core import budget
 from spn.core.expr.nodes import BinaryOp, Conditional, Function, Node, Number, Operators, as_node
 from spn.core.expr.symbols import Symbol, UnsupportedError, substitute, walk_all
-from spn.core.expr.units import UNITS
 from spn.core.net.folding import ReplicaClass
 from spn.core.source import Source, Span
 from spn.lang.arithmetic import Scalar, to_scalar
@@ -273,7 +272,7 @@ class Formulas(Lowering):
 
     def _name(self, node: ast.Name, frame: Frame) -> Value:
         name = node.path[0].text if node.path else node.text
-        if name in frame.indices or (name in UNITS and not (node.in_quotes or node.path)):
+        if name in frame.indices or frame.scope.means_unit(node):
             return super()._name(node, frame)
         if argument := self.origins.expander.arguments.get((frame.prefix, name)):
             return self.evaluate(*argument)

@@ -19,7 +19,7 @@ from spn.lang.arithmetic import calculate
 from spn.lang.scope import Kind, Report, Scope, Symbol
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
-from spn.lang.syntax.units import MAX_POWER, suggest_unit
+from spn.lang.syntax.units import MAX_POWER, is_reserved_unit, suggest_unit
 
 
 @immutable()
@@ -239,7 +239,7 @@ class Inference:
         if name.path and not self.scope.is_element(name):
             self._path(name, where)
             return None
-        if name.text in UNITS and not name.in_quotes:
+        if self.scope.means_unit(name):
             return self._unit(name, name.span)
         if where.gradient and name.text == STALENESS:
             return Type()
@@ -299,7 +299,7 @@ class Inference:
                     f"a{'n' if taken.kind is Kind.INDEX else ''} {taken.kind}"
                 )
                 self.report.error("E0202", message, r.variable.span, help="choose another name")
-            elif name in UNITS:
+            elif is_reserved_unit(name):
                 message = (
                     f"an index cannot be called {quoted(name)}: in an expression that is always "
                     "the unit"
@@ -628,19 +628,17 @@ USAGE = {
 ALIASES = {
     "sec": "s",
     "secs": "s",
-    "second": "s",
-    "seconds": "s",
     "msec": "ms",
     "millis": "ms",
     "usec": "us",
     "µs": "us",
     "μs": "us",
-    "minute": "min",
-    "minutes": "min",
-    "hour": "h",
-    "hours": "h",
-    "day": "d",
-    "days": "d",
+    "mins": "min",
+    "hr": "h",
+    "hrs": "h",
+    "w": "weeks",
+    "y": "years",
+    "yr": "years",
     "byte": "B",
     "bits": "bit",
     "gbps": "Gbit/s",

@@ -10,6 +10,7 @@ from numbers import Integral, Real
 from spn.core.errors import ModelError
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Exact, exact
+from spn.core.expr.units import TIME_WORDS
 from spn.core.model import FileSetting, Parameter
 from spn.core.source import Source, Span
 from spn.lang.check import Checker, kind_of
@@ -27,7 +28,7 @@ Evaluate = Callable[[ast.Expr, str], Exact]  # takes a constant and its descript
 
 
 def bind_parameter(
-    p: ast.Param, override: Given | None, evaluate: Evaluate, report: Report, unitless: bool
+    p: ast.Param, override: Given | None, evaluate: Evaluate, report: Report, scope: Scope
 ) -> Parameter:
     """Give a parameter its override or default, or report an error and raise EvaluationError."""
     low, high = _range(p, evaluate, report)
@@ -42,14 +43,14 @@ def bind_parameter(
         report.error("E0411", message, p.name.span, help=f"give it a value: {name} = …")
         raise EvaluationError
     if override is not None:
-        value = _convert_override(override, p, evaluate, report, unitless)
+        value = _convert_override(override, p, evaluate, report, scope)
         text = str(override)
         check_value(value, p, (low, high), report, None, text)
     return Parameter(
         name=p.name.text,
         kind=_kind(p),
         value=value,
-        dimension=NUMBER if unitless else (kind_of(p.type) or Type()).dimension,
+        dimension=NUMBER if scope.unitless else (kind_of(p.type) or Type()).dimension,
         low=low,
         high=high,
         given=override is not None,
@@ -84,7 +85,7 @@ def _range(p: ast.Param, evaluate: Evaluate, report: Report) -> tuple[Exact | No
 
 
 def _convert_override(
-    override: Given, p: ast.Param, evaluate: Evaluate, report: Report, unitless: bool
+    override: Given, p: ast.Param, evaluate: Evaluate, report: Report, scope: Scope
 ) -> Exact:
     """Convert an override to a number in base units."""
     words = [word.text for word in ast.choices(p.type)]
@@ -96,7 +97,7 @@ def _convert_override(
             raise EvaluationError
         return Fraction(words.index(word))
     if isinstance(override, str):
-        return _from_text(override, p, evaluate, report, unitless)
+        return _from_text(override, p, evaluate, report, scope)
     if isinstance(override, Integral):
         return Fraction(int(override))
     if isinstance(override, Fraction):
@@ -112,9 +113,7 @@ def _convert_override(
     raise EvaluationError
 
 
-def _from_text(
-    text: str, p: ast.Param, evaluate: Evaluate, report: Report, unitless: bool
-) -> Exact:
+def _from_text(text: str, p: ast.Param, evaluate: Evaluate, report: Report, scope: Scope) -> Exact:
     try:
         node = parse_constant(Source(f"<{p.name.text}>", text))
     except ModelError as e:
@@ -125,7 +124,13 @@ def _from_text(
             "E0204", f"{_what(p)} is given a sum over an index", node.span, help="give its value"
         )
         raise EvaluationError
-    checker = Checker(Scope(unitless=unitless), report)
+    for name in ast.names(node):
+        if name.text in TIME_WORDS and name.text in scope.values:
+            message = f"the model declares {name.text}, but a given value cannot refer to that"
+            help = f"if you mean the unit, write (1 {name.text})"
+            report.error("E0203", message, name.span, help=help)
+            raise EvaluationError
+    checker = Checker(Scope(unitless=scope.unitless), report)
     kind = kind_of(p.type) or Type()
     where = Context(_what(p))
     valid = (

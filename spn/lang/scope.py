@@ -15,13 +15,13 @@ from typing import TypeVar
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
-from spn.core.expr.units import UNITS
+from spn.core.expr.units import TIME_WORDS, UNITS
 from spn.core.immutable import immutable
 from spn.core.measure import STALENESS
 from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
-from spn.lang.syntax.units import is_unit
+from spn.lang.syntax.units import is_reserved_unit
 
 
 class Kind(StrEnum):
@@ -205,6 +205,12 @@ class Scope:
         self.used.add((kind, name.text))
         return symbol if _has_rank(symbol, 0, name.text, name.span, report, stars) else None
 
+    def means_unit(self, name: ast.Name) -> bool:
+        """Return whether a name in an expression is a unit, as ``hour`` is unless it is declared."""
+        if name.text not in UNITS or name.in_quotes:
+            return False
+        return name.text not in TIME_WORDS or not (name.text in self.values or self.unitless)
+
     def is_element(self, name: ast.Name) -> bool:
         """Return whether a name is an element of an array of values, such as ``size[2]``."""
         symbol = self.values.get(name.path[0].text) if len(name.path) == 1 else None
@@ -263,7 +269,10 @@ class Scope:
         if symbol.kind is Kind.PARAM and symbol.order > self.order:
             # Imports and redeclarations move statements, but parameters get their values first.
             is_written_below = _is_above(name, symbol.name)
-            if not (self.in_constant or is_written_below):
+            # A later parameter `day` must not change the meaning of `2/day` in an imported file.
+            is_foreign = name.span.source is not symbol.name.span.source
+            may_be_unit = is_foreign and name.text in TIME_WORDS
+            if not (self.in_constant or is_written_below or may_be_unit):
                 return symbol
         # An override has its own source text, so use the position of the statement it replaces.
         inside = self.statement is None or name.span.source is self.statement.source
@@ -279,6 +288,8 @@ class Scope:
         return symbol
 
     def _where_to_declare(self, name: ast.Name, symbol: Symbol) -> str:
+        if name.text in TIME_WORDS:
+            return f"declare it above; if you mean the unit, write (1 {name.text})"
         if (
             _is_above(symbol.name, name) and symbol.order > self.order
         ):  # only a redeclaration moves a statement up
@@ -633,7 +644,7 @@ def _declarations(statement: ast.Statement) -> list[tuple[Kind, ast.Name, ast.In
 
 def _add(scope: Scope, symbol: Symbol, report: Report) -> None:
     name = symbol.name
-    if symbol.kind in VALUES and is_unit(name.text):
+    if symbol.kind in VALUES and is_reserved_unit(name.text):
         report.error(
             "E0203",
             f"a {symbol.kind} cannot be called {quoted(name.text)}: in an expression that is "

@@ -18,7 +18,7 @@ from spn.lang.parameters import check_value
 from spn.lang.scope import EvaluationError, Module, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
-from spn.lang.syntax.units import is_unit
+from spn.lang.syntax.units import is_reserved_unit
 
 MAX_POINTS = 10_000  # of a sweep
 SHORTEST_INTERVAL = 1e-9  # relative to its end; its length then has seven correct digits
@@ -181,7 +181,7 @@ class SweepEvaluator:
 
 def _has_names(node: ast.Expr) -> bool:
     """Return whether an expression may depend on parameters."""
-    return any(not is_unit(n.text) for n in ast.names(node))
+    return any(not is_reserved_unit(n.text) for n in ast.names(node))
 
 
 def check_query(atom: Special | Staleness, report: Report) -> None:

@@ -18,7 +18,7 @@ from spn.lang.compose import kind_of_formal
 from spn.lang.lower import TARGETS
 from spn.lang.scope import Kind
 from spn.lang.syntax import ast
-from spn.lang.syntax.units import is_unit
+from spn.lang.syntax.units import is_reserved_unit
 
 
 class Space(StrEnum):
@@ -423,7 +423,7 @@ class _Reader:
     def expression(self, node: ast.Expr, region: Region) -> None:
         match node:
             case ast.Name():
-                if node.path or node.in_quotes or not is_unit(node.text):
+                if node.path or node.in_quotes or not is_reserved_unit(node.text):
                     self.name(node, (Space.VALUE,) if not node.path else _ANY, region)
             case ast.Marking(place=place):
                 self.name(place, (Space.PLACE,), region)

@@ -9,14 +9,30 @@ from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME, Dimension, b
 
 Unit = tuple[Dimension, Fraction]
 
-_TIMES = {
+_DAY = 86400
+_SECONDS_IN = {
+    "second": 1,
+    "minute": 60,
+    "hour": 3600,
+    "day": _DAY,
+    "week": 7 * _DAY,
+    "year": 365 * _DAY,  # 8,760 hours, as in reliability engineering
+}
+# These are also natural names for parameters and measures, so a model may declare them.
+TIME_WORDS = {
+    word + ending: Fraction(seconds)
+    for word, seconds in _SECONDS_IN.items()
+    for ending in ("", "s")
+}
+TIME_UNITS = {
     "ns": Fraction(1, 10**9),
     "us": Fraction(1, 10**6),
     "ms": Fraction(1, 10**3),
     "s": Fraction(1),
     "min": Fraction(60),
     "h": Fraction(3600),
-    "d": Fraction(86400),
+    "d": Fraction(_DAY),
+    **TIME_WORDS,
 }
 _BYTES = {
     "B": Fraction(1),
@@ -33,7 +49,7 @@ _BYTES = {
 PERCENT = "%"
 
 UNITS: dict[str, Unit] = {
-    **{word: (TIME, factor) for word, factor in _TIMES.items()},
+    **{word: (TIME, factor) for word, factor in TIME_UNITS.items()},
     **{word: (DATA, factor) for word, factor in _BYTES.items()},
     **{f"{prefix}bps": (BANDWIDTH, _BYTES[f"{prefix}bit"]) for prefix in "kMGT"},
     PERCENT: (NUMBER, Fraction(1, 100)),

@@ -205,10 +205,12 @@ class _Writer:
         return _fold_binary(plain) if isinstance(plain, ast.Binary) else plain
 
     def name(self, node: ast.Name, frame: Frame) -> ast.Expr:
-        if node.text in UNITS and not node.in_quotes:
-            return node
         if node.text in frame.indices:
             return ast.Value(Fraction(frame.indices[node.text]), NUMBER, node.span)
+        if frame.scope.means_unit(node):
+            # Outside its component, the word could be hidden by a measure such as `hours`.
+            is_hidden = node.text in self.source.frame.scope.values
+            return ast.Quantity(Fraction(1), node, node.span) if is_hidden else node
         if node.path[1:]:
             table = replace(node.path[0], text=self.names.find_table(node, frame))
             return replace(

@@ -6,7 +6,7 @@ from fractions import Fraction
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import BinaryOp
-from spn.core.expr.units import UNITS, Unit
+from spn.core.expr.units import TIME_WORDS, UNITS, Unit
 from spn.lang.syntax import ast
 
 _BASE_UNITS = {TIME: "s", DATA: "bytes", RATE: "/s", BANDWIDTH: "bytes/s", NUMBER / DATA: "/bytes"}
@@ -16,6 +16,11 @@ MAX_POWER = 8  # of a unit, in a unit expression
 def is_unit(word: str) -> bool:
     """Return whether a word names a unit, such as ``ms`` or ``Gbit``."""
     return word in UNITS
+
+
+def is_reserved_unit(word: str) -> bool:
+    """Return whether a word always means a unit, as ``h`` does. A model may declare ``hours``."""
+    return word in UNITS and word not in TIME_WORDS
 
 
 def suggest_unit(dimension: Dimension, number: str) -> str:

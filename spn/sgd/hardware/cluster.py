@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import re
 import tomllib
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
@@ -25,13 +24,6 @@ from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
 
 CURVE_SIZES = 2.0 ** np.arange(1, 33)  # bytes, as in models/library/network.spn
 DEFAULT_LOCAL_BANDWIDTH = 100e9  # bytes/s, likewise
-_TIME_WORDS = {
-    "sec|second": "s",
-    "min|minute": "min",
-    "hr|hour": "h",
-    "day": "d",
-    "w|week": "* 7 d",
-}
 _FIELDS = ("source", "memory", "contention", "node", "network")
 _LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark")
 
@@ -294,10 +286,6 @@ def parse_quantity(value: Setting, name: str, kind: str) -> float:
 
 def parse_parameter(value: Setting, name: str, kind: str) -> Parameter:
     """Check a value against a type of the model language, or raise ModelError."""
-    if kind.startswith("time") and isinstance(value, str):
-        for word, unit in _TIME_WORDS.items():
-            if spelled := re.fullmatch(rf"([\d.]+) ?(?:{word})s?", value.strip()):
-                value = f"{spelled[1]} {unit}"
     try:
         return parse(f"param `{name}` : {kind}", params={name: value}).parameters[0]
     except ModelError as error:
