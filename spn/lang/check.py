@@ -15,45 +15,15 @@ from spn.core.expr.units import UNITS, Unit
 from spn.core.net.model import Memory, Order
 from spn.lang import joint
 from spn.lang.distributions import check_distribution, fix_dimension, is_distribution
-from spn.lang.infer import ALIASES, CONDITION, Context, Type, as_number, describe_dimension
+from spn.lang.infer import ALIASES, KINDS, Context, Type, as_number, describe_dimension, kind_of
 from spn.lang.queries import QueryChecker
 from spn.lang.scope import Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 from spn.lang.syntax.units import unit_of
 
-KINDS = {
-    "count": Type(),
-    "number": Type(),
-    "probability": Type(),
-    "bool": CONDITION,
-    "time": Type(TIME),
-    "bytes": Type(DATA),
-}
-
-
 READS_MARKINGS = frozenset({"when", "speed", "scaled", "weight", "share"})
 DIMENSIONS = {"cap": BANDWIDTH, "latency": TIME}
-
-
-def kind_of(node: ast.Expr) -> Type | None:
-    """Return the type denoted by a parameter's type expression, or None."""
-    if isinstance(node, ast.Name) and node.text in KINDS:
-        return KINDS[node.text]
-    if words := ast.choices(node):
-        return Type(words=tuple(word.text for word in words))
-    unit = unit_of(_with_seconds(node))
-    return Type(unit[0]) if unit is not None and unit[1] == 1 else None
-
-
-def _with_seconds(node: ast.Expr) -> ast.Expr:
-    """Replace ``time`` with ``s`` in a type expression."""
-    match node:
-        case ast.Name(text="time"):
-            return ast.Name("s", node.span)
-        case ast.Binary(op=op, left=left, right=right):
-            return ast.Binary(op, _with_seconds(left), _with_seconds(right), node.span)
-    return node
 
 
 def _work_key(name: ast.Name, checker: Checker) -> str:
@@ -125,14 +95,14 @@ class Checker(QueryChecker):
             if work is not None:
                 fix_dimension(self, name, work, distribution, where)
 
-    def _param(self, p: ast.Param) -> None:
+    def _param(self, p: ast.Param, where: Context | None = None) -> None:
         kind = kind_of(p.type)
         if kind is None:
             self._unknown_type(p)
         else:
             kind = Type(self.dimension(kind.dimension), kind.condition, kind.words)
         self.types.setdefault(p.name.text, kind)
-        where = Context(f"parameter {quoted(p.name.text)}")
+        where = where or Context(f"parameter {quoted(p.name.text)}")
         defaults = ast.list_items(p.default) if p.index and p.default else [p.default]
         for node in (*defaults, p.low, p.high):
             if node is None:

@@ -8,16 +8,18 @@ from dataclasses import dataclass, replace
 from spn.core.expr.dimensions import Dimension
 from spn.core.source import position
 from spn.lang import joint
-from spn.lang.check import Checker, kind_of
+from spn.lang.check import Checker
 from spn.lang.distributions import check_distribution
-from spn.lang.infer import Context, Type, describe_dimension
+from spn.lang.infer import Context, Type, describe_dimension, kind_of
 from spn.lang.roles import check_role
 from spn.lang.scope import (
     FORMALS,
     IN_BRANCH,
     IN_COMPONENT,
     IN_LOOP,
+    INHERITED,
     Component,
+    FormulaUse,
     Kind,
     Module,
     Report,
@@ -76,6 +78,10 @@ class Composition(Checker):
                 self._component(statement)
             case ast.Param(formals=formals) if formals:
                 self._definition(statement)
+            case ast.Formula(definition=definition):
+                self._check_formula(definition)
+                if len(self.report.errors) > before:
+                    self.scope.invalid_formulas.add(id(definition))
             case ast.Use():
                 with self.indexed(statement.index):
                     self._use(statement)
@@ -149,7 +155,23 @@ class Composition(Checker):
 
     # --- functions
 
-    def _definition(self, function: ast.Param) -> None:
+    def _check_formula(self, s: ast.Param) -> None:
+        where = Context(f"formula {quoted(s.name.text)}", markings=True)
+        if s.low and s.high:
+            message = f"{quoted(s.name.text)} depends on the marking, so it cannot have a range"
+            help = "state the limits in a property: always …"
+            self.report.error("E0206", message, s.low.span.to(s.high.span), help=help)
+        elif isinstance(s.default, ast.ListOf):
+            help = "define the elements by one expression in the index, as in #queue[i] > 0"
+            message = "a list cannot depend on the marking"
+            self.report.error("E0206", message, s.default.span, help=help)
+        elif s.formals:
+            self._definition(s, where)
+        else:
+            with self.indexed(s.index):
+                self._param(s, where)
+
+    def _definition(self, function: ast.Param, where: Context | None = None) -> None:
         """Check a function, in which its arguments hide the names of the file."""
         scope = replace(self.scope, values=dict(self.scope.values))
         inner = Composition(scope, self.report, types=dict(self.types))
@@ -162,19 +184,23 @@ class Composition(Checker):
             inner._param(_as_parameter(formal))
             scope.values[name.text] = Symbol(Kind.INDEX, name, -1)
         inner.types.pop(function.name.text, None)
-        inner._param(function)
+        inner._param(function, where)
         self.types[function.name.text] = inner.types[function.name.text]
 
     def _call(self, node: ast.Call, where: Context) -> Type | None:
         function = self.scope.function(node)
         if function is None:
             return Checker._call(self, node, where)
-        if self.scope.value(node.function, self.report) is None:
+        if (symbol := self.scope.value(node.function, self.report)) is None:
             return None
-        for formal, argument in arguments_of(node, function, self.report):
+        arguments = arguments_of(node, function, self.report)
+        for formal, argument in arguments:
             if argument is not None:
                 what = f"{quoted(formal.name.text)} of {quoted(function.name.text)}"
                 self._value(formal, argument.value, Context(what))
+        if symbol.formula:
+            values = tuple(argument.value if argument else None for _, argument in arguments)
+            return self._formula(node, FormulaUse(function, values), where)
         return self.types.get(function.name.text)
 
     def _value(self, formal: ast.Formal, value: ast.Expr, where: Context) -> None:
@@ -209,7 +235,7 @@ class Composition(Checker):
         self.scope.used |= {
             (kind, name)
             for kind, name in component.scope.used
-            if kind in (Kind.PARAM, Kind.DIST) and name not in own
+            if kind in INHERITED and name not in own
         }
 
     def _formal(self, formal: ast.Formal) -> None:

@@ -16,8 +16,16 @@ from spn.core.expr.nodes import exact
 from spn.core.model import Parameter
 from spn.lang.arithmetic import Scalar, to_scalar
 from spn.lang.compose import arguments_of
-from spn.lang.evaluate import Evaluator, Frame, Index, InvalidValueError, Value, format_index
-from spn.lang.parameters import bind_parameter, check_value, type_problem
+from spn.lang.evaluate import (
+    Evaluator,
+    Frame,
+    Index,
+    InvalidValueError,
+    Value,
+    check_type,
+    format_index,
+)
+from spn.lang.parameters import bind_parameter, check_value
 from spn.lang.replicas import NotSymmetricError, find_distinct, map_members
 from spn.lang.scope import EvaluationError, Module, Report
 from spn.lang.syntax import ast
@@ -137,15 +145,6 @@ def _check(value: Value, s: ast.Param, node: ast.Expr, frame: Frame, evaluator: 
     report = Report() if s.derived and evaluator.report.errors else evaluator.report
     check_value(value, s, (low, high), report, node.span, f"{float(value):g}")
     return value
-
-
-def check_type(value: Value, type_: ast.Expr, node: ast.Expr, name: str, owner: str = "") -> None:
-    """Raise InvalidValueError if an argument or result `name` does not have its declared type."""
-    kind = type_.text if type(type_) is ast.Name else "".join(type_.span.text.split())
-    for member in find_distinct(value)[0] if type(value) is np.ndarray else [value]:
-        if problem := type_problem(member, kind):
-            what = " of ".join(map(quoted, filter(None, (name, owner))))
-            raise InvalidValueError("E0401", f"{what} = {float(member):g} is {problem}", node.span)
 
 
 class UserFunction:

@@ -101,6 +101,11 @@ class _Search:
         match s:
             case ast.Component():
                 pass  # Its body counts where it is used.
+            case ast.Formula(definition=definition):
+                # A histogram can name a formula that nothing in the file uses.
+                unknown = dict.fromkeys(formal.name.text for formal in definition.formals)
+                inside = replace(frame, indices={**frame.indices, **unknown})
+                self._visit_declaration(definition, inside)
             case ast.Expect() if not self._with_expectations:
                 pass
             case ast.If():
@@ -149,6 +154,8 @@ class _Search:
                 if inner := self._enter(node.ranges, frame):
                     self._add([node.body], inner)
                 return
+            case ast.Call() if id(node) in frame.scope.formula_uses:
+                pass  # Its definition counts where it is declared.
             case ast.Call() if function := frame.scope.function(node):
                 self._call(node, function, frame, self._source.frame)
         self._add(operands, frame)

@@ -51,6 +51,7 @@ from spn.lang.replicas import (
     Partition,
     Vector,
     collapse,
+    find_distinct,
     list_members,
 )
 from spn.lang.scope import EvaluationError, Kind, Report, Scope
@@ -149,6 +150,31 @@ def format_index(index: Sequence[object]) -> str:
     if len(index) == 1:
         return f"[{index[0]}]"
     return f"[{','.join(map(str, index))}]" if index else ""
+
+
+def type_problem(value: Exact, kind: str) -> str:
+    """Return why a value is invalid for a parameter type, or ""."""
+    if isinstance(value, float) and not math.isfinite(value):
+        return "not finite"
+    match kind:
+        case _ if kind.startswith("[") and value not in range(kind.count(",") + 1):
+            return f"not one of {kind}"
+        case "count" if value < 0 or value != int(value):
+            return "not a count (a non-negative integer)"
+        case "probability" if not 0 <= value <= 1:
+            return "not a probability: use a number from 0 to 1, or 0 % to 100 %"
+        case "bool" if value not in (0, 1):
+            return "not a bool (true or false)"
+    return ""
+
+
+def check_type(value: Value, type_: ast.Expr, node: ast.Expr, name: str, owner: str = "") -> None:
+    """Raise InvalidValueError if an argument or result `name` does not have its declared type."""
+    kind = type_.text if type(type_) is ast.Name else "".join(type_.span.text.split())
+    for member in find_distinct(value)[0] if type(value) is np.ndarray else [value]:
+        if problem := type_problem(member, kind):
+            what = " of ".join(map(quoted, filter(None, (name, owner))))
+            raise InvalidValueError("E0401", f"{what} = {float(member):g} is {problem}", node.span)
 
 
 class Evaluator:
@@ -328,7 +354,12 @@ class Evaluator:
 
     def evaluate(self, node: ast.Expr, frame: Frame) -> Value:
         """Return the unchecked value of an expression, or raise InvalidValueError."""
+        if id(node) in frame.scope.formula_uses:
+            return self._formula(node, frame)
         return self._rules[type(node)](node, frame)
+
+    def _formula(self, node: ast.Expr, frame: Frame) -> Value:
+        raise EvaluationError  # Only a subclass that knows the net can read markings.
 
     def _literal(self, node: ast.Number | ast.Truth, frame: Frame) -> Value:
         return to_scalar(node.value)

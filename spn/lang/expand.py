@@ -18,8 +18,8 @@ from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Member, Replica
 from spn.core.source import Span, position
 from spn.lang import joint
 from spn.lang.compose import arguments_of, kind_of_formal
-from spn.lang.constants import check_type, list_definitions
-from spn.lang.evaluate import Frame, InvalidValueError
+from spn.lang.constants import list_definitions
+from spn.lang.evaluate import Frame, InvalidValueError, check_type
 from spn.lang.lower import Lowering
 from spn.lang.names import Declaration
 from spn.lang.replicas import NotSymmetricError
@@ -85,6 +85,7 @@ class Expander:
 
     def expand(self, statements: Sequence[ast.Statement], frame: Frame) -> None:
         """Declare all names, and assign each ``join`` and ``role`` to its nodes."""
+        self.evaluator.frames[""] = frame
         self._walk(statements, frame)
         self.roles = resolve_roles(self._pending_roles, self.names)
         for join, inner in self._pending_joins:
@@ -190,6 +191,7 @@ class Expander:
                 node = argument.value if argument else formal.default
                 assert node is not None
                 self._pass(component, formal, node, caller if argument else inner, inner)
+            self.evaluator.frames[inner.prefix] = inner
             self._walk(component.statement.body, inner)
             own = {NODES[kind]: tuple(self._nodes[kind][start:]) for kind, start in before.items()}
             self._contents[name] = own

@@ -103,6 +103,7 @@ class Formulas(Lowering):
         super().__init__(Report(), origins.evaluator.partition)
         self.origins = origins
         self.names = origins.evaluator.names
+        self.frames = origins.evaluator.frames
         source = origins.source
         self.values = {p.name: p.value for p in source.parameters if p.name in symbols}
         self.fixed: set[str] = set()

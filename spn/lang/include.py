@@ -17,6 +17,7 @@ from typing import Protocol
 from spn.core.errors import ModelError, SpnError, closest_match, make_error
 from spn.core.formatting import shorten
 from spn.core.source import Source
+from spn.lang.marking_formulas import mark_formulas
 from spn.lang.syntax import ast
 from spn.lang.syntax.parse import parse, parse_constant
 
@@ -39,7 +40,7 @@ def resolve_includes(file: ast.File, reader: Reader | None) -> ast.File:
     statements = resolver.apply_redeclarations(resolver.expand(file, (file.source.name,)))
     resolver.apply_tables(statements)
     statements = resolver.replace_roles(statements)
-    return replace(file, statements=tuple(_declare_choices(statements)))
+    return replace(file, statements=tuple(mark_formulas(_declare_choices(statements))))
 
 
 @dataclass(slots=True)

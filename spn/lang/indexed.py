@@ -20,6 +20,7 @@ from spn.core.expr.nodes import (
     BinaryOp,
     Conditional,
     Node,
+    Operators,
     Tokens,
     as_node,
     conditional,
@@ -210,7 +211,9 @@ class IndexedNet(SymbolicEvaluator):
         self._variable_names = map("index {}".format, itertools.count())
         self._wiring: list[tuple[ast.Transition | ast.Join, Reference, Copies]] = []
         self._joins: list[tuple[ast.Join, Copies]] = []
-        self._walk(source.template.home.valid, Copies(self.frame.scope, self.frame.values))
+        self._instances = defaultdict[str, list[Copies]](list)  # by array
+        self.frames[""] = top = Copies(self.frame.scope, self.frame.values)
+        self._walk(source.template.home.valid, top)
         for join, copies in self._joins:
             self._wiring.append((join, *self.resolve(Kind.TRANSITION, join.transition, copies)))
         for wiring in self._wiring:
@@ -230,6 +233,29 @@ class IndexedNet(SymbolicEvaluator):
         place, _ = self.resolve(Kind.PLACE, node.place, frame)
         self.counted[repr(place)] = place
         return Tokens(repr(place))
+
+    def enter_formula(self, node: ast.Expr, caller: Frame) -> tuple[ast.Expr, Copies]:
+        """Return the definition of a formula, and its frame for all copies of the caller."""
+        body, inner = super().enter_formula(node, caller)
+        assert isinstance(caller, Copies) and isinstance(inner, Copies)
+        return body, replace(inner, variables=caller.variables, condition=caller.condition)
+
+    def _find_instance(self, instance: ast.Name, caller: Frame) -> Copies:
+        assert isinstance(caller, Copies)
+        target, _ = self.resolve(Kind.INSTANCE, instance, caller)
+        declared = self._instances[target.array]
+        matches = [(c, values) for c in declared for values in c.solve(c.instance, target)]
+        if len(matches) != 1:
+            raise UnsupportedError(f"{target.array} is not declared by one statement")
+        ((copies, variables),) = matches
+        if len(variables) < len(copies.variables):
+            raise UnsupportedError(f"{target.array} is not declared with linear indices")
+        values = {
+            name: substitute(as_node(value), variables) if isinstance(value, Operators) else value
+            for name, value in copies.values.items()
+        }
+        nodes = {key: node.at(variables) for key, node in copies.nodes.items()}
+        return replace(copies, instance=target, values=values, nodes=nodes)
 
     def resolve(self, kind: Kind, name: ast.Name, copies: Copies) -> tuple[Reference, Copies]:
         """Return the node that a name refers to. Each ``*`` adds a variable to the copies."""
@@ -300,6 +326,8 @@ class IndexedNet(SymbolicEvaluator):
                 for written in node.ranges:
                     copies = self._enter_range(written, copies)
                 yield from self.split_claim(node.body, copies)
+            case _ if id(node) in copies.scope.formula_uses:
+                yield from self.split_claim(*self.enter_formula(node, copies))
             case _:
                 yield self._read(node, copies), copies
 
@@ -353,6 +381,7 @@ class IndexedNet(SymbolicEvaluator):
             elif kind in (Kind.PLACE, Kind.TRANSITION):
                 assert isinstance(node, ast.Name)
                 nodes[kind, formal.name.text], _ = self.resolve(kind, node, frame)
+        self._instances[instance.array].append(inner)
         self._walk(component.statement.body, inner)
 
     def _add_place(self, s: ast.Place, copies: Copies) -> None:

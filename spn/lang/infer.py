@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from spn.core.distributions.families import FAMILIES
@@ -16,10 +16,10 @@ from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS
 from spn.core.source import Span
 from spn.lang.arithmetic import calculate
-from spn.lang.scope import Kind, Report, Scope, Symbol
+from spn.lang.scope import FormulaUse, Kind, Report, Scope, Symbol
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
-from spn.lang.syntax.units import MAX_POWER, is_reserved_unit, suggest_unit
+from spn.lang.syntax.units import MAX_POWER, is_reserved_unit, suggest_unit, unit_of
 
 
 @immutable()
@@ -35,6 +35,34 @@ class Type:
 
 
 CONDITION = Type(NUMBER, True)
+KINDS = {
+    "count": Type(),
+    "number": Type(),
+    "probability": Type(),
+    "bool": CONDITION,
+    "time": Type(TIME),
+    "bytes": Type(DATA),
+}
+
+
+def kind_of(node: ast.Expr) -> Type | None:
+    """Return the type denoted by a parameter's type expression, or None."""
+    if isinstance(node, ast.Name) and node.text in KINDS:
+        return KINDS[node.text]
+    if words := ast.choices(node):
+        return Type(words=tuple(word.text for word in words))
+    unit = unit_of(_with_seconds(node))
+    return Type(unit[0]) if unit is not None and unit[1] == 1 else None
+
+
+def _with_seconds(node: ast.Expr) -> ast.Expr:
+    """Replace ``time`` with ``s`` in a type expression."""
+    match node:
+        case ast.Name(text="time"):
+            return ast.Name("s", node.span)
+        case ast.Binary(op=op, left=left, right=right):
+            return ast.Binary(op, _with_seconds(left), _with_seconds(right), node.span)
+    return node
 
 
 @immutable()
@@ -237,13 +265,14 @@ class Inference:
 
     def _name(self, name: ast.Name, where: Context) -> Type | None:
         if name.path and not self.scope.is_element(name):
-            self._path(name, where)
-            return None
+            return self._path(name, where)
         if self.scope.means_unit(name):
             return self._unit(name, name.span)
         if where.gradient and name.text == STALENESS:
             return Type()
-        symbol = self.scope.value(name, self.report)
+        return self._symbol(name, self.scope.value(name, self.report), where)
+
+    def _symbol(self, name: ast.Name, symbol: Symbol | None, where: Context) -> Type | None:
         if symbol is None:
             return None
         if symbol.function:
@@ -264,11 +293,40 @@ class Inference:
                 name.span,
             )
             return None
+        if symbol.formula:
+            indices = name.path[-1].indices if name.path else ()
+            use = FormulaUse(symbol.formula, indices, _name_instance(name))
+            return self._formula(name, use, where)
         return self.types.get(symbol.name.text)
 
-    def _path(self, name: ast.Name, where: Context) -> None:
-        """Report a path such as ``w[2].idle`` that is used as a value."""
-        help = "instances have places, transitions and links"
+    def _formula(self, node: ast.Name | ast.Call, use: FormulaUse, where: Context) -> Type | None:
+        """Record the use of a formula, which is allowed wherever a token count is."""
+        self.scope.formula_uses[id(node)] = use
+        kind = kind_of(use.definition.type)
+        if kind is None:
+            return None
+        if where.markings and not where.gradient:
+            return replace(kind, dimension=self.dimension(kind.dimension))
+        text = excerpt(node)
+        help = where.hint
+        if where.measures:
+            average = (
+                f"P({text}) is the probability" if kind.condition else f"E({text}) is the mean"
+            )
+            help = f"a measure is a number: {average}"
+        message = f"{where.what} cannot depend on the marking, but {text} does"
+        notes = [" ".join(use.definition.span.text.split())]
+        self.report.error("E0206", message, node.span, help=help, notes=notes)
+        return None
+
+    def _path(self, name: ast.Name, where: Context) -> Type | None:
+        """Check a formula of an instance, and report a node such as ``w[2].idle`` as no value."""
+        if name.path[1:] and name.path[0].text in self.scope.instances:
+            nodes = (Kind.PLACE, Kind.TRANSITION, Kind.LINK)
+            is_node = any(self.scope.leads_to(kind, name) for kind in nodes)
+            if self.scope.leads_to(Kind.FORMULA, name) or not is_node:
+                return self._symbol(name, self.scope.find(Kind.FORMULA, name, self.report), where)
+        help = "instances have places, transitions, links and formulas"
         for kind, how in (
             (Kind.PLACE, "#{0} is its marking"),
             (Kind.TRANSITION, "throughput({0}) is its rate"),
@@ -276,6 +334,7 @@ class Inference:
             if self.scope.leads_to(kind, name):
                 help = how.format(name.text)
         self.report.error("E0204", f"{name.text} is not a value", name.span, help=help)
+        return None
 
     @contextmanager
     def indexed(self, ranges: Sequence[ast.Range | ast.Expr]) -> Iterator[None]:
@@ -650,6 +709,14 @@ ALIASES = {
 }
 
 
+def _name_instance(name: ast.Name) -> ast.Name | None:
+    """Return the part of a path before its last dot, if there is a dot."""
+    if not (steps := name.path[:-1]):
+        return None
+    span = steps[0].span.to(steps[-1].span)
+    return ast.Name(span.text, span, path=steps)
+
+
 def is_about_staleness(argument: ast.Argument) -> bool:
     """Return whether the argument of P, E or quantile concerns a gradient and not the marking."""
     parts = list(ast.walk(argument.value))
@@ -698,6 +765,8 @@ def _literal(node: ast.Expr) -> Fraction | None:
 def is_constant(node: ast.Expr, scope: Scope) -> bool:
     """Return whether an expression depends on neither the marking nor a measure."""
     for part in ast.walk(node):
+        if id(part) in scope.formula_uses:
+            return False
         if isinstance(part, ast.Marking) or (
             isinstance(part, ast.Call) and part.function.text in MEASURES
         ):

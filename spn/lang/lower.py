@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, Tokens
+import numpy as np
+
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, Operators, Tokens
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import (
     STALENESS,
@@ -21,15 +23,16 @@ from spn.core.measure import (
 )
 from spn.core.net.folding import ReplicaClass
 from spn.lang.arithmetic import to_exact, to_scalar
-from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, Value
+from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, Value, check_type
 from spn.lang.infer import is_about_staleness, is_discarded_share
 from spn.lang.names import Names
-from spn.lang.replicas import Partition
+from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
 from spn.structural.gradient_flow import GradientFlow
 
+MAX_NESTED_FORMULAS = 40
 TARGETS = {
     "throughput": (Kind.TRANSITION,),
     "sojourn": (Kind.PLACE,),
@@ -44,6 +47,8 @@ class Lowering(Evaluator):
         super().__init__(report, partition)
         self.names = Names(self)
         self.measures: dict[str, Node] = {}
+        self.frames: dict[str, Frame] = {}  # of the file and of each instance, by prefix
+        self._open_formulas = 0
         # The builder sets these once the net is complete, since they are derived from it.
         self.trace_gradients: Callable[[], GradientFlow] | None = None
         self.count_applied: Callable[[Node], Node] = lambda rate: rate
@@ -77,6 +82,78 @@ class Lowering(Evaluator):
 
     def _marking(self, node: ast.Marking, frame: Frame) -> Node:
         return Tokens(self.names.resolve(Kind.PLACE, node.place, frame), span=node.span)
+
+    def _formula(self, node: ast.Expr, frame: Frame) -> Value:
+        if self._open_formulas:  # Each formula in a chain can double the size of the expression.
+            self.terms_left -= 1
+        if self.terms_left < 0 or self._open_formulas >= MAX_NESTED_FORMULAS:
+            message = "{} is too large once the formulas it uses are written out"
+            raise InvalidValueError("E0409", message, node.span, "a formula must not use itself")
+        self._open_formulas += 1
+        try:
+            return self.evaluate(*self.enter_formula(node, frame))
+        finally:
+            self._open_formulas -= 1
+
+    def enter_formula(self, node: ast.Expr, caller: Frame) -> tuple[ast.Expr, Frame]:
+        """Return the definition behind the use of a formula, and the frame to evaluate it in."""
+        use = caller.scope.formula_uses[id(node)]
+        s = use.definition
+        if use.instance:
+            home = self._find_instance(use.instance, caller)
+        elif caller.scope.home_of(s.name.text):
+            home = caller
+        else:
+            home = self.frames[""]
+            if home.scope.file is not caller.scope.file:
+                message = f"{s.name.text} reads places that `import … as` does not import"
+                raise InvalidValueError("E0206", message, node.span, "declare it in the component")
+        if id(s) in home.scope.invalid_formulas:
+            raise EvaluationError
+        inner = replace(home, indices={}, replicas=caller.replicas or home.replicas)
+        for slot, given in zip(s.formals or s.index, use.arguments, strict=True):
+            if isinstance(slot, ast.Formal):
+                inner = self._bind_argument(slot, given, caller, inner)
+            else:
+                assert given is not None
+                inner = self._bind_index(slot, given, caller, inner)
+        assert s.default is not None
+        return s.default, inner
+
+    def _find_instance(self, instance: ast.Name, caller: Frame) -> Frame:
+        name = self.names.resolve(Kind.INSTANCE, instance, caller)
+        if (frame := self.frames.get(f"{name}.")) is not None:
+            return frame
+        if self.report.errors:  # The instance may have been skipped.
+            raise EvaluationError
+        if self.partition:  # It may be a particular replica.
+            raise NotSymmetricError
+        raise InvalidValueError("E0430", f"there is no instance {name}", instance.span)
+
+    def _bind_argument(
+        self, formal: ast.Formal, given: ast.Expr | None, caller: Frame, inner: Frame
+    ) -> Frame:
+        node = given or formal.default
+        assert node is not None
+        origin = caller if given else inner
+        value = self.evaluate(node, origin)
+        if not isinstance(value, Operators):  # In a proof, it can be a symbol.
+            check_type(value, formal.type, node, formal.name.text)
+        return _bind(inner, formal.name, origin.look_up(node), value)
+
+    def _bind_index(
+        self, slot: ast.Range | ast.Expr, given: ast.Expr, caller: Frame, inner: Frame
+    ) -> Frame:
+        index = self.evaluate(given, caller)
+        ends = (slot.low, slot.high) if isinstance(slot, ast.Range) else (slot, slot)
+        low, high = (self.evaluate(end, inner) for end in ends)
+        is_symbolic = any(isinstance(value, Operators) for value in (index, low, high))
+        if not is_symbolic and not np.all((low <= index) & (index <= high) & (index % 1 == 0)):
+            message = f"the index {index} is not in the formula's range {low}..{high}"
+            raise InvalidValueError("E0430", message, given.span)
+        if isinstance(slot, ast.Range):
+            return _bind(inner, slot.variable, caller.look_up(given), index)
+        return inner
 
     def _other_name(self, node: ast.Name, frame: Frame) -> Value:
         symbol = frame.scope.values.get(node.path[0].text if node.path else node.text)
@@ -156,3 +233,9 @@ class Lowering(Evaluator):
 
     def _constant(self, node: ast.Expr, frame: Frame) -> Exact:
         return to_exact(self.settle(self.evaluate(node, frame), node.span, frame))
+
+
+def _bind(frame: Frame, variable: ast.Name, named: object, value: Value) -> Frame:
+    """Give a formula's variable a value. A `named` class stays one, to select its own places."""
+    bound = named if isinstance(named, ReplicaClass) else value
+    return replace(frame, indices={**frame.indices, variable.text: bound})

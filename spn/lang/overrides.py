@@ -12,8 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Distribution, FitLike, to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.source import Source
-from spn.lang.check import kind_of
-from spn.lang.infer import Type
+from spn.lang.infer import Type, kind_of
 from spn.lang.parameters import Given
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted

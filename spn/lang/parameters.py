@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from fractions import Fraction
 from numbers import Integral, Real
@@ -13,8 +12,9 @@ from spn.core.expr.nodes import Exact, exact
 from spn.core.expr.units import TIME_WORDS
 from spn.core.model import FileSetting, Parameter
 from spn.core.source import Source, Span
-from spn.lang.check import Checker, kind_of
-from spn.lang.infer import Context, Type
+from spn.lang.check import Checker
+from spn.lang.evaluate import type_problem
+from spn.lang.infer import Context, Type, kind_of
 from spn.lang.scope import EvaluationError, Report, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
@@ -169,19 +169,3 @@ def check_value(
             help=" ".join(p.doc.split()),
         )
         raise EvaluationError
-
-
-def type_problem(value: Exact, kind: str) -> str:
-    """Return why a value is invalid for a parameter type, or ""."""
-    if isinstance(value, float) and not math.isfinite(value):
-        return "not finite"
-    match kind:
-        case _ if kind.startswith("[") and value not in range(kind.count(",") + 1):
-            return f"not one of {kind}"
-        case "count" if value < 0 or value != int(value):
-            return "not a count (a non-negative integer)"
-        case "probability" if not 0 <= value <= 1:
-            return "not a probability: use a number from 0 to 1, or 0 % to 100 %"
-        case "bool" if value not in (0, 1):
-            return "not a bool (true or false)"
-    return ""

@@ -17,7 +17,7 @@ from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.units import TIME_WORDS, UNITS
 from spn.core.immutable import immutable
-from spn.core.measure import STALENESS
+from spn.core.measure import DISCARDED, STALENESS
 from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
@@ -28,6 +28,7 @@ class Kind(StrEnum):
     """Kinds of declared names, spelled as in error messages."""
 
     PARAM = "parameter"
+    FORMULA = "formula"
     DIST = "distribution"
     MEASURE = "measure"
     PLACE = "place"
@@ -39,7 +40,8 @@ class Kind(StrEnum):
 
 
 T = TypeVar("T")
-VALUES = (Kind.PARAM, Kind.DIST, Kind.MEASURE)
+INHERITED = (Kind.PARAM, Kind.FORMULA, Kind.DIST)  # what a component sees of its file
+VALUES = (*INHERITED, Kind.MEASURE)
 
 
 class EvaluationError(Exception):
@@ -102,6 +104,26 @@ class Symbol:
     use: ast.Use | None = None  # of an instance
     order: int = -1
     function: ast.Param | None = None
+    formula: ast.Param | None = None
+
+
+@immutable()
+class FormulaUse:
+    """A reference to a ``let`` that depends on the marking.
+
+    Attributes
+    ----------
+    definition : ast.Param
+        The ``let`` statement.
+    arguments : tuple
+        The index expressions of an element, or the arguments of a call with None for a default.
+    instance : ast.Name or None
+        The ``w[2]`` in ``w[2].busy``.
+    """
+
+    definition: ast.Param
+    arguments: tuple[ast.Expr | None, ...]
+    instance: ast.Name | None = None
 
 
 @dataclass(slots=True)
@@ -158,6 +180,8 @@ class Scope:
     check_index: Callable[[ast.Expr], object] = lambda node: None
     unitless: bool = False
     used: set[tuple[Kind, str]] = field(default_factory=set)
+    formula_uses: dict[int, FormulaUse] = field(default_factory=dict)  # by id of a name or call
+    invalid_formulas: set[int] = field(default_factory=set)  # ids of definitions with errors
     statement: Span | None = None  # the one being read
     in_constant: bool = False  # whether it is evaluated with the parameters, before all others
     orders: dict[int, int] = field(default_factory=dict)  # id of a top-level statement -> number
@@ -166,7 +190,7 @@ class Scope:
     def enter(self, statement: ast.Statement) -> None:
         """Make a statement the one being read."""
         self.statement = statement.span
-        self.in_constant = isinstance(statement, ast.Param | ast.Require)
+        self.in_constant = isinstance(statement, ast.Param | ast.Formula | ast.Require)
         self.order = self.orders.get(id(statement), self.order)
 
     def space(self, kind: Kind) -> dict[str, Symbol]:
@@ -266,7 +290,7 @@ class Scope:
             return None
         if symbol.kind is Kind.PARAM and symbol.rank and symbol.order == self.order:
             return symbol  # an element may depend on earlier elements of its array
-        if symbol.kind is Kind.PARAM and symbol.order > self.order:
+        if symbol.kind in (Kind.PARAM, Kind.FORMULA) and symbol.order > self.order:
             # Imports and redeclarations move statements, but parameters get their values first.
             is_written_below = _is_above(name, symbol.name)
             # A later parameter `day` must not change the meaning of `2/day` in an imported file.
@@ -328,7 +352,7 @@ def _find_path(
     last = name.path[-1]
     _check_indices(last, scope)
     member = inside.space(kind).get(last.text)
-    if member is None or (inside is not scope and member.position < 0):
+    if member is None or (inside is not scope and not _is_member(member, kind, inside)):
         plain = ast.Name(last.text, last.span)
         if inside is scope:
             report_undeclared(kind, plain, inside, report)
@@ -341,6 +365,12 @@ def _find_path(
         if _has_rank(member, len(last.indices), last.text, last.span, report, stars, last)
         else None
     )
+
+
+def _is_member(symbol: Symbol, kind: Kind, component: Scope) -> bool:
+    """Return whether a component declares a name itself, instead of receiving or inheriting it."""
+    is_inherited = component.outer.get(symbol.name.text) is symbol
+    return symbol.kind is kind and symbol.position >= 0 and not is_inherited
 
 
 def _check_indices(step: ast.Step, scope: Scope) -> None:
@@ -409,9 +439,9 @@ def _no_instance(step: ast.Step, scope: Scope, within: str, report: Report) -> N
 
 
 def _no_member(kind: Kind, name: ast.Name, scope: Scope, within: str, report: Report) -> None:
-    own = [n for n, s in scope.space(kind).items() if s.position >= 0]
+    own = [n for n, s in scope.space(kind).items() if _is_member(s, kind, scope)]
     near = report.nearest(name.text, own)
-    if name.text in scope.space(kind):
+    if name.text in scope.space(kind) and kind is not Kind.FORMULA:
         help = f"{quoted(name.text)} is a parameter of it: name what it is given"
     elif near:
         help = f"did you mean {quoted(near)}?"
@@ -430,9 +460,9 @@ def _no_member(kind: Kind, name: ast.Name, scope: Scope, within: str, report: Re
 # --- declaring ------------------------------------------------------------------------------------
 
 _IN_ANY_BLOCK = (ast.Places, ast.Link, ast.Transition, ast.Use, ast.For, ast.If, ast.Join, ast.Role)
-IN_COMPONENT = (*_IN_ANY_BLOCK, ast.Dist)
+IN_COMPONENT = (*_IN_ANY_BLOCK, ast.Dist, ast.Formula)
 IN_LOOP = (*_IN_ANY_BLOCK, ast.Expect)
-IN_BRANCH = (*IN_COMPONENT, ast.Measure, ast.Expect, ast.Property)
+IN_BRANCH = (*_IN_ANY_BLOCK, ast.Dist, ast.Measure, ast.Expect, ast.Property)
 
 
 @immutable()
@@ -500,7 +530,7 @@ def _declare_component(component: Component, file: Scope, report: Report) -> Non
     )
     _check_link_names(inner, report)
     for name, symbol in file.values.items():
-        if symbol.kind in (Kind.PARAM, Kind.DIST):
+        if symbol.kind in INHERITED:
             inner.values.setdefault(name, symbol)
 
 
@@ -547,7 +577,9 @@ def _declare_all(
 def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: Report) -> None:
     immediate = isinstance(statement, ast.Transition) and statement.distribution is None
     used = statement if isinstance(statement, ast.Use) else None
-    function = statement if isinstance(statement, ast.Param) and statement.formals else None
+    formula = statement.definition if isinstance(statement, ast.Formula) else None
+    declared = formula or statement
+    function = declared if isinstance(declared, ast.Param) and declared.formals else None
     for kind, name, index in _declarations(statement):
         missing = [
             i
@@ -577,6 +609,7 @@ def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: R
             used,
             scope.order,
             function,
+            formula,
         )
         _add(scope, symbol, report)
 
@@ -595,6 +628,8 @@ def _report_misplaced(statement: ast.Statement, block: Block, report: Report) ->
         if results
         else "write it outside the braces"
     )
+    if word == "let":
+        help += "; only a `let` that depends on the marking may stand directly in a component"
     report.error("E0233", f"`{word}` is not allowed in {block.outer}", statement.span, help=help)
 
 
@@ -625,6 +660,8 @@ def _declarations(statement: ast.Statement) -> list[tuple[Kind, ast.Name, ast.In
     match statement:
         case ast.Param(name=name, index=index):
             return [(Kind.PARAM, name, index)]
+        case ast.Formula(definition=definition):
+            return [(Kind.FORMULA, definition.name, definition.index)]
         case ast.Dist(name=name, index=index):
             return [(Kind.DIST, name, index)]
         case ast.Measure(name=name, index=index):
@@ -654,6 +691,9 @@ def _add(scope: Scope, symbol: Symbol, report: Report) -> None:
         )
     if symbol.function and name.text in (*FUNCTIONS, *MEASURES, *COMBINATORS, *FAMILIES):
         message = f"{name.text} is a built-in function"
+        report.error("E0203", message, name.span, help="choose another name")
+    if symbol.formula and name.text in (STALENESS, DISCARDED):
+        message = f"a formula cannot be called {name.text}, which refers to gradients in measures"
         report.error("E0203", message, name.span, help="choose another name")
     space = scope.space(symbol.kind)
     earlier = space.setdefault(name.text, symbol)

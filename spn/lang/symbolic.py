@@ -71,6 +71,7 @@ from spn.lang.compose import arguments_of
 from spn.lang.elaborate import measure_range, select_plans
 from spn.lang.evaluate import Frame, InvalidValueError, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring
+from spn.lang.infer import is_constant
 from spn.lang.lower import Lowering
 from spn.lang.names import Names
 from spn.lang.replicas import (
@@ -731,8 +732,8 @@ def _list_factors(wiring: Wiring, word: str) -> Factors:
 
 def _select_varying(factors: Factors) -> Factors:
     """Leave out a constant rate or weight, which is positive in every valid model."""
-    parts = (part for node, _ in factors for part in ast.walk(node))
-    return factors if any(isinstance(part, ast.Marking) for part in parts) else []
+    are_constant = all(is_constant(node, frame.scope) for node, frame in factors)
+    return [] if are_constant else factors
 
 
 def _separate(node: Node, index: Node) -> tuple[Fraction, Node]:

@@ -13,7 +13,7 @@ from spn.core.net.model import Net
 from spn.core.resources import is_bundled
 from spn.core.source import Span
 from spn.lang.compose import kind_of_formal
-from spn.lang.scope import Kind, Scope
+from spn.lang.scope import INHERITED, Kind, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 
@@ -45,7 +45,7 @@ def warn_unused(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:
         for s in file.statements
     )
     words = {word.text for s in file.statements for _, word in ast.number_choices(s)}
-    values = (Kind.PARAM, scope.values), (Kind.DIST, scope.values)
+    values = [(kind, scope.values) for kind in INHERITED]
     for kind, space in (*values, (Kind.LINK, scope.links)):
         own_source = file.source if kind is Kind.LINK or not replaced else None
         for symbol in space.values():
@@ -112,6 +112,10 @@ def _unused_parts(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:
                 f"component {quoted(component.name)} is not used",
                 component.statement.name.span,
             )
+        formulas = (s for s in component.statement.body if isinstance(s, ast.Formula))
+        for name in (s.definition.name for s in formulas):
+            if component.name in used and (Kind.FORMULA, name.text) not in component.scope.used:
+                yield _warning("W0202", f"formula {quoted(name.text)} is not used", name.span)
         for formal in component.statement.formals:
             if (kind_of_formal(formal), formal.name.text) not in component.scope.used:
                 message = (

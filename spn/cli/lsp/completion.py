@@ -398,7 +398,9 @@ def _takes_distribution(symbol: Symbol) -> bool:
 
 def _values(cursor: _Cursor) -> list[Proposal]:
     in_measure = cursor.keyword in ("measure", "expect")
-    kinds = ("parameter", "component parameter", "index") + (("measure",) if in_measure else ())
+    kinds = ("parameter", "formula", "component parameter", "index") + (
+        ("measure",) if in_measure else ()
+    )
     values = [
         s
         for s in cursor.region.visible()
@@ -434,7 +436,9 @@ def _members(cursor: _Cursor) -> list[Proposal]:
     nodes = (Space.PLACE, Space.TRANSITION, Space.LINK, Space.INSTANCE)
     return (
         _propose_symbols(
-            s for s in inside.names.values() if s.space in nodes and s.kind != "component parameter"
+            s
+            for s in inside.names.values()
+            if s.kind == "formula" or (s.space in nodes and s.kind != "component parameter")
         )
         if inside is not None
         else []

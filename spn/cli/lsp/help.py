@@ -7,7 +7,7 @@ from spn.core.expr.units import UNITS
 from spn.lang.source.write import decimal
 
 STATEMENTS = {
-    "let": "a derived constant or function: `let half(n : count) : count = n div 2`",
+    "let": "a constant, a function or a formula over the marking: `let down : bool = #up < 2`",
     "require": 'a condition on parameters: `require n mod 2 == 0 : "n must be even"`',
     "traits": "words that describe the model to other tools: `traits synchronous`",
     "role": "what some nodes mean for training: `role update : optimize`",

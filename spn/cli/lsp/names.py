@@ -16,6 +16,7 @@ from spn.core.immutable import immutable
 from spn.core.source import Span
 from spn.lang.compose import kind_of_formal
 from spn.lang.lower import TARGETS
+from spn.lang.marking_formulas import is_formula
 from spn.lang.scope import Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.units import is_reserved_unit
@@ -107,7 +108,7 @@ class Region:
 
 
 def _visible_in_components(symbol: Symbol) -> bool:
-    return symbol.kind in ("parameter", "distribution") or symbol.space in (
+    return symbol.kind in ("parameter", "formula", "distribution") or symbol.space in (
         Space.COMPONENT,
         Space.LIBRARY,
     )
@@ -176,7 +177,9 @@ class _Reader:
         for s in statements:
             match s:
                 case ast.Param(name=name):
-                    self.add("parameter", Space.VALUE, name, s, region, s.doc)
+                    formulas = {x.name for x in region.visible() if x.kind == "formula"}
+                    kind = "formula" if is_formula(s, formulas) else "parameter"
+                    self.add(kind, Space.VALUE, name, s, region, s.doc)
                     for _, word in ast.number_choices(s):
                         self.add("parameter", Space.VALUE, word, s, region, s.doc)
                 case ast.Include() if included := self.importer(s):

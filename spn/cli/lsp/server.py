@@ -50,6 +50,7 @@ _ITEMS = {
     "unit": lsp.CompletionItemKind.Unit,
     "type": lsp.CompletionItemKind.TypeParameter,
     "parameter": lsp.CompletionItemKind.Constant,
+    "formula": lsp.CompletionItemKind.Variable,
     "component parameter": lsp.CompletionItemKind.Constant,
     "index": lsp.CompletionItemKind.Variable,
     "measure": lsp.CompletionItemKind.Variable,

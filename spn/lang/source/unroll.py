@@ -21,12 +21,11 @@ from spn.core.net.model import ROLES
 from spn.core.source import Source
 from spn.lang.arithmetic import chain
 from spn.lang.build import Builder, Instantiation
-from spn.lang.check import kind_of
 from spn.lang.distributions import Resolver
 from spn.lang.evaluate import MAX_STATEMENTS, MAX_TERMS, REDUCTIONS, Frame
 from spn.lang.expand import Element
 from spn.lang.include import Reader
-from spn.lang.infer import Type
+from spn.lang.infer import Type, kind_of
 from spn.lang.lower import TARGETS
 from spn.lang.overrides import Setting
 from spn.lang.scope import Kind
@@ -124,6 +123,7 @@ class _Writer:
         self.evaluator.terms_left = MAX_TERMS
         self.evaluator.statements_left = MAX_STATEMENTS
         self.names = builder.evaluator.names
+        self.formals: dict[str, ast.Formal] = {}  # of the formula that is being written out
         self.declarations: dict[int, ast.Param | ast.Formal] = {}  # by the id of their name
         for module in (self.source.template.home, *self.source.template.libraries):
             for s in module.file.statements:
@@ -176,6 +176,8 @@ class _Writer:
     def substitute(self, node: Any, frame: Frame) -> Any:
         """Substitute names and values in a node, and fold the resulting constants."""
         node = self.evaluator.choose(node, frame)
+        if id(node) in frame.scope.formula_uses:
+            return self.formula(node, frame)
         match node:
             case tuple():
                 return tuple(self.substitute(part, frame) for part in node)
@@ -204,7 +206,18 @@ class _Writer:
         plain = replace(node, **changed)
         return _fold_binary(plain) if isinstance(plain, ast.Binary) else plain
 
+    def formula(self, node: ast.Expr, frame: Frame) -> Any:
+        """Return the definition of a formula, whose arguments keep their units and truth values."""
+        body, inner = self.evaluator.enter_formula(node, frame)
+        formals = frame.scope.formula_uses[id(node)].definition.formals
+        outer, self.formals = self.formals, {formal.name.text: formal for formal in formals}
+        written = self.substitute(body, inner)
+        self.formals = outer
+        return written
+
     def name(self, node: ast.Name, frame: Frame) -> ast.Expr:
+        if node.text in self.formals:
+            return self.value(node, self.formals[node.text], frame)
         if node.text in frame.indices:
             return ast.Value(Fraction(frame.indices[node.text]), NUMBER, node.span)
         if frame.scope.means_unit(node):
@@ -232,7 +245,7 @@ class _Writer:
         is_default = (
             frame.look_up(node) is not None and not frame.prefix and name not in self.source.given
         )
-        if isinstance(value, float) and is_default:
+        if isinstance(value, float) and is_default and not self.formals:
             default: ast.Expr = self.substitute(declaration.default, self.source.frame)
             return default
         return ast.Value(value, NUMBER if frame.scope.unitless else kind.dimension, node.span)

@@ -413,6 +413,7 @@ RULES: dict[type, Rule] = {
     ast.FromTo: _from_to,
     ast.UnitsNone: lambda s: "units none",
     ast.Param: _param,
+    ast.Formula: lambda s: _param(s.definition),
     ast.Require: lambda s: f"require {write(s.condition)} : {write(s.message)}",
     ast.Traits: lambda s: f"traits {_list(s.words)}",
     ast.Role: lambda s: f"role {write(s.name)} : {_list(s.targets)}",

@@ -264,6 +264,13 @@ class Param(Statement):
 
 
 @immutable(kw_only=True)
+class Formula(Statement):
+    """A ``let`` that depends on the marking. It is recognised once the imports are resolved."""
+
+    definition: Param
+
+
+@immutable(kw_only=True)
 class Require(Statement):
     """``require condition : "message"``."""
 
@@ -636,6 +643,8 @@ def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912 (one c
         case Param(type=kind, default=default, low=low, high=high):
             roots = [*_index(statement.index), kind, default, low, high]
             roots += [formal.default for formal in statement.formals]
+        case Formula(definition=definition):
+            roots = [*expressions(definition)]
         case Dist(distribution=distribution):
             roots = [*_index(statement.index), distribution]
         case Link(index=index, arguments=arguments):

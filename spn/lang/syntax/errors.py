@@ -588,7 +588,7 @@ def _two_words(m: ErrorContext) -> Diagnostic | None:
         return m.error(
             "E0111",
             f"the name of a parameter must be followed by `:`, not `{m.token.text}`",
-            f"write param {m.last.text} : {m.token.text}",
+            f"write {m.keyword} {m.last.text} : {m.token.text}",
         )
     help = f"write it in backquotes, `{text}`, or as {m.last.text}_{m.token.text}"
     return m.error(
@@ -753,7 +753,13 @@ def _colon(m: ErrorContext) -> Diagnostic | None:
             else "`:` is missing",
             f"{m.keyword} {m.last.text} : inputs -> outputs",
         )
-    if m.keyword in ("param", "let") and len(m.before) == 2 and "COLON" in m.expected:
+    if m.keyword == "let" and "COLON" in m.expected and all(t.text != "=" for t in m.before):
+        name = m.before[1].text
+        help = (
+            f"write let {name} : bool = … for a condition; other types are count, number, time, 1/s"
+        )
+        return m.error("E0111", "`let` needs a type after `:`", help)
+    if m.keyword == "param" and len(m.before) == 2 and "COLON" in m.expected:
         help = (
             f"param {m.last.text} : count = 4; types are count, number, bool, probability, time, "
             "bytes, 1/s, bytes/s"
@@ -973,6 +979,7 @@ _STATEMENT_WORDS = {
     "trans": "timed or immediate",
     "var": "param",
     "const": "param",
+    **dict.fromkeys(("formula", "label"), "let, as in `let down : bool = #up < 2`"),
     "parameter": "param",
     "arc": "an arc in `timed t : a -> b`",
     "distribution": "dist",

@@ -781,7 +781,11 @@ class _Builder(lark.Transformer[Token, Any]):
             self._name(function), body, tuple(ranges), self._between(function, end)
         )
 
-    measured = call
+    def measured(self, parts: list[Part]) -> ast.Expr:
+        function, arguments, end = parts
+        if function == "P":
+            arguments = tuple(replace(a, value=_separate_bound(a.value)) for a in arguments)
+        return self.call([function, arguments, end])
 
     def at(self, parts: list[Part]) -> ast.Expr:
         measure, _, end = parts
@@ -900,3 +904,26 @@ def _ends_of(parts: Sequence[Part], end: Callable[[Part], int]) -> list[int]:
         elif isinstance(part, Token) or hasattr(part, "span"):
             offsets.append(end(part))
     return offsets
+
+
+def _separate_bound(time: ast.Expr) -> ast.Expr:
+    """Find the bound in ``P(time until down <= 5 s)``, which is parsed as ``down <= 5 s``.
+
+    A probability needs a bound, so a final comparison with a name on its left must be that bound.
+    """
+    if not isinstance(time, ast.Until) or time.bound is not None:
+        return time
+    match node := time.condition:
+        case ast.Binary(left=ast.Name() | ast.Call() | ast.Conditional()) if node.op in COMPARISONS:
+            return replace(time, condition=node.left, op=node.op, bound=node.right)
+        case (
+            ast.Unary(op=UnaryOp.NOT, operand=last)
+            | ast.Binary(op=BinaryOp.AND | BinaryOp.OR, right=last)
+        ):
+            end = _separate_bound(replace(time, condition=last))
+            assert isinstance(end, ast.Until)
+            span = node.span.to(end.condition.span)
+            if isinstance(node, ast.Unary):
+                return replace(end, condition=ast.Unary(node.op, end.condition, span))
+            return replace(end, condition=ast.Binary(node.op, node.left, end.condition, span))
+    return time

@@ -14,7 +14,7 @@ from spn.core.errors import ModelError
 from spn.core.immutable import immutable
 from spn.core.model import FileSetting
 from spn.io.loading import Setting
-from spn.lang.parameters import type_problem
+from spn.lang.evaluate import type_problem
 from spn.sgd.hardware.cluster import parse_parameter
 from spn.simulation.options import require
 

@@ -10,8 +10,8 @@ from typing import Final
 
 from spn.core.expr.nodes import BinaryOp, UnaryOp
 from spn.core.formatting import quantity
-from spn.lang.check import kind_of
 from spn.lang.compose import arguments_of, kind_of_formal
+from spn.lang.infer import kind_of
 from spn.lang.scope import Kind, Report
 from spn.lang.source.outline import Block, Index, Key, Wiring
 from spn.lang.source.write import write

@@ -296,6 +296,12 @@ class _Describer:
             return True
         group_of = self.overview.group_of
         for node in ast.walk(clause.value) if clause.value else ():
+            if use := wiring.block.scope.formula_uses.get(id(node)):
+                scope = wiring.block.scope
+                if use.instance or not scope.home_of(use.definition.name.text):
+                    return True
+                if self._looks_out(replace(clause, value=use.definition.default), wiring):
+                    return True
             if isinstance(node, ast.Marking):
                 place = wiring.block.resolve(Kind.PLACE, node.place)
                 if group_of.get(place.key) is not group_of[wiring.transition.key]:
@@ -349,11 +355,14 @@ class _Describer:
         # Building blocks are left out, since their constants depend on many others.
         files = [source.template.file.source]
         files += [self.outline[g.titles[0]].statement.span.source for g in self.overview.groups]
-        for s in source.template.file.statements:
+        statements = source.template.file.statements
+        for statement in chain(statements, *map(ast.child_statements, statements)):
+            s = statement.definition if isinstance(statement, ast.Formula) else statement
             if not isinstance(s, ast.Param) or not s.default or s.name.text in source.given:
                 continue
             is_changed = s.replaces is not None and self.outline.is_own(s)
             is_derived = any(n.text in self.outline.top.scope.values for n in ast.names(s.default))
+            is_derived |= isinstance(statement, ast.Formula)
             is_used = s.name.text in words and s.span.source in files and is_derived
             head = s.name.text
             if variables := [r.variable.text for r in s.index if isinstance(r, ast.Range)]:
