@@ -22,8 +22,11 @@ from .core.result import Verdict as Verdict
 from .core.result_table import ResultTable as ResultTable
 from .core.result_table import Row as Row
 from .experiments.cdf import cdf as cdf
+from .experiments.histogram import histogram as histogram
 from .experiments.sensitivity import sensitivity as sensitivity
+from .experiments.stationary import stationary as stationary
 from .experiments.sweep import sweep as sweep
+from .experiments.transient import transient as transient
 from .io.analyses import states as states
 from .io.analyses import structure as structure
 from .io.loading import export as export
@@ -41,7 +44,6 @@ from .sgd.prediction.result import Prediction as Prediction
 from .sgd.prediction.run import predict as predict
 from .sgd.reading.read import read_profile as read_profile
 from .simulation import simulate as simulate
-from .simulation.estimators.histogram import histogram as histogram
 from .simulation.history import History as History
 from .simulation.history import path as path
 from .solvers import Simulation as Simulation

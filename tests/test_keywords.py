@@ -25,6 +25,7 @@ def test_a_model_parameter_as_a_keyword_is_an_error(name, tmp_path):
     more = {
         "cdf": ["time until #up == 0"],
         "histogram": ["#up"],
+        "transient": [1],
     }
     with pytest.raises(spn.AnalysisError) as caught:
         getattr(spn, name)(spn.parse(TEXT), *more.get(name, ()), workers=16)

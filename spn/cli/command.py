@@ -74,6 +74,9 @@ MaxSeconds = Annotated[
 Horizon = Annotated[
     float | None, option("Simulated time per run, such as '10 min'.", "T", parser=parse_duration)
 ]
+Histogram = Annotated[
+    str | None, option("Distribution of an expression, such as '#queue' or staleness.", "EXPR")
+]
 Checkpoint = Annotated[
     str | None, option("Save progress in this file, and resume from it.", "FILE")
 ]
@@ -278,9 +281,12 @@ class AnalysisCommand(ModelCommand):
                 raise usage_error(f"{name} has its own flag and cannot be set with -O")
         if options.pop("lossy", False):
             self.lossy = True
-        for name in ("until", "points"):
-            if name in options and "cdf" not in self.typed:
-                raise usage_error(f"{name} has no effect without `spn solve --cdf`")
+        if "until" in options and "cdf" not in self.typed:
+            raise usage_error("until has no effect without `spn solve --cdf`")
+        if "points" in options and self.typed.keys().isdisjoint({"cdf", "transient"}):
+            raise usage_error(
+                "points has no effect without `spn solve --cdf` or `spn solve --transient`"
+            )
         options |= self.values(
             "seed", "precision", "precise_for", "horizon", "replications", "checkpoint"
         )
@@ -347,6 +353,16 @@ class AnalysisCommand(ModelCommand):
 
         for path in self.output or ():
             output_format(path, plottable=plottable)
+
+    def present_histogram(self, model: Model, of: str, method: str, options: dict[str, Any]) -> int:
+        """Compute and print the distribution of an expression, and return the exit code."""
+        from spn.experiments.histogram import histogram
+
+        self.reject("on a histogram", "precise_for")
+        if "absolute" in options:
+            self.reject("on a histogram with an absolute target", "precision")
+            options["precision"] = options.pop("absolute")
+        return self.present(histogram(model, of, method=method, **options), [model])
 
     def present(
         self,

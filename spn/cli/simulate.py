@@ -8,7 +8,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from spn.cli.codes import exit_code
-from spn.cli.command import AnalysisCommand, Checkpoint, Horizon, ModelFile, PreciseFor, option
+from spn.cli.command import (
+    AnalysisCommand,
+    Checkpoint,
+    Histogram,
+    Horizon,
+    ModelFile,
+    PreciseFor,
+    option,
+)
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.errors import AnalysisError, make_error
@@ -44,9 +52,7 @@ class Simulate(AnalysisCommand):
     horizon: Horizon = None
     replications: Annotated[int | None, option("Number of independent runs.", "N", min=2)] = None
     checkpoint: Checkpoint = None
-    histogram: Annotated[
-        str | None, option("Distribution of an expression, such as '#queue' or staleness.", "EXPR")
-    ] = None
+    histogram: Histogram = None
     trajectory: Annotated[
         str | None,
         option(
@@ -85,7 +91,7 @@ class Simulate(AnalysisCommand):
                 return self._write_run(model, self.trajectory, options)
             options["progress"] = status.on_simulation
             if self.histogram:
-                return self._histogram(model, self.histogram, options)
+                return self.present_histogram(model, self.histogram, "simulate", options)
             self.check_formats(plottable=False)
             if options.keys() & SPLITTING_OPTIONS:
                 return self._split(model, options)
@@ -95,15 +101,6 @@ class Simulate(AnalysisCommand):
         return self.present(
             result, [model], blocks=[*result.blocks(self.verbose), *self.describe_inputs(model)]
         )
-
-    def _histogram(self, model: Model, expression: str, options: dict[str, Any]) -> int:
-        from spn.simulation.estimators.histogram import histogram
-
-        self.reject("with --histogram", "precise_for")
-        if "absolute" in options:
-            self.reject("on a histogram with an absolute target", "precision")
-            options["precision"] = options.pop("absolute")
-        return self.present(histogram(model, expression, **options), [model])
 
     def _split(self, model: Model, options: dict[str, Any]) -> int:
         from spn.simulation.splitting import splitting

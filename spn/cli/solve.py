@@ -9,8 +9,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
-from spn.cli.command import AnalysisCommand, Lossy, Method, ModelFile, PreciseFor, flag, option
-from spn.cli.inputs import usage_error
+from spn.cli.command import (
+    AnalysisCommand,
+    Histogram,
+    Lossy,
+    Method,
+    ModelFile,
+    PreciseFor,
+    flag,
+    option,
+)
+from spn.cli.inputs import parse_duration, usage_error
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.source import position
@@ -33,11 +42,14 @@ class Solve(AnalysisCommand):
       simulation     confidence=C  absolute=W  replications=N  horizon=T  warmup=T
       resources      n_jobs=N  cluster=ADDRESS  checkpoint=FILE
       measured data  uncertainty=N (bootstrap replicates)
-      with --cdf     until=T  points=N
+      --cdf          until=T  points=N
+      --transient    points=N
+      --histogram    bins=N|A,B,...
 
     Examples:
       spn solve sgd/async_ps.spn -p workers=8 -p 'bandwidth=25 Gbit/s'
       spn solve net.spn --method ctmc -O lump=off -o report.html
+      spn solve net.spn --transient '2 days' --for available -o curve.svg
     """
 
     file: ModelFile
@@ -51,11 +63,18 @@ class Solve(AnalysisCommand):
     cdf: Annotated[
         str | None, option("Distribution of a time, such as 'time from push to update'.", "TIME")
     ] = None
+    histogram: Histogram = None
+    transient: Annotated[
+        float | None,
+        option("Measures over time, from 0 to T; --for selects them.", "T", parser=parse_duration),
+    ] = None
     precise_for: PreciseFor = None
     lossy: Lossy = False
 
     def sweeps(self, model: Model) -> bool:
-        return model.has_free_sweep and not (self.explain or self.cdf)
+        return model.has_free_sweep and not (
+            self.explain or self.cdf or self.histogram or self.transient
+        )
 
     def analyse(self, options: dict[str, Any]) -> int:
         if "splitting" in options:
@@ -67,6 +86,8 @@ class Solve(AnalysisCommand):
                 "method",
                 "verify",
                 "cdf",
+                "histogram",
+                "transient",
                 "precise_for",
                 "seed",
                 "precision",
@@ -78,19 +99,37 @@ class Solve(AnalysisCommand):
         swept = {name for s in model.sweeps for name in s.names} & self._file_parameters.keys()
         if fixed := [p.name for p in model.parameters if p.fixed and p.name in swept]:
             print_note(f"the given value of {', '.join(fixed)} replaces its sweep")
-        if self.cdf:
-            from spn.experiments.cdf import cdf
-
-            self.reject("with --cdf", "verify", "precise_for")
-            if is_swept or model.properties:
-                print_note("properties and sweeps are not evaluated with --cdf; set values with -p")
-            return self.present(cdf(model, self.cdf, method=self.method, **options), [model])
+        if self.cdf or self.histogram or self.transient:
+            return self._tabulate(model, options)
         if "uncertainty" in options or is_swept:
             self.reject("on a sweep or bootstrap; select one point with -p", "verify")
             return self._sweep(model, options)
         return self._solve_point(
             model if model.properties else self.ensure_measures(model), options
         )
+
+    def _tabulate(self, model: Model, options: dict[str, Any]) -> int:
+        """Compute a distribution or a curve over time, instead of the declared results."""
+        from spn.experiments.cdf import cdf
+        from spn.experiments.transient import transient
+
+        chosen, *others = self.values("cdf", "histogram", "transient")
+        self.reject(f"with --{chosen}", "verify", *others)
+        if self.method not in ("auto", "simulate"):
+            self.reject(f"with --method {self.method}", "precision")
+        if model.has_free_sweep or model.properties:
+            print_note(
+                f"properties and sweeps are not evaluated with --{chosen}; set values with -p"
+            )
+        if self.histogram:
+            return self.present_histogram(model, self.histogram, self.method, options)
+        if self.cdf:
+            self.reject("with --cdf", "precise_for")
+            return self.present(cdf(model, self.cdf, method=self.method, **options), [model])
+        assert self.transient is not None
+        selected = options.pop("precise_for", None)
+        table = transient(model, self.transient, of=selected, method=self.method, **options)
+        return self.present(table, [model])
 
     def _solve_point(self, model: Model, options: dict[str, Any]) -> int:
         from spn.solvers.selection import add_properties, solve_measures

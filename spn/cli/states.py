@@ -6,25 +6,54 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Annotated
 
-from spn.cli.codes import Code
-from spn.cli.command import Json, Lossy, ModelCommand, ModelFile, option
+from spn.cli.codes import Code, exit_code
+from spn.cli.command import (
+    Json,
+    Lossy,
+    MaxSeconds,
+    Method,
+    ModelCommand,
+    ModelFile,
+    Seed,
+    flag,
+    option,
+)
 from spn.cli.draw import Theme
+from spn.cli.inputs import parse_fraction
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core.formatting import label_note
+
+MOST_PROBABLE = 50  # markings that are printed by default
 
 
 @dataclass(kw_only=True)
 class CountStates(ModelCommand):
     """Count the reachable markings, and find dead markings, recurrent classes and place bounds.
 
+    With --probabilities, list the long-run probability of each marking instead, exactly if
+    possible. The text shows the 50 most probable markings, or as many as --list says.
+
     Examples:
       spn states net.spn -p workers=3 --list 20
+      spn states net.spn --probabilities
     """
 
     file: ModelFile
     listed: Annotated[
         int | None, option("Also list the first N markings.", "N", "--list", min=0)
     ] = None
+    probabilities: Annotated[
+        bool, flag("--probabilities", "List the stationary probability of each marking.")
+    ] = False
+    method: Method = "auto"
+    seed: Seed = None
+    precision: Annotated[
+        float | None,
+        option(
+            "Half-width of simulated probabilities (default: 0.005).", "W", parser=parse_fraction
+        ),
+    ] = None
+    max_seconds: MaxSeconds = None
     max_states: Annotated[
         int | None, option("Limit on markings (default: 20 million).", "N", min=1)
     ] = None
@@ -33,7 +62,37 @@ class CountStates(ModelCommand):
     json: Json = False
     lossy: Lossy = False
 
+    def time_limit(self) -> float | None:
+        return self.max_seconds
+
     def run(self) -> int:
+        if self.probabilities:
+            self.reject("with --probabilities", "draw", "theme")
+            return self._list_probabilities()
+        self.reject("without --probabilities", "method", "seed", "precision", "max_seconds")
+        return self._summarise()
+
+    def _list_probabilities(self) -> int:
+        from spn.experiments.stationary import stationary
+
+        if self.method not in ("auto", "simulate"):
+            self.reject(f"with --method {self.method}", "precision")
+        top = self.listed
+        if top is None and not self.json:
+            top = MOST_PROBABLE
+        options = self.values("method", "seed", "precision", "max_seconds", "max_states")
+        with status.stage("computing probabilities"):
+            table = stationary(self.load(self.file), top=top, **options)
+        status.finishing = True
+        if self.json:
+            print_json(table.to_dict())
+        else:
+            print_blocks(
+                b for b in table.blocks() if not (isinstance(b, str) and b in self._printed)
+            )
+        return exit_code(converged=table.converged, interrupted=table.interrupted)
+
+    def _summarise(self) -> int:
         from spn.statespace.states import states, states_headline, states_notes
         from spn.statespace.summary_format import markings_grid, never_left_grid
         from spn.viz.diagram.draw import choose_format, draw

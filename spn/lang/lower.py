@@ -26,7 +26,7 @@ from spn.lang.arithmetic import to_exact, to_scalar
 from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, Value, check_type
 from spn.lang.infer import is_about_staleness, is_discarded_share
 from spn.lang.names import Names
-from spn.lang.replicas import NotSymmetricError, Partition
+from spn.lang.replicas import Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
@@ -124,11 +124,9 @@ class Lowering(Evaluator):
         name = self.names.resolve(Kind.INSTANCE, instance, caller)
         if (frame := self.frames.get(f"{name}.")) is not None:
             return frame
-        if self.report.errors:  # The instance may have been skipped.
-            raise EvaluationError
-        if self.partition:  # It may be a particular replica.
-            raise NotSymmetricError
-        raise InvalidValueError("E0430", f"there is no instance {name}", instance.span)
+        if not self.report.errors:  # Otherwise an error may have prevented the instance.
+            self.names.verify()
+        raise EvaluationError
 
     def _bind_argument(
         self, formal: ast.Formal, given: ast.Expr | None, caller: Frame, inner: Frame

@@ -48,6 +48,8 @@ MODES = [
     "solve mm1k.spn --cdf 'time until #queue == 2'",
     "simulate mm1k.spn --seed 1 --precision 0.3", "simulate mm1k.spn --horizon 5 --path run.csv",
     "simulate mm1k.spn --seed 1 --histogram '#queue' --precision 0.3",
+    "solve mm1k.spn --histogram '#queue'", "solve mm1k.spn --transient 5",
+    "states mm1k.spn --probabilities",
     "compare mm1k.spn --over room=1,2", "sensitivity mm1k.spn",
     "structure mm1k.spn", "structure mm1k.spn --json", "states mm1k.spn",
     "draw mm1k.spn", "draw mm1k.spn --results --method ctmc", "play mm1k.spn -o game.html",

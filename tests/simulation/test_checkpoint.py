@@ -185,13 +185,13 @@ def test_interrupted_and_resumed_to_the_target_precision(tmp_path: Path) -> None
 def test_histograms(files: list[bytes], tmp_path: Path) -> None:
     """They resume too, with the seed in the file."""
     model, path = spn.parse(SMALL), tmp_path / "run.ckpt"
-    first = spn.histogram(model, "#b", seed=3, precision=0.02, checkpoint=path)
+    first = spn.histogram(model, "#b", method="simulate", seed=3, precision=0.02, checkpoint=path)
     path.write_bytes(files[len(files) // 2])
-    again = spn.histogram(model, "#b", precision=0.02, checkpoint=path)
+    again = spn.histogram(model, "#b", method="simulate", precision=0.02, checkpoint=path)
     assert (
         again.details["bins"]
         == first.details["bins"]
-        == spn.histogram(model, "#b", seed=3, precision=0.02).details["bins"]
+        == spn.histogram(model, "#b", method="simulate", seed=3, precision=0.02).details["bins"]
     )
 
 

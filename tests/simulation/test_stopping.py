@@ -387,7 +387,10 @@ def test_a_dead_marking_that_times_exclude() -> None:
     assert result.converged and exact["rate"] == pytest.approx(0.25)
     for name, v in result.measures.items():
         assert v.value == pytest.approx(exact[name], abs=(v.half_width or 0) + 1e-12)
-    shares = {b["low"]: b["share"] for b in spn.histogram(model, "#a", seed=1).details["bins"]}
+    shares = {
+        b["low"]: b["share"]
+        for b in spn.histogram(model, "#a", method="simulate", seed=1).details["bins"]
+    }
     assert sum(n * p for n, p in shares.items()) == pytest.approx(exact["idle"], abs=1e-2)
     assert not marking_graph(
         spn.parse(EVADED.replace("det(3)", "exp(mean = 3)").replace("det(2)", "exp(mean = 2)")).net

@@ -252,12 +252,12 @@ class Estimation:
             repeats=repeats,
         )
 
-    def _count_repeats(self) -> int:
+    def _count_repeats(self, max_firings: int = SHORT_TRAJECTORY) -> int:
         """Return how many trajectories up to the end of a replication should share one set-up."""
         if self.simulator.stamps is not None:  # They cannot be restored with the trajectory.
             return 1
         trial = self.simulator.trajectory(0)
-        if trial.run(SHORT_TRAJECTORY, self._replication_end()) is StopReason.FIRINGS:
+        if trial.run(max_firings, self._replication_end()) is StopReason.FIRINGS:
             return 1
         return max(REPEATS, 16 * REPEATS // (2 + trial.firings))
 

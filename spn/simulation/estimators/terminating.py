@@ -9,11 +9,12 @@ from functools import cached_property, partial
 
 import numpy as np
 
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import ONE, constant
 from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewards, ratio
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
+from spn.core.net.model import initial_marking, timed_transitions
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
@@ -38,6 +39,7 @@ from spn.simulation.streams import EngineChoice, Simulator
 from spn.statespace.properties import Exploration, check_graph, search_feasible
 from spn.statespace.space import Limits
 
+TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajectory.
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
 
 
@@ -57,13 +59,27 @@ class TransientEstimation(Estimation):
     def _replications(self) -> Replications:
         self.reason = "transient values, by independent replications"
         task = partial(at_times, queries=self.rewards, net=self.model.net)
-        return self._replicate(task, self._count_repeats())
+        # A single trajectory returns to Python at each time. With the 41 times of a curve, that
+        # costs so much that longer trajectories are also worth repeating in the kernel.
+        times = {p.end for p in self.rewards if isinstance(p, Horizon)}
+        max_firings = SHORT_TRAJECTORY * max(1, len(times) // TIMES_PER_SET_UP)
+        return self._replicate(task, self._count_repeats(max_firings))
 
     def _replication_end(self) -> float:
         return max(float(p.end) for p in self.rewards if isinstance(p, Horizon))
 
+    @cached_property
+    def _has_certain_start(self) -> bool:
+        """Whether nothing can fire at time 0, so that every run is then in the initial marking."""
+        net = self.model.net
+        if semantics.is_vanishing(semantics.rules(net), initial_marking(net)):
+            return False
+        return all(t.scale == ONE and t.distribution.cdf(0.0) == 0 for t in timed_transitions(net))
+
     def _may_vary(self, p: Reward, value: float) -> bool:
         assert isinstance(p, Horizon)
+        if p.end == 0 and self._has_certain_start:
+            return False
         scale = length(p) if p.total else 1.0
         return any(
             self.proofs.unseen(inner, value / scale)

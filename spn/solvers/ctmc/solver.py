@@ -36,6 +36,7 @@ from spn.solvers.ctmc.chain import Explored, linear_in, state_space
 from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
 from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE
 from spn.statespace import Limits
+from spn.statespace.packing import Markings
 from spn.statespace.space import LARGE, Floats
 from spn.statespace.states import states
 from spn.structural.symmetry.groups import reasons, symmetry
@@ -123,7 +124,17 @@ class CTMCSolver(ChainSolver):
         return count(states(model, max_states=limits.states).tangible, "marking")
 
     def _compute(self, model: Model) -> Result:
-        solution = _Solution(model, self)
+        return self._summarise(_Solution(model, self))
+
+    def solve_markings(self, model: Model) -> tuple[Markings, LongRun, Result]:
+        """Return the marking in each state of the unlumped chain, its solution, and the notes."""
+        solution = _Solution(replace(model, measures=()), replace(self, lump="off"))
+        assert solution.first is not None and solution.steady_state is not None
+        markings = solution.first.space.markings.first(len(model.net.places))
+        return markings, solution.steady_state, self._summarise(solution)
+
+    def _summarise(self, solution: _Solution) -> Result:
+        model = solution.model
         classes = solution.classes()
         if solution.converged() and solution.first is not None:
             bounds_check.check(

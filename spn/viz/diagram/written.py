@@ -356,7 +356,11 @@ class _Describer:
         files = [source.template.file.source]
         files += [self.outline[g.titles[0]].statement.span.source for g in self.overview.groups]
         statements = source.template.file.statements
-        for statement in chain(statements, *map(ast.child_statements, statements)):
+        statements += tuple(chain.from_iterable(map(ast.child_statements, statements)))
+        for formula in reversed(statements):  # A formula can use those above it.
+            if isinstance(formula, ast.Formula) and formula.definition.name.text in words:
+                words |= _find_words([formula.span.text])
+        for statement in statements:
             s = statement.definition if isinstance(statement, ast.Formula) else statement
             if not isinstance(s, ast.Param) or not s.default or s.name.text in source.given:
                 continue

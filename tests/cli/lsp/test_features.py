@@ -419,3 +419,15 @@ def test_position_round_trip(text: str) -> None:
         assert where.offset(line, column) == offset
     assert where.offset(99, 0) == len(text)
     assert lines("𝔞x").position(1) == (0, 2)
+
+
+def test_formulas_are_found_inside_and_outside_components() -> None:
+    text = """place up = 1
+let down : bool = #up == 0
+component C { place p  let full : bool = #p > 0 or down  timed t : -> p ~ det(1 s) when not full }
+use C c
+measure m = P(c.full)
+"""
+    assert len(uses(text, "down")) == 2 and len(uses(text, "full")) == 3
+    described = hover(analysis(text), at(text, "full", 2))
+    assert described is not None and described.markdown.startswith("formula **full**")

@@ -36,7 +36,7 @@ def test_a_binomial_pool() -> None:
         ("#up", expected),
         ("#up | fail", [k * p / 2 for k, p in enumerate(expected)]),
     ):
-        table = spn.histogram(model, of, seed=1, precision=0.005)
+        table = spn.histogram(model, of, method="simulate", seed=1, precision=0.005)
         assert table.converged and math.fsum(
             b["share"] for b in table.details["bins"]
         ) == pytest.approx(1)
@@ -51,11 +51,13 @@ def test_a_binomial_pool() -> None:
 
 def test_an_unbounded_queue_in_bins() -> None:
     """P(q >= k) = 2^-k; edges that are given, and a bin for what is beyond."""
-    table = spn.histogram(spn.parse(QUEUE), "#q", seed=2, bins=[0, 2, 5], precision=0.005)
+    table = spn.histogram(
+        spn.parse(QUEUE), "#q", method="simulate", seed=2, bins=[0, 2, 5], precision=0.005
+    )
     assert [(b["low"], b["high"]) for b in table.details["bins"]] == [(0, 2), (2, 5), (5, math.inf)]
     for b, expected in zip(table.details["bins"], (3 / 4, 1 / 4 - 1 / 32, 1 / 32), strict=True):
         assert abs(b["share"] - expected) < 2 * b["half_width"]
-    wide = spn.histogram(spn.parse(QUEUE), "#q", seed=2, bins=3, precision=0.01)
+    wide = spn.histogram(spn.parse(QUEUE), "#q", method="simulate", seed=2, bins=3, precision=0.01)
     assert (
         math.fsum(b["share"] for b in wide.details["bins"]) == pytest.approx(1)
         and math.isinf(wide.details["bins"][-1]["high"])

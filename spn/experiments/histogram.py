@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from itertools import pairwise
@@ -18,6 +19,7 @@ from spn.core.formatting import number
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Measure, Staleness
 from spn.core.model import Model, validate_model
+from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control
@@ -28,12 +30,15 @@ from spn.simulation.estimators.staleness import list_staleness_measures, sample_
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.run import resolve_seed, simulate
+from spn.solvers import Simulation, solve
+from spn.solvers.methods import AUTO
 
 DEFAULT_BINS = 40
 PRECISION = 0.002  # target half-width of the confidence interval of each probability
 # The order of the workers changes slowly, so successive values of staleness are strongly correlated.
 # For SSP with 16 workers, a half-width of 0.002 can take more than 100 million firings.
 STALENESS_PRECISION = 0.01
+PILOT_SEED = 0  # An exact result must have the same rows every time.
 TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
@@ -42,10 +47,11 @@ def histogram(
     of: str | Operators,
     *,
     bins: Sequence[float] | int | None = None,
+    method: str = AUTO,
     precision: float | None = None,
     **options: Any,
 ) -> ResultTable:
-    """Estimate the distribution of a marking expression, or of staleness, by simulation.
+    """Compute the distribution of a marking expression, or of staleness.
 
     Parameters
     ----------
@@ -58,11 +64,13 @@ def histogram(
     bins : int or sequence of float, optional
         The maximum number of bins (default 40), or their edges. Each value gets its own bin if
         there are few enough. Values outside the edges get two further bins.
+    method : str
+        As for :func:`spn.solve`. By default, the net is simulated only if no exact method applies.
     precision : float, optional
-        Absolute target half-width of each probability. The default is 0.002, and 0.01 for
-        staleness.
+        Absolute target half-width of each simulated probability. The default is 0.002, and 0.01
+        for staleness.
     **options
-        Passed to :func:`spn.simulate`.
+        Passed to :func:`spn.solve`.
 
     Returns
     -------
@@ -73,46 +81,52 @@ def histogram(
     Raises
     ------
     ModelError
-        If `of` is not a valid expression. See :func:`spn.simulate` for other errors.
+        If `of` is not a valid expression. See :func:`spn.solve` for other errors.
 
     Examples
     --------
     >>> import spn
     >>> model = spn.parse("place a  timed on : !a -> a ~ det(3 s)  timed off : a -> ~ det(1 s)")
-    >>> [round(p, 2) for p in spn.histogram(model, "#a", seed=1)["probability"]]
+    >>> [round(p, 2) for p in spn.histogram(model, "#a")["probability"]]
     [0.75, 0.25]
     """
     model = load_if_path(model)
     bins = bins.tolist() if isinstance(bins, np.ndarray) else bins
     _check_bins(bins)
     average, text = _parse_expression(validate_model(model), of)
-    options = {**options, "seed": resolve_seed(options.get("seed"), options.get("checkpoint"))}
+    if isinstance(average, Staleness) and method == AUTO:
+        method = Simulation.name
+    pilot_seed = PILOT_SEED
+    if method == Simulation.name:
+        pilot_seed = options["seed"] = resolve_seed(options.get("seed"), options.get("checkpoint"))
     control = Control(n_jobs=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
     statistics: tuple[Measure, ...] = ()
     if isinstance(average, Staleness):
         if precision is None:
             precision = STALENESS_PRECISION
-        pilot = sample_staleness(model.net, average, options["seed"], control)
+        pilot = sample_staleness(model.net, average, pilot_seed, control)
         observed = tuple(np.unique(pilot).tolist()) or (0.0,)
         support = Support(observed, is_integer_valued(average.value), complete=False)
         ranges = _choose_bins(bins, lambda: support)
-        options["precise_for"] = _list_common_bins(ranges, pilot, precision) or None
+        if method == Simulation.name:
+            options["precise_for"] = _list_common_bins(ranges, pilot, precision) or None
         if average == Staleness():
             is_long_run = options.get("horizon") is None and options.get("replications") is None
             statistics = list_staleness_measures(model.net, with_quantile=is_long_run)
     else:
         if precision is None:
             precision = PRECISION
-        ranges = _choose_bins(bins, partial(_find_support, model, average, options, control))
+        ranges = _choose_bins(
+            bins, partial(_find_support, model, average, pilot_seed, options, control)
+        )
     measures = tuple(
         Measure(name=f"bin {k}", body=_share(average, r)) for k, r in enumerate(ranges)
     )
-    binned = replace(model, measures=(*measures, *statistics), properties=())
-    result = simulate(binned, absolute=precision, **options)
+    binned = replace(model, measures=(*measures, *statistics), properties=(), sweeps=())
+    result = solve_shares(binned, method, precision, options)
     estimates = [result.measures[m.name] for m in measures]
     filled = [k for k, e in enumerate(estimates) if e.value != 0] or [0, len(ranges) - 1]
     used = range(filled[0], filled[-1] + 1)
-    result = replace(result, notes=tuple(n for n in result.notes if not n.startswith("bin ")))
     table = split_result(
         result, "probability", {f"bin {k}": {text: _label(ranges[k])} for k in used}
     )
@@ -127,6 +141,7 @@ def histogram(
         f"Distribution of {text} over {population}.",
         *(f"{m.doc}: {summary[m.name]}." for m in statistics),
         **{name: {"value": e.value, "half_width": e.error} for name, e in summary.items()},
+        method=result.method,
         expression=text,
         given=given,
         bins=[
@@ -134,6 +149,21 @@ def histogram(
             for k in used
         ],
     )
+
+
+def solve_shares(model: Model, method: str, precision: float, options: Mapping[str, Any]) -> Result:
+    """Compute the measures ``bin 0``, ``bin 1``, …, if simulated to an absolute `precision`."""
+    if method in (AUTO, Simulation.name):
+        options = {"absolute": precision, **options}
+    if method == Simulation.name:
+        result = simulate(model, **options)
+    else:
+        result = solve(model, method, **options)
+    # Rare values are expected in a distribution, and each would get a note.
+    notes = [note for note in result.notes if not re.search(r"\bbin \d", note)]
+    if any(" dominate bin " in note for note in result.notes):
+        notes.append("some probabilities rest on a few episodes, so their intervals are rough")
+    return replace(result, notes=tuple(notes))
 
 
 def _check_bins(bins: object) -> None:
@@ -174,13 +204,11 @@ class _Range:
 
 
 def _find_support(
-    model: Model, average: Average, options: dict[str, Any], control: Control
+    model: Model, average: Average, seed: int, options: dict[str, Any], control: Control
 ) -> Support:
     horizon = options.get("horizon")
     engine = options.get("engine", "auto")
-    trial = SupportFinder(
-        model.net, average.value, average.given, options["seed"], horizon, control, engine
-    )
+    trial = SupportFinder(model.net, average.value, average.given, seed, horizon, control, engine)
     return trial.support(marking_graph(model.net))
 
 
