@@ -104,6 +104,8 @@ def transient(
     require(is_count, "points", f"an integer from 2 to {MAX_POINTS}", points)
     is_time = isinstance(until, Real) and 0 < until < math.inf
     require(is_time, "until", "a positive, finite number of seconds", until)
+    for name in ("horizon", "warmup", "precise_for"):
+        require(name not in options, name, "left out for measures over time", options.get(name))
     measures = _select_measures(model, of)
     step = exact(float(until)) / (points - 1)
     times = [k * step for k in range(points)]

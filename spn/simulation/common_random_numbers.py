@@ -27,7 +27,7 @@ from spn.core.net.model import timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine, Floats
 from spn.simulation.estimators.averages import AverageEstimation
-from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.transient import LONG_RUN, is_quantile, measure_kinds
@@ -136,7 +136,7 @@ class PairedEstimation(AverageEstimation):
     def _simulator(self, engine: EngineChoice) -> Simulator:
         return SynchronisedSimulator(self.model.net, self.rewards, self.options.seed, self.control)
 
-    def _count_repeats(self) -> int:
+    def _count_repeats(self, max_firings: int = SHORT_TRAJECTORY) -> int:
         return 1  # Differences pair single trajectories.
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:

@@ -37,7 +37,7 @@ def test_phases_are_summed_and_vanishing_markings_left_out(service):
 def test_simulated_time_shares():
     """Twice the half-width has a false-alarm probability of 1e-4 per marking."""
     model = spn.parse(LOSS, service="lognormal(mean = 1, cv = 1)")
-    table = spn.stationary(model, method="simulate", seed=1)
+    table = spn.stationary(model, method="simulate", precision=0.002, seed=1)
     assert table.converged and len(table) == 4
     for k, estimate in by_tokens(table, "busy").items():
         assert abs(estimate.value - ERLANG[k]) < 2 * estimate.error <= 0.004

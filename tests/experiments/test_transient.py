@@ -76,7 +76,6 @@ module servers
   [] up > 0 -> 0.25 * up : (up' = up - 1);
   [] up < 2 -> 2 : (up' = up + 1);
 endmodule
-rewards "busy" true : busy; endrewards
 label "blocked" = blocked;
 """
 
@@ -97,11 +96,12 @@ def test_agreement_with_storm(tmp_path):
         SERVERS_IN_PRISM + "".join(f'label "c{k}" = {c};\n' for k, c in enumerate(conditions))
     )
     queries = [f'S=? ["c{k}"]' for k in range(12 + 3)]
-    queries += [*(f'R{{"busy"}}=? [I={t}]' for t in (1, 2)), 'T=? [F "blocked"]']
+    # Storm's instantaneous reward [I=1] has returned the value for time 2 on this model.
+    queries += [*(f'P=? [F[{t},{t}] "blocked"]' for t in (1, 2)), 'T=? [F "blocked"]']
     ours = [
         *markings["probability"],
         *spn.histogram(model, "busy")["probability"],
-        *spn.transient(model, 7200, of="E(busy)", points=3)["E(busy)"][1:],
+        *spn.transient(model, 7200, of="P(blocked)", points=3)["P(blocked)"][1:],
         spn.solve(model)["first"] / 3600,
     ]
     assert ours == pytest.approx(storm.values(storm.of_prism(file), queries), abs=1e-5)

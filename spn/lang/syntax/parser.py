@@ -915,7 +915,8 @@ def _separate_bound(time: ast.Expr) -> ast.Expr:
         return time
     match node := time.condition:
         case ast.Binary(left=ast.Name() | ast.Call() | ast.Conditional()) if node.op in COMPARISONS:
-            return replace(time, condition=node.left, op=node.op, bound=node.right)
+            if not any(isinstance(part, ast.Marking) for part in ast.walk(node)):
+                return replace(time, condition=node.left, op=node.op, bound=node.right)
         case (
             ast.Unary(op=UnaryOp.NOT, operand=last)
             | ast.Binary(op=BinaryOp.AND | BinaryOp.OR, right=last)
