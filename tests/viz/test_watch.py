@@ -118,6 +118,23 @@ def test_an_error_and_its_repair(page, file):
     expect(page.locator(".outdated:visible")).to_have_count(0)
 
 
+def test_a_failed_measure_leaves_the_others(page, file):
+    file.write_text(
+        MACHINES
+        + """
+    let spare : bool = #up >= 3
+    measure trip = quantile(0.5, time from fail to fail)
+    measure repairs = throughput(repair) total until not spare
+    measure first = P(#down == 1 before not spare)
+    """
+    )
+    # With one machine down, a repair at 0.5/h races three failures at 0.1/h each.
+    expect_measure(page, "repairs", 0.5 / 0.3)
+    expect_measure(page, "first", 1)
+    expect(page.locator("#measures-0 .error")).to_contain_text("trip failed")
+    expect(page.locator("#status")).to_have_text("Some results are missing")
+
+
 def test_an_import_is_created_and_changed(page, file):
     file.write_text('import "parts/shop.spn"\nparam machines : count = 3')
     expect(page.locator("#errors")).to_contain_text("there is no file parts/shop.spn")

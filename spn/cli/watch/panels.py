@@ -123,8 +123,9 @@ def compute_measures(task: Task, report: Report) -> Panel:
     values, *classes = result.measure_blocks()
     changes = [_describe_change(revision.previous.get(n), x) for n, x in result.measures.items()]
     rows = tuple((*row, change) for row, change in zip(values.rows, changes, strict=True))
-    shown_with_diagram = {warning.headline() for warning in model.warnings}
-    remarks = [block for block in result.closing_blocks() if block not in shown_with_diagram]
+    failures = [text for text in result.warnings() if text.startswith("error[")]
+    shown_elsewhere = {*failures, *(warning.headline() for warning in model.warnings)}
+    remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
     blocks = _to_blocks([Table((*values.columns, Column("change")), rows), *remarks])
     details: list[str | Table] = [
         *classes,
@@ -137,7 +138,9 @@ def compute_measures(task: Task, report: Report) -> Panel:
     if any(estimate.confidence for estimate in result.measures.values()):
         flags += _format_seed(task)
     command = _format_command("solve", [revision], *flags)
-    return Panel(blocks=blocks, estimates=result.measures, command=command)
+    return Panel(
+        blocks=blocks, error="\n".join(failures), estimates=result.measures, command=command
+    )
 
 
 def _describe_change(old: Estimate | None, new: Estimate) -> str:

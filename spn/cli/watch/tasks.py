@@ -62,7 +62,7 @@ class Panel:
     blocks, html : tuple of Block, str
         The content. A worker converts the blocks to HTML before it sends the panel.
     error : str
-        Why there is no content, formatted as in a terminal.
+        Why the content or a part of it is missing, formatted as in a terminal.
     progress : str
         What the task is still doing. It is empty in the final result.
     command : str
