@@ -36,7 +36,7 @@ class Arcs:
         self.overview = wording.overview
         self.outline = wording.outline
         self.number = {group: n for n, group in enumerate(self.overview.groups)}
-        self.notes = defaultdict[Group, dict[str, Wiring]](dict)
+        self.notes = defaultdict[Group, list[tuple[str, Wiring]]](list)
         self._undrawn = list(self.outline.connections)
         resets = list(self._list_resets())  # first, because a region can replace a flush arc
         self.lines = (*self._list_arcs(), *resets)
@@ -57,7 +57,7 @@ class Arcs:
             is_crowded = degrees[connection.place.key] > MAX_DEGREE or not place.is_place
             is_test = kind in (ArcKind.TEST, ArcKind.INHIBITOR)
             if self.wording.is_arranged and is_test and (is_far or is_crowded):
-                self.notes[transition][self._format_test(connection)] = connection.wiring
+                self.notes[transition].append((self._format_test(connection), connection.wiring))
                 continue
             tail, head = (group_of[end] for end in connection.ends)
             label = self._label_arc(connection, ports[place])
@@ -86,7 +86,7 @@ class Arcs:
                 names = [write(arc), self.wording.format(join.transition)]
                 if arc.kind is OUTPUT:
                     names.reverse()
-                self.notes[tail][" → ".join(names)] = wiring
+                self.notes[tail].append((" → ".join(names), wiring))
 
     def _format_weight(self, connection: Connection) -> str:
         if not connection.arc.factors:
@@ -221,7 +221,7 @@ class Arcs:
                 overlaps = any(other != stretch and reset & set(other) for other in stretches)
                 if overlaps or not self._is_region(group, reset, list(targets), wiring.block):
                     listed = ", ".join(self.wording.format(name) for name in targets)
-                    self.notes[group][" ".join(["resets", listed, *remarks])] = wiring
+                    self.notes[group].append((" ".join(["resets", listed, *remarks]), wiring))
                     continue
                 stretches.append(stretch)
                 if self.overview.plate and not self.overview.is_in_plate(group):

@@ -2,7 +2,8 @@
 
 The *worker* is the instance that contains the role ``compute``, or else the first array of
 instances. Its steps in series are fused, and every other instance is closed into one box. The
-*plate* consists of the nodes of which each worker has its own copy.
+*plate* consists of the nodes of which each worker has its own copy. In a net without instances,
+nothing is fused.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from spn.lang.source.outline import Index, Key, Outline, Path
 from spn.lang.syntax import ast
 
 ALL: Final = "all"  # opens every instance
-MAX_NODES: Final = 32  # Up to this size, a flat net is drawn in full.
-MAX_LAYERED: Final = 10  # A larger one may be too wide with a column for each step.
+MAX_NODES: Final = 32  # A larger diagram is laid out in layers, and not around its cycle.
+MAX_LAYERED: Final = 10  # A larger flat net may be too wide with a column for each step.
 MAX_FLAT_CYCLE: Final = 5  # Without a plate, the rest of the cycle returns below.
 MAX_CYCLE: Final = 9  # nodes that fit side by side on a page
 MAX_TITLES: Final = 3  # names in one box
@@ -73,12 +74,15 @@ class Overview:
         self.group_of = {key: Group([key], [key]) for key in self.keys}
         for connection in outline.connections:
             _connect(*(self.group_of[end] for end in connection.ends))
-        is_flat = not self.plate and all(len(key.path) == 1 for key in self.keys)
-        self.is_full = ALL in opened or (is_flat and len(self.keys) <= MAX_NODES)
+        is_flat = all(len(key.path) == 1 for key in self.keys)
+        self.is_full = ALL in opened or (is_flat and not self.plate)
         self.cycle: list[Group] = []
         if self.is_full:
-            if ALL not in opened and len(self.keys) > MAX_LAYERED:
+            if ALL not in opened and MAX_LAYERED < len(self.keys) <= MAX_NODES:
                 self.cycle = self._find_cycle()
+            return
+        if is_flat:
+            self.cycle = self._find_cycle()
             return
         self._close_instances()
         self._hide_places()

@@ -101,7 +101,10 @@ class Wording:
     def fit(self, text: str, length: int) -> list[str]:
         """Wrap a text. If it is too long, return the mark of a new footnote instead."""
         lines = wrap_text(text, length)
-        if len(lines) <= MAX_LINES and all(len(line) <= 1.3 * length for line in lines):
+        limit = 1.3 * length
+        if len(lines) == 1 and len(text) > limit:  # as in backward[min(passes, n + j − 1)]
+            lines = re.split(r"(?<=\w)(?=\[)", text, maxsplit=1)
+        if len(lines) <= MAX_LINES and all(len(line) <= limit for line in lines):
             return lines
         return [self.long_texts.setdefault(text, f"note {len(self.long_texts) + 1}")]
 

@@ -148,25 +148,24 @@ class _Describer:
     def _describe_transition(self, node: Node, group: Group) -> Node:
         timed = self.overview.list_timed(group)
         looks = [self._choose_look(key) for key in timed]
-        if Look.TRANSFER in looks:
+        if Look.TRANSFER in looks and (len(group.titles) == 1 or len(set(looks)) == 1):
             look = Look.TRANSFER
         elif looks:
             look = looks[0] if len(looks) == 1 else Look.GENERAL
         else:
             look = Look.COMPONENT if node.is_closed else Look.IMMEDIATE
         caption = list(self._list_captions(group))
-        clauses = dict(self._list_clauses(group)) | self.arcs.notes[group]
-        notes = [*self.wording.list_arguments(group), *clauses]
+        clauses = [*self._list_clauses(group), *self.arcs.notes[group]]
+        labels = self._name_owners(group, [(text, w.transition.key) for text, w in clauses])
+        arguments = list(self.wording.list_arguments(group))
+        notes = [*arguments, *labels.values()]
         node = replace(node, look=look, details="\n".join(caption + notes))
         if not self.wording.is_arranged:
             return replace(node, notes=self.wording.fit_all(caption + notes, NOTE_LENGTH))
         if not self.overview.is_full:
-            notes = [note for note in notes if not note.startswith("priority ")]
-        added = [
-            note
-            for note in notes
-            if note in clauses and self.wording.is_added_wiring(clauses[note])
-        ]
+            clauses = [(text, w) for text, w in clauses if not text.startswith("priority ")]
+        notes = [*arguments, *(labels[text] for text, _ in clauses)]
+        added = [labels[text] for text, wiring in clauses if self.wording.is_added_wiring(wiring)]
         return replace(
             node,
             caption=self.wording.fit_all(caption, CAPTION_LENGTH),
@@ -174,12 +173,32 @@ class _Describer:
             added_notes=self.wording.fit_all(added, NOTE_LENGTH),
         )
 
+    def _name_owners(self, group: Group, texts: Iterable[tuple[str, Key]]) -> dict[str, str]:
+        """Return the label for each text, given the transitions of which the text is true.
+
+        The members of a box are the transitions that give it its name or take time. Unless a text
+        is true of all members, its label names the owners, as in ``move: servers ∞``.
+        """
+        transitions = [key for key in group.parts if key.kind is Kind.TRANSITION]
+        members = {*self.overview.list_timed(group), *set(transitions).intersection(group.titles)}
+        owners = defaultdict[str, dict[Key, str]](dict)
+        for text, key in texts:
+            owners[text][key] = key.path[-1]
+        labels = {}
+        for text, names in owners.items():
+            is_common = all(key in names for key in members or transitions)
+            labels[text] = text if is_common else f"{', '.join(names.values())}: {text}"
+        return labels
+
     def _list_captions(self, group: Group) -> Iterator[str]:
         """Say briefly what a box does: its links, its delay, its steps or its component."""
         timed = self.overview.list_timed(group)
         use = self.outline[group.titles[0]].statement
-        delays = [text for key in timed for text in self._list_delays(key, group)]
-        links = list(dict.fromkeys(link.key.path[0] for link in self._list_links(group)))
+        texts = [(text, key) for key in timed for text in self._list_delays(key, group)]
+        delays = list(self._name_owners(group, texts).values())
+        if len(timed) > 1:  # Even a common delay is that of each member, and not of the box.
+            delays = [f"{key.path[-1]}: {text}" for text, key in texts]
+        links = self._format_links(group.parts)
         if self.wording.is_computation(group):
             yield ", ".join(map(self.wording.format_path, group.titles))
             if self.outline.values:
@@ -195,8 +214,13 @@ class _Describer:
         elif not links:
             is_brief = len(delays) == 1 and len(delays[0]) <= CAPTION_LENGTH
             yield delays[0] if is_brief else use.component.text
-        if links and self.wording.is_arranged:
-            yield ", ".join(links) if isinstance(use, ast.Use) else f"over {', '.join(links)}"
+        if not links or not self.wording.is_arranged:
+            return
+        if isinstance(use, ast.Use):
+            yield links
+        else:
+            paths = [(f"over {path}", key) for key in timed if (path := self._format_links([key]))]
+            yield from self._name_owners(group, paths).values()
 
     def _list_delays(self, key: Key, group: Group) -> Iterator[str]:
         if self.outline.values:
@@ -206,7 +230,7 @@ class _Describer:
             if key in group.titles:
                 yield from shortest
             elif any(index.varies for index in self.outline[key].reference.indices[-1]):
-                yield f"each {key.path[-1]} {shortest[0]}"
+                yield f"{shortest[0]} each"
             else:
                 yield shortest[0]
             if longest[0] != shortest[0]:
@@ -302,10 +326,14 @@ class _Describer:
                     return True
         return False
 
-    def _list_links(self, group: Group) -> list[Reference]:
+    def _format_links(self, keys: Iterable[Key]) -> str:
+        return ", ".join(dict.fromkeys(link.key.path[0] for link in self._list_links(keys)))
+
+    def _list_links(self, keys: Iterable[Key]) -> list[Reference]:
         links = (
             wiring.block.resolve(Kind.LINK, name)
-            for wiring in self.wording.list_wirings(group)
+            for key in keys
+            for wiring in self.outline.wirings.get(key, ())
             for name in wiring.statement.over
         )
         return [link for link in links if link.key in self.outline.declarations]
@@ -321,7 +349,7 @@ class _Describer:
             assert isinstance(use, ast.Use)
             if sum(key.path[0] == path[0] for key in self.overview.keys) > 1:
                 frames.append(Frame(FrameKind.COMPONENT, path[0], use.component.text))
-        if links := list(dict.fromkeys(link.key for link in self._list_links(group))):
+        if links := list(dict.fromkeys(link.key for link in self._list_links(group.parts))):
             names = ", ".join(".".join(key.path) for key in links)
             rates = ", ".join(dict.fromkeys(map(self._format_capacity, links)))
             is_shared = all(self.overview.find_plate_index(key) is None for key in links)

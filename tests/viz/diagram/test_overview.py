@@ -192,6 +192,38 @@ def test_values_that_differ_between_replicas_are_a_range():
     )
 
 
+@pytest.mark.parametrize("extra", ["", "timed t[i in 1..2] : p0 -> p1 ~ det(1 s)"])
+def test_a_net_without_components_is_drawn_in_full(extra):
+    steps = (f"place p{k} timed t{k} : p{k} -> p{(k + 1) % 40} ~ det(1 s)" for k in range(40))
+    model = spn.parse("\n".join([*steps, extra]).replace("place p0", "place p0 = 1"))
+    diagram = spn.draw(model).diagram
+    check_truth(model.net, diagram)
+    assert not any(node.is_closed for node in diagram.nodes)
+
+
+@pytest.mark.parametrize("values", [False, True])
+def test_a_label_that_is_true_of_one_step_in_a_box_names_it(values):
+    model = spn.parse("""link up(capacity = 1 MB/s)
+    component Worker(up : link) {
+      place a = 1, b, c, d, e
+      timed pack : a -> b ~ det(1 s)  servers 2  when #e == 0
+      timed send : b -> c ~ 1 MB over up
+      timed t3 : c -> d ~ det(3 s)  timed t4 : d -> e ~ det(4 s)  timed t5 : e -> a ~ det(5 s)
+    }
+    use Worker worker[i in 1..2](up)""")
+    (box,) = (node for node in spn.draw(model, values=values).diagram.nodes if node.is_closed)
+    labels = box.details.splitlines()
+    assert {"pack: [#e = 0]", "pack: servers 2", "send: over up"} < set(labels)
+    assert all(label.startswith(("pack: ", "send: ")) for label in labels)
+    assert box.look == "general"
+
+
+@pytest.mark.parametrize("name", ["gossip", "interleaved", "quorum", "zero_bubble"])
+def test_labels_are_in_the_diagram_and_not_in_numbered_notes(name):
+    footnotes = spn.draw(f"sgd/{name}.spn", gantt=False).diagram.footnotes
+    assert not any(footnote.text.startswith("note ") for footnote in footnotes)
+
+
 def test_a_reset_is_one_arc_from_a_region():
     d = spn.draw("sgd/backup_workers.spn").diagram
     (reset,) = (line for line in d.lines if line.kind is ArcKind.FLUSH)
