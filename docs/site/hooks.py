@@ -140,7 +140,7 @@ def _gallery(extra: dict[str, str]) -> Iterator[str]:
                     if "data_parallel" in model.traits:
                         chart = image.replace(".svg", "-gantt.svg")
                         extra[chart] = spn.draw(model, gantt=True).svg()
-                        figure += f"\n![The first steps of four workers](../{chart})\n"
+                        figure += f"\n![The first steps of each worker](../{chart})\n"
                     page = f"mechanism-{path.stem}.md"
                     extra[f"reference/{page}"] = "\n".join(_mechanism_page(path, figure))
                     figure += f"\n[Parameters and guarantees]({page}) ·"

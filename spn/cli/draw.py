@@ -28,7 +28,7 @@ class Draw(ModelCommand):
     Examples:
       spn draw sgd/ssp.spn -o ssp.pdf
       spn draw sgd/ssp.spn --open server --values
-      spn draw sgd/ssp.spn --gantt -o steps.pdf
+      spn draw sgd/ssp.spn --gantt -p slowest=4 -o steps.pdf
       spn draw net.spn -o net.pdf --results
       spn draw net.spn -o - --format dot
     """
@@ -53,12 +53,9 @@ class Draw(ModelCommand):
     unfold: Annotated[bool, flag("--unfold", "Draw every node of every replica.")] = False
     gantt: Annotated[
         bool | None,
-        option("Draw only a Gantt chart of four workers, or none. A pipeline has both by default."),
+        option("Draw only a Gantt chart, or none. A pipeline has both by default."),
     ] = None
-    straggler: Annotated[
-        float | None,
-        option("Slowdown of the chart's last worker (default: 4 if all are alike).", "FACTOR"),
-    ] = None
+    steady: Annotated[bool, flag("--steady", "Start the chart after a warm-up.")] = False
     horizon: Annotated[
         float | None, option("Time that the chart shows, such as 2s.", "T", parser=parse_duration)
     ] = None
@@ -98,7 +95,7 @@ class Draw(ModelCommand):
                 unfold=self.unfold,
                 results=solver,
                 gantt=self.gantt,
-                straggler=self.straggler,
+                steady=self.steady,
                 horizon=self.horizon,
                 seed=self.seed if self.gantt else None,
             )

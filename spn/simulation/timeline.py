@@ -274,15 +274,20 @@ class Clock(NamedTuple):
     is_cancelled: bool = False
 
 
-def record_clocks(net: Net, seed: int, firings: int, aliases: Mapping[str, str]) -> Iterator[Clock]:
+def record_clocks(
+    net: Net, seed: int, firings: int, aliases: Mapping[str, str], warmup: int = 0
+) -> Iterator[Clock]:
     """Simulate with common random numbers, and yield the clocks that last for some time.
 
-    Clocks that still run after `firings` end there. `aliases` renames shared draws.
+    Clocks that still run after `firings` end there. `aliases` renames shared draws. The first
+    `warmup` firings are skipped: time 0 is at their end, and clocks that run then start there.
     """
-    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=firings)
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=warmup + firings)
     engine = synchronised_trajectory(Simulator(net, (), seed, control).compiled, (seed, 0), aliases)
+    engine.run(warmup, math.inf)  # The log starts in a tangible marking.
     engine.take_log()
-    engine.run(0, 0.0)  # The log starts in the first tangible marking.
+    skipped = engine.firings
+    zero = engine.time
     marking = engine.marking
     engine.run(firings, math.inf)
     semantics = rules(net)
@@ -300,7 +305,8 @@ def record_clocks(net: Net, seed: int, firings: int, aliases: Mapping[str, str])
             if (start := running[t].pop()) < times[-1]:
                 yield Clock(net.transitions[t].name, start, times[-1], is_cancelled)
 
-    for time, fired, origin in engine.take_log()[["time", "transition", "origin"]].tolist():
+    for now, fired, origin in engine.take_log()[["time", "transition", "origin"]].tolist():
+        time = now - zero
         if time > times[-1]:  # Only the marking at the end of an instant decides on the clocks.
             for t in sorted(affected):
                 wanted = running_clocks(semantics, t, marking)
@@ -310,7 +316,7 @@ def record_clocks(net: Net, seed: int, firings: int, aliases: Mapping[str, str])
         times.append(time)
         transition = net.transitions[fired]
         if running.get(fired):
-            running[fired].sort(key=times[origin].__eq__)
+            running[fired].sort(key=times[max(0, origin - skipped)].__eq__)
             yield from stop(fired, len(running[fired]) - 1, is_cancelled=False)
             affected.add(fired)
         for name in transition.resets:

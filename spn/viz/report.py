@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from spn.core.errors import AnalysisError
+from spn.core.errors import AnalysisError, ModelError
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import join_names, quantity
 from spn.core.model import Model
@@ -55,7 +55,7 @@ def build_report(
         del content[: len(table.summary)]
     is_comparison = len(models) > 1
     if is_comparison:
-        sections = [Section("Side by side", tuple(_compare_drawings(models))), *sections]
+        sections = [Section("Side by side", tuple(_compare_drawings(models, table))), *sections]
     details = [
         Section(
             f"Model {m.name}", tuple(model_blocks(m, table.varying, is_drawn=not is_comparison))
@@ -97,29 +97,42 @@ def _to_block(block: str | Table) -> Block:
     return Folded(f"{len(block.rows)} rows", (block,)) if len(block.rows) > MAX_OPEN_ROWS else block
 
 
-def _compare_drawings(models: Sequence[Model]) -> Iterator[Block]:
+def _choose_size(model: Model, table: ResultTable) -> Model:
+    """Return the model with the most workers in the table that all fit into a Gantt chart.
+
+    A sweep often starts with one worker, which needs no coordination.
+    """
+    from spn.viz.diagram.schedule import MAX_SHOWN
+
+    name = model.size_parameter
+    if name and name in table.varying and model.variant:
+        sizes = {row.coordinates.get(name, 0) for row in table}
+        for size in sorted((n for n in sizes if 0 < n <= MAX_SHOWN), reverse=True):
+            with suppress(ModelError):
+                return replace(model.variant({name: size}), name=model.name)
+    return model
+
+
+def _compare_drawings(models: Sequence[Model], table: ResultTable) -> Iterator[Block]:
     """Yield the overview of each model, above a Gantt chart."""
-    from spn.viz.diagram.schedule import align_schedules, shrink_model
+    from spn.viz.diagram.schedule import align_schedules
 
     charts: dict[int, Drawing] = {}
-    shown = list(models)
-    for k, model in enumerate(models):
+    shown = [_choose_size(model, table) for model in models]
+    for k, model in enumerate(shown):
         with suppress(AnalysisError):  # The report is still useful without this chart.
-            charts[k] = draw(model, theme="auto", gantt=True)
-            # A sweep may start with one worker, which needs no coordination.
-            if any(p.name == model.size_parameter and p.value == 1 for p in model.parameters):
-                shown[k] = shrink_model(model)
+            charts[k] = draw(model, theme="auto", gantt=True, steady=True)
     aligned = align_schedules([chart.schedule for chart in charts.values() if chart.schedule])
     for k, schedule in zip(list(charts), aligned, strict=True):
         charts[k] = replace(charts[k], schedule=schedule)
     if charts:
         yield Prose(
-            "Bold orange marks what a file adds to its import. The charts show the start of a run, "
-            "in which each worker draws the same random step times in every model. For single "
-            "figures, use `spn draw MODEL` and `spn draw MODEL --gantt`."
+            "Bold orange marks what a file adds to its import. The charts show a few steps of one "
+            "run, so their pace varies around the mean in the table. For single figures, use "
+            "`spn draw MODEL` and `spn draw MODEL --gantt --steady`."
         )
     for k, model in enumerate(shown):
-        yield Net(draw(model, theme="auto", gantt=False), models[k].name, charts.get(k))
+        yield Net(draw(model, theme="auto", gantt=False), model.name, charts.get(k))
 
 
 def model_blocks(

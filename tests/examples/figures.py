@@ -22,7 +22,7 @@ def draw_library():
     for name in ("1f1b", "async_ps", "backup_workers", "fsdp", "local_sgd", "ssp", "sync_ps"):
         spn.draw(f"sgd/{name}.spn", FOLDER / f"{name}.svg")
     spn.draw(spn.load("sgd/all_reduce.spn", layers=2), FOLDER / "all_reduce.svg")
-    spn.draw("sgd/ssp.spn", FOLDER / "ssp_gantt.svg", gantt=True)
+    spn.draw(spn.load("sgd/ssp.spn", slowest=4), FOLDER / "ssp_gantt.svg", gantt=True)
     spn.draw("rl/paced.spn", FOLDER / "paced.svg")
     readme = blocks((ROOT / "README.md").read_text(encoding="utf-8"))
     text = next(block.text for block in readme if block.language == "spn")

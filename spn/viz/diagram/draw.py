@@ -38,6 +38,7 @@ Format = Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"]
 FORMATS: Final = ("svg", "png", "pdf", "dot", "tikz", "mermaid")
 MAX_WRITTEN_OUT = 2000  # nodes; the drawing of a larger net does not list all their names
 MAX_LAYERED: Final = 680  # points that still leave names of 7 points on 17 cm
+MAX_STAGES: Final = 8  # workers in the chart below a pipeline; more would delay its diagram
 SEARCHES: Final = 3  # for the grid of an overview
 # Costs in the units of the grid: of an overlap, and of the squared points beyond the page.
 OVERLAP: Final = 100.0
@@ -78,7 +79,7 @@ class Drawing:
         from spn.viz.diagram.gantt import append_gantt
         from spn.viz.diagram.scene import Scene
 
-        empty = Scene(0, 0, self.diagram.title, f"A Gantt chart. {self.schedule.caption}", ())
+        empty = Scene(0, 0, self.diagram.title, f"A Gantt chart. {self.schedule.title}", ())
         return append_gantt(_lay_out(self.diagram) if self.diagram.nodes else empty, self.schedule)
 
     def _require_graph(self) -> None:
@@ -197,15 +198,15 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     unfold: bool = False,
     results: Solver | None = None,
     gantt: bool | None = None,
-    straggler: float | None = None,
+    steady: bool = False,
     horizon: float | None = None,
     seed: int | None = None,
 ) -> Drawing:
     """Draw a net, a Gantt chart or a reachability graph.
 
     A model file is drawn as an overview, labelled with its own expressions. Each array appears
-    once, and components and steps in series are closed into boxes. A small flat net is drawn in
-    full, and so is a net that has no file.
+    once, and components and steps in series are closed into boxes. A net without components is
+    drawn in full, and so is a net that has no file.
 
     Parameters
     ----------
@@ -227,11 +228,12 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
     gantt : bool, optional
-        If true, draw a Gantt chart of a few steps of four workers instead of the net. By default, a
-        model with the trait ``pipeline`` has a chart of one step below its net.
-    straggler : float, optional
-        In a Gantt chart, the last worker computes this many times as long. The default is 4 if all
-        workers are equally fast, and 1 otherwise and for pipelines.
+        If true, draw a Gantt chart of the first steps instead of the net. It uses the model's own
+        values, and its title says if workers are left out. By default, a model with the trait
+        ``pipeline`` has a chart of one step below its net.
+    steady : bool, optional
+        Start a Gantt chart after a warm-up of about 200 steps. Its pace is then that of the long
+        run, from which the first steps can differ because all workers start at once.
     horizon : float, optional
         Seconds that a Gantt chart shows. By default, eight steps of the slowest worker.
     seed : int, default 1
@@ -266,22 +268,23 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     if gantt:
         _reject("in a Gantt chart", open=opened, values=values, unfold=unfold, results=results)
     else:
-        _reject(
-            "without gantt", straggler=straggler is not None, horizon=horizon, seed=seed is not None
-        )
+        _reject("without gantt", steady=steady, horizon=horizon, seed=seed is not None)
     if not isinstance(subject, Model):
         _reject("in a reachability graph", open=opened, gantt=gantt)
         drawing = Drawing(_describe_states(subject), theme)
     elif gantt:
         from spn.viz.diagram.schedule import record_schedule
 
-        schedule = record_schedule(subject, 1 if seed is None else seed, straggler, horizon)
+        schedule = record_schedule(subject, 1 if seed is None else seed, horizon, steady=steady)
         drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
     else:
         drawing = Drawing(_describe_model(subject, opened, values, unfold, results), theme)
         if gantt is None and "pipeline" in subject.traits and not (unfold or results):
+            from spn.viz.diagram.schedule import record_schedule
+
             with suppress(AnalysisError):  # The net is still worth seeing.
-                drawing = replace(drawing, schedule=draw(subject, gantt=True).schedule)
+                schedule = record_schedule(subject, max_workers=MAX_STAGES)
+                drawing = replace(drawing, schedule=schedule)
     if path is not None:
         drawing.save(path, form)
     return drawing

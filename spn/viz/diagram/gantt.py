@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import cycle
+from textwrap import wrap
 from typing import Final
 
 from spn.viz.diagram.dot import NOTE_SIZE
@@ -50,6 +51,10 @@ def append_gantt(above: Scene, schedule: Schedule) -> Scene:
     scale = (total - left - 2 * MARGIN) / schedule.horizon
     top = above.height + MARGIN
     items: list[Shape] = []
+    for line in wrap(schedule.title, int((total - 2 * MARGIN) / text_width("x", NOTE_SIZE))):
+        items.append(_write(MARGIN, top, line, "ink"))
+        top += ROW
+    top += 4
     for lane in lanes:
         rows = _pack([bar for bar in bars if bar.lane == lane], schedule.operations)
         height = ROW * min(1.0, MAX_ROWS / len(rows))
@@ -77,7 +82,7 @@ def append_gantt(above: Scene, schedule: Schedule) -> Scene:
         x += length
     if samples:
         top += ROW
-    items.append(_write(left, top, schedule.caption))
+    items.append(_write(left, top, "A gap means waiting."))
     layers = (*above.layers, Group("gantt", tuple(items)))
     return replace(above, width=total, height=top + ROW + MARGIN, layers=layers)
 

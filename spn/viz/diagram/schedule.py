@@ -1,4 +1,4 @@
-"""A short run of a few workers, which a Gantt chart shows.
+"""A few steps of a run, which a Gantt chart shows.
 
 The operations are the timed nodes of the overview. Worker i draws its step times from a random
 stream of its own, so mechanisms with the same workload see the same times.
@@ -12,13 +12,15 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
 
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import SharedDraw, columns_of
 from spn.core.errors import AnalysisError, ModelError, make_error
-from spn.core.expr.evaluate import fold
+from spn.core.expr.dimensions import NUMBER
+from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed, count_nodes
@@ -29,15 +31,18 @@ from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.wording import Wording
 from spn.viz.diagram.written import list_members
 
-SIZES: Final = (4, 3, *range(5, 17))  # numbers of workers, in the order in which they are tried
-MAX_STAGES: Final = 8  # A pipeline with up to this many workers keeps them.
+# A model with more workers than this takes seconds to chart, so it gets the first valid of `SIZES`.
+MAX_WORKERS: Final = 128
+SIZES: Final = (4, 3, *range(5, 17))
+MAX_SHOWN: Final = 16  # workers that get a lane
 MAX_NODES: Final = 20_000
 MAX_LANES: Final = 40
 MAX_BARS: Final = 4_000
 MAX_FIRINGS: Final = 20_000
 STEPS: Final = 8  # of the slowest worker
 MAX_STEPS: Final = 16  # of the fastest
-STRAGGLER: Final = 4.0
+# Firings per transition. The workers of async_ps.spn start in step, and need 50 to drift apart.
+WARMUP: Final = 200
 
 
 @immutable()
@@ -57,10 +62,11 @@ class Schedule:
     """The content of a Gantt chart, which shows the time up to ``horizon``.
 
     ``operations`` gives the kind of each: "compute", "transfer", "update", "shared" or "other".
-    The slowest worker takes ``steps`` steps.
+    The slowest worker takes ``steps`` steps. ``title`` names the model and its given values, and
+    says where the chart departs from the model.
     """
 
-    caption: str
+    title: str
     bars: tuple[Bar, ...]
     operations: Mapping[str, str]
     horizon: float
@@ -79,74 +85,123 @@ class _Activity(NamedTuple):
 
 
 def record_schedule(
-    model: Model, seed: int = 1, straggler: float | None = None, horizon: float | None = None
+    model: Model,
+    seed: int = 1,
+    horizon: float | None = None,
+    *,
+    steady: bool = False,
+    max_workers: int = MAX_WORKERS,
 ) -> Schedule:
-    """Simulate a few steps of a small version of a model; see :func:`spn.draw`."""
+    """Simulate a few steps of a model; see :func:`spn.draw`."""
     if model.instantiate is None or model.has_edited_net:
         message = (
             f"a Gantt chart needs a model file, but {model.name} was imported or built by hand"
         )
         raise make_error(AnalysisError, "E0911", message, help="export it as a .spn file first")
-    for name, value in {"straggler": straggler, "horizon": horizon}.items():
-        require(value is None or 0 < value < math.inf, name, "positive", value)
-    model = shrink_model(model)
+    require(horizon is None or 0 < horizon < math.inf, "horizon", "positive", horizon)
+    original = model
+    model = _limit_size(model, max_workers)
     activities = dict(_list_activities(model))
-    _check_size(model, len({activity.lane for activity in activities.values()}) <= MAX_LANES)
     net = model.net
     computing = [t for t, a in activities.items() if a.kind == "compute"]
+    work = _sum_work(net, activities)
+    hidden = _choose_hidden(work)
+    shown = {t: a for t, a in activities.items() if a.lane not in hidden}
+    _check_size(model, len({activity.lane for activity in shown.values()}) <= MAX_LANES)
+    title = " ".join(_describe_run(original, model, work))
     if is_pipeline := "pipeline" in model.traits:
         net = _use_means(net)
-        caption = "Mean times." if horizon else "One step with mean times."
-    else:
-        caption = "A gap means waiting."
-    if straggler is None:
-        is_needed = not is_pipeline and _are_equally_fast(net, computing, activities)
-        straggler = STRAGGLER if is_needed else 1.0
-    if straggler != 1:
-        if not computing:
-            message = f"{model.name} has no array of workers, so none can be the straggler"
-            raise make_error(AnalysisError, "E0705", message, help="leave out the straggler")
-        last = max((activities[t] for t in computing), key=lambda a: a.worker)
-        net = _slow_down(net, {t for t in computing if activities[t].lane == last.lane}, straggler)
-        caption += f" For this chart, the last worker computes {straggler:g} times as long."
     firsts = {activities[t].worker: t for t in reversed(computing)}
     net, streams = _share_streams(net, {t: f"step {worker}" for worker, t in firsts.items()})
     rounds = 1 if is_pipeline else STEPS
     firings = min(MAX_FIRINGS, (2 if is_pipeline else 2 * MAX_STEPS) * len(net.transitions))
-    recorded = record_clocks(net, seed, MAX_FIRINGS if horizon else firings, streams)
+    record = partial(record_clocks, net, seed, MAX_FIRINGS if horizon else firings, streams)
+    recorded = []
+    if steady and not is_pipeline:  # All steps of a pipeline are alike.
+        recorded = list(record(warmup=WARMUP * len(net.transitions)))
+    title += " After a warm-up." if recorded else " The start of a run."
+    recorded = recorded or list(record())  # The net may have stopped during the warm-up.
     clocks = sorted((c for c in recorded if c.transition in activities), key=lambda c: c.start)
+    is_chosen = horizon is None
     horizon = horizon or _choose_horizon(clocks, set(firsts.values() or activities), rounds)
     horizon = min(horizon, max((clock.end for clock in clocks), default=0.0))
-    bars = _merge_clocks([clock for clock in clocks if clock.start < horizon], activities, firsts)
+    visible = [clock for clock in clocks if clock.start < horizon and clock.transition in shown]
+    bars = _merge_clocks(visible, activities, firsts)
+    if is_chosen and len(bars) > MAX_BARS:  # fsdp.spn has several bars for each layer.
+        horizon = sorted(bar.start for bar in bars)[MAX_BARS]
+        rounds = max(1, rounds * MAX_BARS // len(bars))
+        bars = tuple(bar for bar in bars if bar.start < horizon)
     if not bars or not horizon:
         raise make_error(AnalysisError, "E0911", f"nothing in {model.name} takes any time to show")
     _check_size(model, len(bars) <= MAX_BARS)
-    kinds = {activity.operation: activity.kind for activity in activities.values()}
-    operations = {b.operation: kinds[b.operation] for b in sorted(bars, key=lambda b: b.start)}
-    return Schedule(caption, bars, operations, horizon, rounds, model.unitless)
+    # Their order selects the colours, so it must not depend on where the chart starts.
+    drawn = {bar.operation for bar in bars}
+    operations = {a.operation: a.kind for a in activities.values() if a.operation in drawn}
+    return Schedule(title, bars, operations, horizon, rounds, model.unitless)
 
 
 def align_schedules(schedules: Sequence[Schedule]) -> list[Schedule]:
     """Give charts the shortest of their time axes, unless one would then show less than two steps."""
     common = min((s.horizon for s in schedules if s.steps > 1), default=0.0)
-    return [
-        replace(s, horizon=common) if 2 * s.horizon <= s.steps * common and s.steps > 1 else s
-        for s in schedules
-    ]
+    aligned = []
+    for s in schedules:
+        if s.steps > 1 and 2 * s.horizon <= s.steps * common:
+            aligned.append(replace(s, horizon=common))
+        elif len(schedules) > 1:
+            aligned.append(replace(s, title=f"{s.title} This chart has its own time axis."))
+        else:
+            aligned.append(s)
+    return aligned
 
 
-def shrink_model(model: Model) -> Model:
-    """Rebuild a model with the first of `SIZES` that its other parameters allow."""
-    name = model.size_parameter
-    size = next((int(p.value) for p in model.parameters if p.name == name), 0)
-    if name and not ("pipeline" in model.traits and 1 < size <= MAX_STAGES):
-        assert model.variant
-        for workers in SIZES:
-            with suppress(ModelError):
-                model = model if workers == size else model.variant({name: workers})
-                break
+def _get_size(model: Model) -> int:
+    """Return the value of the parameter with the role `size`, or 0 if there is none."""
+    assert model.instantiate  # The report of a prediction clears `model.parameters`.
+    parameters = model.instantiate().parameters
+    return next((int(p.value) for p in parameters if p.name == model.size_parameter), 0)
+
+
+def _limit_size(model: Model, max_workers: int) -> Model:
+    """Return the model itself if it is small enough to chart, and else one with fewer workers."""
+    assert model.variant
+    size = _get_size(model)
+    if size <= max_workers:
+        if not any(count_nodes(model.net)):  # `spn draw` has not built the net.
+            model = model.variant({})
+        if sum(count_nodes(model.net)) <= MAX_NODES:
+            return model
+    for workers in (n for n in SIZES if n < size):
+        assert model.variant and model.size_parameter
+        with suppress(ModelError):
+            model = model.variant({model.size_parameter: workers})
+            break
     _check_size(model, 0 < sum(count_nodes(model.net)) <= MAX_NODES)
     return model
+
+
+def _describe_run(original: Model, model: Model, work: Mapping[str, float]) -> Iterator[str]:
+    """Yield the sentences of the title. `model` is simulated in place of `original`."""
+    size = _get_size(model)
+    settings = [f"{model.size_parameter} = {size}"] if size else []
+    if size != _get_size(original):
+        settings[0] += f" instead of {_get_size(original):,}"
+    for p in original.parameters:
+        if p.given and p.name != model.size_parameter:
+            value = p.word or quantity(p.value, NUMBER if model.unitless else p.dimension)
+            settings.append(f"{p.name} = {value}")
+    yield f"{original.name} with {', '.join(settings)}." if settings else f"{original.name}."
+    if len(work) > 1:
+        *others, longest = sorted(work.values())
+        if math.isclose(others[0], others[-1]) and 0 < 1.01 * others[0] < longest < math.inf:
+            lane = max(work, key=work.__getitem__)
+            yield f"Straggler: {lane} computes {longest / others[0]:.3g} times as long."
+    n_shown = min(len(work), MAX_SHOWN)
+    n_workers = len(work)
+    if "pipeline" in model.traits:
+        n_workers = max(n_workers, size)  # Only the first replica has lanes.
+        yield "Every delay is set to its mean."
+    if n_shown < n_workers:
+        yield f"The chart shows {n_shown} of the {n_workers} workers."
 
 
 def _check_size(model: Model, is_small: bool) -> None:
@@ -165,7 +220,7 @@ def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
     is_pipeline = "pipeline" in model.traits
     # A worker such as client[e, c] has several indices.
     depth = 1 + (overview.find_plate_index(overview.work) or 0) if overview.work else 0
-    for group in overview.groups:
+    for group in dict.fromkeys([*overview.cycle, *overview.groups]):
         is_message = is_pipeline and not overview.is_in_plate(group)
         if is_message or overview.has_role(group, "fault"):
             continue
@@ -210,12 +265,23 @@ def _classify(overview: Overview, key: Key) -> str:
     return "compute" if is_imported and is_inside else "other"
 
 
-def _are_equally_fast(net: Net, computing: list[str], activities: Mapping[str, _Activity]) -> bool:
+def _sum_work(net: Net, activities: Mapping[str, _Activity]) -> dict[str, float]:
+    """Return the mean time of the computations in the lane of each worker, in their order."""
     work = defaultdict[str, float](float)
-    for t in net.transitions:
-        if isinstance(t, Timed) and t.name in computing:
-            work[activities[t.name].lane] += t.distribution.mean()
-    return len(work) > 1 and math.isclose(min(work.values()), max(work.values()))
+    timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
+    for name, activity in sorted(activities.items(), key=lambda item: item[1].worker):
+        if activity.kind == "compute":
+            work[activity.lane] += timed[name].distribution.mean()
+    return work
+
+
+def _choose_hidden(work: Mapping[str, float]) -> set[str]:
+    """Return the lanes to leave out. The slowest stays, since it explains why the others wait."""
+    if len(work) <= MAX_SHOWN:
+        return set()
+    slowest = max(work, key=work.__getitem__)
+    others = [lane for lane in work if lane != slowest]
+    return set(others[MAX_SHOWN - 1 :])
 
 
 def _use_means(net: Net) -> Net:
@@ -223,14 +289,6 @@ def _use_means(net: Net) -> Net:
     for k, t in enumerate(transitions):
         if isinstance(t, Timed):
             transitions[k] = replace(t, distribution=Deterministic(value=t.distribution.mean()))
-    return replace(net, transitions=tuple(transitions))
-
-
-def _slow_down(net: Net, names: set[str], factor: float) -> Net:
-    transitions = list(net.transitions)
-    for k, t in enumerate(transitions):
-        if isinstance(t, Timed) and t.name in names:
-            transitions[k] = replace(t, scale=fold(t.scale * factor))
     return replace(net, transitions=tuple(transitions))
 
 

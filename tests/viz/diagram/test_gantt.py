@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 import spn
+from spn.viz.document import Net
+from spn.viz.report import build_report
 
 OWN = """
-param n : count = 100
+param n : count = 1000
 role size : n
 place ready[w in 1..n] = 1, done[w in 1..n]
 timed train[w in 1..n] : ready[w] -> done[w] ~ lognormal(mean = 180 ms, cv = 0.08)
@@ -36,15 +38,62 @@ def test_a_barrier_waits_for_the_straggler():
     """A round takes 4 × 180 ms of the straggler, and 1.5 × 100 MB / (1 GB/s) of a ring."""
     settings = {"spread": 0, "update": 0, "size": 1e8, "bandwidth": 1e9}
     model = spn.load("sgd/all_reduce.spn", **settings)
-    starts = [bar.start for bar in list_steps(model, 1)]
+    starts = [bar.start for bar in list_steps(model.with_params(slowest=4), 1)]
     assert starts == pytest.approx([0.87 * k for k in range(8)])
-    assert list_steps(model, 1, straggler=1)[1].start == pytest.approx(0.33)
+    assert list_steps(model, 1)[1].start == pytest.approx(0.33)
     assert list_steps(model.with_params(slowest=2), 1)[1].start == pytest.approx(0.51)
 
 
+@pytest.mark.parametrize(
+    ("name", "settings", "text"),
+    [
+        ("ssp", {}, "ssp with workers = 4. The start of a run."),
+        ("ssp", {"slowest": 4}, "slowest = 4. Straggler: worker 4 computes 4 times as long."),
+        ("sync_ps_straggler", {}, "worker 4 computes 2 times as long"),
+        ("all_reduce", {"workers": 20}, "shows 16 of the 20 workers"),
+        ("all_reduce", {"workers": 1024}, "workers = 4 instead of 1,024"),
+        ("gpipe", {"stages": 2}, "set to its mean. The chart shows 2 of the 4 workers"),
+    ],
+)
+def test_the_title_says_what_is_shown(name, settings, text):
+    assert text in spn.draw(spn.load(f"sgd/{name}.spn", **settings), gantt=True).schedule.title
+
+
+@pytest.mark.parametrize("steady", [False, True])
+def test_workers_without_a_lane_are_still_simulated(steady):
+    """A round takes 2 × 180 ms of the straggler, and 2 × 19/20 × 100 MB / (1 GB/s) of a ring."""
+    settings = {"spread": 0, "update": 0, "size": 1e8, "bandwidth": 1e9}
+    model = spn.load("sgd/all_reduce.spn", workers=20, slowest=2, **settings)
+    steps = list_steps(model, 20, steady=steady)
+    assert steps[2].start - steps[1].start == pytest.approx(0.55)
+    assert steps[1].end - steps[1].start == pytest.approx(0.36)
+
+
+def test_a_net_that_stops_during_the_warm_up_is_shown_from_its_start():
+    model = spn.parse("place jobs = 3  timed work : jobs -> ~ det(1 s) servers 1")
+    schedule = spn.draw(model, gantt=True, steady=True).schedule
+    assert [bar.start for bar in schedule.bars] == [0, 1, 2]
+    assert "The start of a run" in schedule.title
+
+
+@pytest.mark.heavy
+def test_the_charts_of_a_comparison_have_the_pace_of_its_table():
+    """The first 3 s of async_ps are 40 % too slow. About 1 % of seeds would give a false alarm."""
+    models = [spn.load(f"sgd/{name}.spn", workers=1) for name in ("all_reduce", "async_ps")]
+    table = spn.compare(models, {"workers": [1, 8]}, n_jobs=1)
+    blocks = build_report(table, models).sections[1].blocks
+    schedules = [block.gantt.schedule for block in blocks if isinstance(block, Net)]
+    assert list(schedules[1].operations) == ["pull", "compute", "push", "server"]
+    for schedule, steps in zip(schedules, table.select(workers=8)["steps"], strict=True):
+        done = [bar for bar in schedule.bars if bar.label and bar.end <= schedule.horizon]
+        assert len({bar.lane for bar in done}) == 8
+        assert len(done) / schedule.horizon == pytest.approx(steps, rel=0.25)
+
+
 def test_cancelled_work_is_not_shown_as_waiting():
-    assert [bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 4)] == [True] * 8
-    assert not any(bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 1))
+    model = spn.load("sgd/backup_workers.spn", slowest=4)
+    assert [bar.is_cancelled for bar in list_steps(model, 4)] == [True] * 8
+    assert not any(bar.is_cancelled for bar in list_steps(model, 1))
 
 
 @pytest.mark.parametrize(
@@ -71,7 +120,7 @@ def test_a_comparison_shows_each_overview_above_its_chart(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "options", [{"gantt": True, "open": "all"}, {"straggler": 2}, {"gantt": True, "straggler": 0}]
+    "options", [{"gantt": True, "open": "all"}, {"steady": True}, {"gantt": True, "horizon": 0}]
 )
 def test_contradictory_options_are_rejected(options):
     with pytest.raises(spn.SpnError):
