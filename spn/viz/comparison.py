@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from itertools import count
 from typing import Any
 
 import numpy as np
@@ -86,11 +87,14 @@ def list_staleness_charts(table: ResultTable) -> list[Chart]:
         rows_by_curve[tuple(shown.tolist())].append(row)
     x = (0.0, *map(float, range(end + 1)))  # Each curve rises from 0 at the left.
     models = list(dict.fromkeys(table[MODEL]))
-    series = []
+    spare_colours = count(len(models))
+    series: list[Series] = []
     for curve, own in rows_by_curve.items():
         name = "\n".join(_name_row(table, row) for row in own)
-        # A model keeps the colour that it has in the other charts.
-        colour = models.index(own[0][MODEL]) if len(models) > 1 else None
+        # The first curve of a model keeps the colour that the model has in the other charts.
+        colour = models.index(own[0][MODEL])
+        if any(s.colour == colour for s in series):
+            colour = next(spare_colours)
         series.append(Series(name=name, x=x, y=(0.0, *curve), kind="cumulative", colour=colour))
     chart = Chart(
         title="distribution of staleness",

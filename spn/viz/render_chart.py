@@ -1,7 +1,8 @@
 """Reproducible rendering of charts with matplotlib.
 
 Series use the colour-blind-safe Okabe-Ito palette with distinct markers or hatching. Exact values
-have filled markers; estimates have hollow markers and an interval band. SVG groups are named
+have filled markers; estimates have hollow markers and an interval band. Curves of one colour differ
+in their dashes. A legend is below its axes, where it cannot cover data. SVG groups are named
 ``series-N``, ``targets-N`` and ``legend-N`` for the script of the HTML report.
 """
 
@@ -15,6 +16,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import product
+from textwrap import fill
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from spn.viz.chart import Axis, Chart, Series
@@ -29,12 +31,13 @@ if TYPE_CHECKING:
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
 MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
 HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
-LINE_STYLES: Final = ("-", (0, (4, 2)), (0, (1, 1.5)), (0, (6, 2, 1, 2)))
+# Lengths of strokes and gaps, in line widths. Further patterns have a dash and ever more dots.
+DASHES: Final = ((), (4, 2), (1, 1.5), (6, 2, 1, 2))
+LEGEND_SIZE: Final = 9  # points
 MAX_LABELLED_COLUMNS: Final = 8  # of a map; narrower cells have no room for their lead
 MAX_COLUMNS: Final = 3  # charts in a row
 CORNERS: Final = ((5, -4), (-5, 4), (5, 4), (-5, -4), (5, -14), (-5, 14))  # of labels, in points
 GREY: Final = "#999999"
-DASHED: Final = (0, (4, 3))
 MAX_LABEL: Final = 36  # characters in the name of a bar
 _STYLE: Final[dict[str, Any]] = {
     "font.size": 10,
@@ -44,9 +47,6 @@ _STYLE: Final[dict[str, Any]] = {
     "grid.color": "#e0e0e0",
     "grid.linewidth": 0.6,
     "axes.axisbelow": True,
-    "legend.framealpha": 0.85,
-    "legend.edgecolor": "white",
-    "legend.fancybox": False,
     "lines.linewidth": 1.5,
     "lines.markersize": 5,
     "hatch.linewidth": 0.5,
@@ -77,10 +77,13 @@ def open_figure(charts: Sequence[Chart], title: str = "") -> Iterator[Figure]:
         panels = figure.subplots(-(-len(charts) // n_columns), n_columns, squeeze=False).flat
         for axes, chart in zip(panels, charts, strict=False):
             _draw(axes, chart)
-            if len(charts) > 1 and chart.title:
+            if len(charts) > 1 or chart.x.ticks:  # No axis of a map names its measure.
                 axes.set_title(_escape_math(chart.title), fontsize=10)
         for axes in panels[len(charts) :]:
             axes.remove()
+        heights = list(map(_add_legend, figure.axes, charts))
+        added = sum(max(heights[k : k + n_columns]) for k in range(0, len(charts), n_columns))
+        figure.set_figheight(figure.get_figheight() + added / figure.dpi)
         if title:
             figure.suptitle(_escape_math(title), fontsize=10)
         yield figure
@@ -88,13 +91,24 @@ def open_figure(charts: Sequence[Chart], title: str = "") -> Iterator[Figure]:
 
 def draw_on_axes(axes: Axes, chart: Chart, title: str = "") -> None:
     """Add a chart to a user's axes, which keep their style, limits and earlier curves."""
-    n_earlier = len(axes.get_legend_handles_labels()[0])
+    # An earlier series has no entry in the legend if it has no name.
+    unnamed = [line for line in axes.lines if line.get_label() == "_"]
+    n_earlier = len(axes.get_legend_handles_labels()[0]) + len(unnamed)
     series = []
     for i, s in enumerate(chart.series):
         colour = i if s.colour is None else s.colour
-        series.append(s if s.kind == "ideal" else replace(s, colour=n_earlier + colour))
+        is_grey = s.kind == "ideal" and s.colour is None and not n_earlier
+        series.append(s if is_grey else replace(s, colour=n_earlier + colour))
     x, y = (replace(axis, low=None, high=None) for axis in (chart.x, chart.y))
     _draw(axes, replace(chart, x=x, y=y, series=tuple(series)))
+    earlier = axes.get_legend()
+    reserved = earlier.get_window_extent().height if earlier and earlier.get_gid() == "below" else 0
+    needed = _add_legend(axes, chart) - reserved
+    if needed and not axes.figure.figure.get_layout_engine():
+        # Nothing else makes room for the legend, so the axes give it up, as for a colour bar.
+        box = axes.get_position()
+        axes.set_position(box.shrunk(1, max(0.3, 1 - needed / axes.bbox.height)).anchored("N", box))
+        axes.set_in_layout(True)
     if title:
         axes.set_title(_escape_math(title))
 
@@ -113,8 +127,6 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
         default=0,
     )
     width, height = (6.4, 4.2) if len(charts) == 1 else (4.2, 3.8)
-    if any(s.kind == "cumulative" for chart in charts for s in chart.series):
-        width = 6.4  # for the legend beside it
     if flat:
         least = 2.0 if all(chart.flat for chart in charts) else height
         height = max(least, 1.2 + 0.28 * flat)
@@ -140,9 +152,10 @@ def _draw(axes: Axes, chart: Chart) -> None:
     elif chart.categories:
         _bars(axes, chart)
     else:
+        patterns = _choose_patterns(chart.series)
         for i, s in enumerate(chart.series):
             before = set(axes.get_children())
-            _series(axes, s, i if s.colour is None else s.colour, LINE_STYLES[i % len(LINE_STYLES)])
+            _series(axes, s, i if s.colour is None else s.colour, patterns[i])
             for k, artist in enumerate(a for a in axes.get_children() if a not in before):
                 artist.set_gid(f"series-{i}.{k}")
             if marked := s.marked():
@@ -167,7 +180,36 @@ def _draw(axes: Axes, chart: Chart) -> None:
         _configure_axis(axes, axis, side)
     if any(s.labels for s in chart.series) and not chart.x.ticks:
         _label_points(axes, chart)
-    _legend(axes, chart)
+
+
+def _choose_patterns(series: Sequence[Series]) -> list[int]:
+    """Choose a dash pattern for each series, so that those of one colour and kind all differ."""
+    taken = set()
+    patterns = []
+    for i, s in enumerate(series):
+        pattern, colour = divmod(i if s.colour is None else s.colour, len(COLOURS))
+        if s.kind == "cumulative":  # These overlap on their way to 1, so colour is not enough.
+            pattern += i % len(DASHES)
+        elif s.kind == "ideal" and s.colour is None:
+            pattern, colour = 1, -1
+        elif s.kind == "ideal" or (s.kind == "curve" and i):
+            pattern += 1
+        while (s.kind, colour, pattern) in taken:
+            pattern += 1
+        taken.add((s.kind, colour, pattern))
+        patterns.append(pattern)
+    return patterns
+
+
+def _get_line_style(pattern: int) -> Any:
+    if pattern < len(DASHES):
+        return (0, DASHES[pattern]) if pattern else "-"
+    return 0, (4, 1) + (1, 1) * (pattern - len(DASHES) + 2)
+
+
+def _get_symbol(symbols: Sequence[str], i: int) -> str:
+    """Return a marker or a hatch. Each time the colours repeat, they get other partners."""
+    return symbols[(i + i // len(COLOURS)) % len(symbols)]
 
 
 def _draw_map(axes: Axes, chart: Chart) -> None:
@@ -189,7 +231,7 @@ def _draw_map(axes: Axes, chart: Chart) -> None:
             [y - 0.5 for y in s.y],
             align="edge",
             color=to_rgba(COLOURS[colour % len(COLOURS)], 0.6),
-            hatch=HATCHES[colour % len(HATCHES)],
+            hatch=_get_symbol(HATCHES, colour),
             edgecolor="white",
             label=_escape_math(s.name),
         )
@@ -240,31 +282,31 @@ def _label_points(axes: Axes, chart: Chart) -> None:
             taken.append(text.get_window_extent())
 
 
-def _series(axes: Axes, s: Series, i: int, style: Any) -> None:
+def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
     colour = COLOURS[i % len(COLOURS)]
-    marker = MARKERS[i % len(MARKERS)]
+    marker = _get_symbol(MARKERS, i)
+    style = _get_line_style(pattern)
     name = _escape_math(s.name) or "_"
     match s.kind:
         case "ideal":
             colour = GREY if s.colour is None else colour
-            axes.plot(s.x, s.y, color=colour, linestyle=DASHED, linewidth=1, zorder=1, label=name)
+            axes.plot(s.x, s.y, color=colour, linestyle=style, linewidth=1, zorder=1, label=name)
         case "band":
             axes.fill_between(
                 s.x, s.low, s.high, color=COLOURS[5], alpha=0.25, linewidth=0, label=name
             )
-        case "step":
-            axes.step(s.x, s.y, where="post", color=colour, label=name)
-        case "cumulative":  # These overlap on their way to 1, so they differ in style too.
+        case "step" | "cumulative":
             axes.step(s.x, s.y, where="post", color=colour, linestyle=style, label=name)
         case "curve":
-            axes.plot(s.x, s.y, color=colour, linestyle=(0, (5, 2)) if i else "-", label=name)
+            axes.plot(s.x, s.y, color=colour, linestyle=style, label=name)
         case "points":
             axes.plot(s.x, s.y, "o", color=colour, markersize=3, label=name)
         case "measured":
             axes.plot(
                 s.x,
                 s.y,
-                "*",
+                linestyle="",
+                marker=(5 + 2 * pattern, 1) if pattern else "*",  # a star with more points
                 color=colour,
                 markersize=11,
                 markeredgecolor="black",
@@ -273,7 +315,9 @@ def _series(axes: Axes, s: Series, i: int, style: Any) -> None:
                 label=name,
             )
         case _:
-            (line,) = axes.plot(s.x, s.y, color=colour, marker=marker, label=name, zorder=2)
+            (line,) = axes.plot(
+                s.x, s.y, color=colour, linestyle=style, marker=marker, label=name, zorder=2
+            )
             if s.labels:
                 axes.hlines(s.y, s.left, s.right, color=colour, linewidth=1)
             if s.labels and len(s.x) == 1:
@@ -356,7 +400,7 @@ def _bars(axes: Axes, chart: Chart) -> None:
             at,
             heights,
             width,
-            hatch=HATCHES[i % len(HATCHES)],
+            hatch=_get_symbol(HATCHES, i),
             **{towards: [base[int(x)] for x in s.x]},
             **style,
         )
@@ -424,21 +468,39 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
         (axes.set_xlim if side == "x" else axes.set_ylim)(axis.low, axis.high)
 
 
-def _legend(axes: Axes, chart: Chart) -> None:
-    if axes.get_legend_handles_labels()[0]:
-        names = [_escape_math(s.name) for s in chart.series]
-        is_alone = len(axes.figure.axes) == 1 and axes.figure.get_constrained_layout()
-        if chart.flat and chart.stacked and is_alone:  # The bars leave no room inside.
-            axes.figure.legend(loc="outside upper center", ncols=len(names), fontsize=9)
-            return
-        # Inside, its markers would look like points. Distribution functions fill both corners.
-        if any(s.labels or s.kind == "cumulative" for s in chart.series):
-            legend = axes.legend(loc="upper left", bbox_to_anchor=(1, 1), fontsize=9)
-            if chart.x.ticks and is_alone:  # No axis of a map names its measure.
-                legend.set_title(_escape_math(chart.title))
-        else:
-            legend = axes.legend(loc="best", fontsize=9)
-            legend.set_in_layout(False)  # A long name must not squeeze the axes.
-        for text in legend.get_texts():
-            if not chart.categories and text.get_text() in names:
-                text.set_gid(f"legend-{names.index(text.get_text())}")
+def _add_legend(axes: Axes, chart: Chart) -> float:
+    """Put a legend below the axes, in as many columns as fit, and return its height in pixels."""
+    from matplotlib.transforms import ScaledTranslation
+
+    handles, labels = axes.get_legend_handles_labels()
+    if not handles:
+        return 0.0
+    figure = axes.figure.figure
+    em = LEGEND_SIZE * figure.dpi / 72
+    width = axes.bbox.width
+    length = max(20, int((width - 4 * em) / (0.55 * em)))  # characters beside a handle
+    wrapped = ["\n".join(fill(line, length) for line in label.split("\n")) for label in labels]
+    # The offset is in inches, so that it still clears the ticks when the axes are resized.
+    drop = axes.bbox.y0 - (axes.xaxis.get_tightbbox() or axes.bbox).y0
+    offset = ScaledTranslation(0, -drop / figure.dpi, figure.dpi_scale_trans)
+    create_legend = partial(
+        axes.legend,
+        handles,
+        wrapped,
+        loc="upper center",
+        bbox_to_anchor=(0.5, 0),
+        bbox_transform=axes.transAxes + offset,
+        fontsize=LEGEND_SIZE,
+        frameon=False,
+        handlelength=1.5 if chart.categories or chart.x.ticks else 3,
+        columnspacing=1,
+        borderaxespad=0.3,
+    )
+    column = create_legend().get_window_extent().width
+    legend = create_legend(ncols=max(1, int(width / column)))
+    legend.set_gid("below")
+    names = [_escape_math(s.name) for s in chart.series]
+    for text, label in zip(legend.get_texts(), labels, strict=True):
+        if not chart.categories and label in names:
+            text.set_gid(f"legend-{names.index(label)}")
+    return legend.get_window_extent().height
