@@ -28,8 +28,8 @@ from spn.sgd.comparison.run import compare, is_mechanism
 from spn.solvers.methods import AUTO
 from spn.solvers.selection import add_properties, solve, solve_measures
 from spn.structural.gradient_flow import describe_missing_roles
-from spn.viz.diagram.draw import draw
-from spn.viz.diagram.schedule import align_schedules, record_schedule
+from spn.viz.diagram.draw import Drawing, draw
+from spn.viz.diagram.schedule import align_schedules
 from spn.viz.document import Block, Folded, Net, Prose, Verbatim
 from spn.viz.plot import table_charts
 
@@ -98,19 +98,26 @@ def draw_diagram(task: Task, report: Report) -> Panel:
 def draw_gantt_chart(task: Task, report: Report) -> Panel:
     """Draw the Gantt chart of the first model, on a time axis that it shares with the others."""
     revision, *others = task.revisions
-    schedules = [record_schedule(_load(revision), revision.seed)]
+    drawing = _draw_steps(revision)
+    drawings = [drawing]
     for other in others:
         with suppress(SpnError):  # The other model's own panel shows the reason.
-            schedules.append(record_schedule(_load(other), other.seed))
-    flags = ["--gantt", *_format_seed(task)]
-    horizon = None
+            drawings.append(_draw_steps(other))
+    flags = ["--gantt", "--steady", *_format_seed(task)]
+    schedules = [x.schedule for x in drawings if x.schedule]
     shared_horizon = align_schedules(schedules)[0].horizon
-    if len(schedules) > 1 and schedules[0].steps > 1:
-        horizon = float(f"{shared_horizon:.3g}")
-        flags += ["--horizon", str(horizon)]
-    drawing = draw(_load(revision), theme="auto", gantt=True, seed=revision.seed, horizon=horizon)
+    if shared_horizon != schedules[0].horizon:
+        horizon = f"{shared_horizon:.4g}"
+        flags += ["--horizon", horizon]
+        drawing = _draw_steps(revision, float(horizon))
     command = _format_command("draw", [revision], *flags)
     return Panel(blocks=(Net(drawing),), figure=drawing, command=command)
+
+
+@lru_cache(maxsize=8)  # Each chart needs the time axes of all others.
+def _draw_steps(revision: Revision, horizon: float | None = None) -> Drawing:
+    model = _load(revision)
+    return draw(model, theme="auto", gantt=True, steady=True, seed=revision.seed, horizon=horizon)
 
 
 def compute_measures(task: Task, report: Report) -> Panel:
