@@ -64,6 +64,10 @@ class Constants:
                 _check_requirement(s, parameters, frame, evaluator)
                 continue
             name = s.name.text
+            if (
+                name in frame.values
+            ):  # E0202 is reported, and all uses were checked against the first.
+                continue
             key = id(s), *map(_identify, (given.get(name), *map(frame.values.get, inputs)))
             try:
                 if (value := known.get(key)) is None:

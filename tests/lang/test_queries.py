@@ -132,6 +132,7 @@ def test_dimensions(text: str, dimension: str) -> None:
         ("property p : live(1)", "E0221"),
         ("property p : livee", "E0221"),
         ("property p : live property p : bounded", "E0202"),
+        ("let f(x : count) : count = x  let f : count = 3  measure m = f(1)", "E0202"),
         ("property p : always P(#a > 0) > 0.5", "E0204"),
         ("sweep n in 1..3", "E0222"),
         ("sweep a in 1..3", "E0222"),
