@@ -1,7 +1,7 @@
 """Redraw docs/images with ``python -m tests.examples.figures [PAGE.md ...]``.
 
 A picture that a page's commands write is taken from those commands, so that the two agree.
-``python -m tests.validation architectures`` draws papers.svg, and editor.png is a screenshot.
+``python -m tests.validation architectures`` draws papers.svg. The PNG files are screenshots.
 """
 
 import re

@@ -238,6 +238,8 @@ def _load(revision: Revision) -> Model:
 
 def _select_settings(revisions: Sequence[Revision]) -> dict[str, str]:
     """Return the values set on the page that at least one of these models declares."""
+    if not revisions[0].settings:
+        return {}
     declared = {name for revision in revisions for name in overridable_names(revision.path)}
     return {name: value for name, value in revisions[0].settings if name in declared}
 

@@ -28,6 +28,8 @@ from spn.io.loading import track_files
 
 CAN_FORK = sys.platform != "win32"  # Without fork, each new process repeats the imports.
 CANCEL_INTERVAL = 0.02  # seconds between two checks whether a task is still wanted
+MAX_TASKS = 60  # for one process, whose caches would otherwise fill with obsolete texts
+NICENESS = 5
 CRASH = "error: the computation ended abruptly, possibly for lack of memory"
 
 
@@ -52,9 +54,13 @@ class Worker:
 
     def __init__(self) -> None:
         self._child: tuple[BaseProcess, Connection] | None = None
+        self._tasks = 0
 
     def run(self, task: Task, is_wanted: Callable[[], bool]) -> Iterator[Panel]:
         """Yield the preliminary results of a task and its final one, as long as it is wanted."""
+        if self._tasks >= MAX_TASKS:
+            self.stop()
+        self._tasks += 1
         try:
             connection = self._connect()
             connection.send(task)
@@ -83,6 +89,7 @@ class Worker:
         if self._child is not None:
             process, connection = self._child
             self._child = None
+            self._tasks = 0
             process.kill()
             if CAN_FORK and process.pid:
                 with suppress(OSError):  # A large layout runs in a child of the worker.
@@ -101,11 +108,15 @@ def _serve(connection: Connection) -> None:
 
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # The server handles Ctrl-C.
     if CAN_FORK:
-        os.setsid()
+        os.setpgrp()
     threading.Thread(target=_exit_with_server, daemon=True).start()
     with suppress(EOFError, ConnectionError):
         while True:
             task = connection.recv()
+            if CAN_FORK and not task.is_quick:
+                # A simulation takes all cores, but the editor and the diagram should come first.
+                with suppress(PermissionError):
+                    os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
             _run_task(task, partial(send, task))
 
 

@@ -70,6 +70,9 @@ from spn.simulation.streams import EngineChoice, Simulator
 
 PRECISION = 0.01  # default relative half-width
 MAX_PROOFS = 32  # that rewards are constant, in one run
+# A failed proof takes about a second, in which time a run makes millions of firings. The workers of
+# ssp.spn start in step, so their staleness looks constant for the first tens of thousands.
+FIRINGS_BEFORE_PROOF = 100_000
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
 MAX_REPORTED = 2  # convergence problems listed in a result
 MAX_NAMES = 5  # transitions listed in a note
@@ -549,6 +552,9 @@ class Estimation:
     def _is_proved_constant(self, sample: Outcome, p: Reward) -> bool:
         """Return whether invariants show that a transition earns the same at all its firings."""
         if self.graph is not None or not isinstance(p, FiringRate) or not places_of(p.value):
+            return False
+        will_continue = sample.batches and self.until is None and not self.control.exhausted()
+        if will_continue and self.assessment.effort < FIRINGS_BEFORE_PROOF:
             return False
         means = dict(zip(self.rewards, sample.averages(), strict=True))
         if p not in self._is_constant and (rate := means.get(FiringRate(p.transition))):
