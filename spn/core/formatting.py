@@ -16,6 +16,7 @@ from typing import Final
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import Exact
 from spn.core.expr.text import decimal
+from spn.core.expr.units import TIME_UNITS
 from spn.core.immutable import immutable
 
 DIGITS: Final = 6
@@ -41,6 +42,7 @@ _TIME: Final = (
     _Scale("min", Fraction(60), high=Fraction(300)),
     _Scale("h", Fraction(3600)),
     _Scale("d", Fraction(86400)),
+    _Scale("years", TIME_UNITS["year"], low=Fraction(2), high=_HUGE),
 )
 _DATA: Final = (
     *(_Scale(unit, Fraction(1000**k)) for k, unit in enumerate(("B", "kB", "MB", "GB", "TB"))),
@@ -52,6 +54,7 @@ _PER_TIME: Final = (
         _Scale(f"/{unit}", 1 / Fraction(size), low=Fraction(1, 10))
         for unit, size in (("min", 60), ("h", 3600), ("d", 86400))
     ),
+    _Scale("/year", 1 / TIME_UNITS["year"], low=Fraction(1, 1000), high=Fraction(73, 2)),
 )
 _BANDWIDTH: Final = (
     *(
@@ -103,7 +106,8 @@ def estimate(value: float, half_width: float | None, digits: int = DIGITS) -> tu
     decimals = 1 - math.floor(math.log10(abs(half_width)))
     largest = max(abs(value), half_width)
     if decimals > 9 or largest >= 1e9:
-        return number(value, digits), number(half_width, 2)
+        width = _scientific(half_width, 2) if half_width >= 100 else number(half_width, 2)
+        return number(value, digits), width
     return f"{value:.{max(0, decimals)}f}", f"{half_width:.{max(0, decimals)}f}"
 
 
@@ -192,7 +196,7 @@ def _candidate(
     """
     scaled = value / scale.size
     text = number(float(scaled), digits)
-    natural = scale.unit in ("min", "h", "d") and text.isdecimal()
+    natural = scale.unit in ("min", "h", "d", "years") and text.isdecimal()
     rounded = abs(Fraction(text) - scaled) > abs(scaled) * Fraction(1, 10**12)
     penalty = 2 if order > 0 and not natural else 0
     return (

@@ -31,6 +31,8 @@ from spn.core.table import Align, Column, Table
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
 NOT_CONVERGED = "not converged"  # the note of a provisional estimate
 FAILED = "failed"  # shown in place of a value that could not be computed
+MIN_SHORTFALL = 1e-9  # A value that is closer to 1 may differ from it only by a solver's error.
+ROUGH_DIGITS = 3  # of ratios and other values that are rounded on purpose
 MAX_REASON = 70  # characters in the table of properties
 
 
@@ -128,12 +130,21 @@ class Estimate:
         negligible = not e.confidence and (e.half_width or 0.0) <= abs(e.value) * 10**-e.digits
         width = None if negligible else e.half_width
         noise = e.kind == "exact" and width and abs(e.value) < width < math.inf
-        value, error = estimate(0.0 if noise else e.value, width, e.digits)
+        value, error = estimate(0.0 if noise else e.value, width, self._count_digits())
         if e.interval and all(float(x).is_integer() for x in (e.value, *e.interval)):
             return number(e.value), f"[{number(e.low)}, {number(e.high)}]"
         if e.interval:
             return value, f"[{estimate(e.low, width)[0]}, {estimate(e.high, width)[0]}]"
         return value, error and f"± {error}"
+
+    def _count_digits(self) -> int:
+        """Return the digits to show. An availability of 99.999963 % must not be rounded to 100 %."""
+        shortfall = 1 - self.value
+        is_resolved = shortfall > max(MIN_SHORTFALL, 10 * (self.error or 0.0))
+        if self.unit in ("", "%") and self.digits > ROUGH_DIGITS and is_resolved and shortfall < 1:
+            nines = math.floor(-math.log10(shortfall))
+            return max(self.digits, nines + 2)
+        return self.digits
 
     def __str__(self) -> str:
         if self.failure:

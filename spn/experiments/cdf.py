@@ -18,6 +18,7 @@ from spn.core.measure import Delay, Measure, Passage
 from spn.core.model import validate_model
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
+from spn.experiments.transient import merge_point_notes
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.options import require
@@ -105,6 +106,7 @@ def cdf(
     bodies = {name: replace(query, within=t) for name, t in times.items()}
     # The value at time 0 is often constant, which a simulation would take long to confirm.
     result = evaluate(bodies, absolute=0.01, precise_for=list(times)[1:])
+    result = merge_point_notes(result, list(times))
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}
     )

@@ -24,6 +24,9 @@ from spn.solvers import Simulation, Solver
 DEFAULT_SECONDS = 60.0  # per point, as for any simulation
 SELDOM_VARIED = "few replications differ, so the interval is conservative; use more replications"
 ROUNDING = 1e-9  # relative difference below which values count as equal
+# Exact solvers do not report an error beyond the printed digits. Two equivalent nets for local SGD
+# differ by 3e-9 of their value.
+UNREPORTED_ERROR = 1e-7
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -141,7 +144,9 @@ def significant_difference(
     gap = linear_combination([(1, second), (-1, first)], measure, comparisons)
     if gap.is_provisional:
         return 0.0
-    rounding = ROUNDING * min(abs(first[measure]), abs(second[measure]))
+    size = min(abs(first[measure]), abs(second[measure]))
+    # Availabilities differ in their distance from 1, so that distance sets their scale.
+    rounding = max(ROUNDING * size, UNREPORTED_ERROR * min(size, abs(1 - size)))
     return gap.value if abs(gap.value) > (gap.error or 0.0) + rounding else 0.0
 
 

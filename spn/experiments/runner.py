@@ -24,6 +24,7 @@ from spn.core.errors import (
     suggest,
 )
 from spn.core.expr.dimensions import NUMBER
+from spn.core.expr.units import read_literal_unit
 from spn.core.formatting import common_unit, quantity
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
@@ -494,6 +495,7 @@ def _build_rows(
     """Return the rows, with coordinates such as "10 Gbit/s" evaluated, and their display units."""
     evaluated: dict[str, dict[object, Any]] = {}
     dimensions = {}
+    written: dict[str, set[tuple[str, float] | None]] = {}
     rows = []
     own: dict[int, dict[str, Any]] = {i: {} for i in outcomes}
     for i, outcome in outcomes.items():
@@ -502,6 +504,7 @@ def _build_rows(
                 own[i][p.name] = value = p.word or (int if p.kind == "count" else float)(p.value)
                 evaluated.setdefault(p.name, {})[points[i].coordinates[p.name]] = value
                 dimensions[p.name] = p.dimension
+                written.setdefault(p.name, set()).add(read_literal_unit(p.text))
     for i, outcome in sorted(outcomes.items()):
         # A model that failed to load, or lacks the parameter, takes the value from another one.
         shared = {n: evaluated.get(n, {}).get(v, v) for n, v in points[i].coordinates.items()}
@@ -510,4 +513,8 @@ def _build_rows(
         n: min((abs(x) for x in v.values() if x and not isinstance(x, str)), default=0)
         for n, v in evaluated.items()
     }
-    return tuple(rows), {n: common_unit([smallest[n]], d) for n, d in dimensions.items()}
+    units = {n: common_unit([smallest[n]], d) for n, d in dimensions.items()}
+    for name, (unit, *others) in written.items():
+        if unit and unit[0] and not others:  # All values were given in this unit.
+            units[name] = unit
+    return tuple(rows), units

@@ -142,7 +142,7 @@ def transient(
         result = evaluate(window=step)
         if has_rates:
             notes.append(f"throughputs are averages over {labels[1]} around each time")
-    result = _merge_notes(result, [name for curve in curves.values() for name in curve])
+    result = merge_point_notes(result, [name for curve in curves.values() for name in curve])
     coordinate = "time_" if "time" in curves else "time"
     rows = []
     for k, t in enumerate(times):
@@ -159,7 +159,7 @@ def transient(
     )
 
 
-def _merge_notes(result: Result, points: Sequence[str]) -> Result:
+def merge_point_notes(result: Result, points: Sequence[str]) -> Result:
     """Replace the simulator's notes on single points, of which the foot of a curve gets dozens."""
     notes = []
     for note in result.notes:

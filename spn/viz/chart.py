@@ -173,7 +173,7 @@ def _cells(s: Series) -> list[str]:
 
 def _format_point(s: Series, i: int) -> str:
     if not s.estimated(i):
-        return estimate(s.y[i], None, 5)[0]
+        return estimate(s.y[i], None, _count_digits(s.y))[0]
     half_width = (s.high[i] - s.low[i]) / 2
     value, width = estimate(s.y[i], half_width, 5)
     if not math.isclose(s.high[i] - s.y[i], half_width, rel_tol=0.01):
@@ -187,3 +187,11 @@ def subsample_indices(count: int, limit: int) -> Sequence[int]:
     if count <= limit:
         return range(count)
     return sorted({round(k * (count - 1) / (limit - 1)) for k in range(limit)})
+
+
+def _count_digits(values: tuple[float, ...]) -> int:
+    """Return 5, or more if the ends of a curve, such as 99.9991 and 99.9998, would look alike."""
+    first, last = values[0], values[-1]
+    if math.isclose(first, last, rel_tol=1e-3) and not math.isclose(first, last, rel_tol=1e-9):
+        return 3 + math.ceil(math.log10(abs(first / (last - first))))
+    return 5

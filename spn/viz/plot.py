@@ -16,7 +16,7 @@ from spn.core.files import write
 from spn.core.formatting import label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
-from spn.core.result import Estimate
+from spn.core.result import MIN_SHORTFALL, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series, subsample_indices
 from spn.viz.comparison import list_maps, list_staleness_charts
@@ -299,6 +299,10 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
     has_gaps = any(math.isnan(v) for s in series for v in s.y)
     is_geometric = 0 < LOG_SCALE_RATIO * xs[0] < xs[-1] and xs[len(xs) // 2] <= xs[-1] / 4
     log_y = is_geometric and 0 < LOG_SCALE_RATIO * min(ys) < 2 * max(ys)
+    # An availability is read by its distance from 1, which an axis from 0 would hide.
+    shortfalls = [1 - v * first.unit_factor for v in ys]
+    is_near_one = min(shortfalls) > -MIN_SHORTFALL and MIN_SHORTFALL < max(shortfalls) < 0.1
+    is_availability = first.unit in ("", "%") and is_near_one
     return Chart(
         title=y,
         x=Axis(
@@ -307,7 +311,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         y=Axis(
             title=label_with_unit(y, first.unit),
             log=log_y,
-            low=None if log_y or min(ys) < 0 else 0.0,
+            low=None if log_y or is_availability or min(ys) < 0 else 0.0,
         ),
         series=tuple(series),
         note="Crosses on the axis mark failed points." if has_gaps else "",

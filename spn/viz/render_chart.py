@@ -43,6 +43,7 @@ _STYLE: Final[dict[str, Any]] = {
     "font.size": 10,
     "axes.spines.top": False,
     "axes.spines.right": False,
+    "axes.formatter.useoffset": False,
     "axes.grid": True,
     "grid.color": "#e0e0e0",
     "grid.linewidth": 0.6,

@@ -263,7 +263,13 @@ function createControlRow({ name, kind }) {
 
   const field = find(".field", row);
   field.onchange = () => {
-    if (!field.reportValidity()) return;
+    if (!field.checkValidity()) {
+      // The field must not keep a value for which the results were not computed.
+      const refusal = `${field.value || "That"} was not applied. ${field.validationMessage}`;
+      fillControlRow(row, row.control, new Map(state.settings).get(name));
+      find("small", row).replaceChildren(Object.assign(document.createElement("strong"), { textContent: refusal, role: "alert" }));
+      return;
+    }
     let value = field.value;
     if (kind === "bool") value = String(field.checked);
     else if (value && isNumeric(row.control)) value = Number(value) + row.control.suffix;

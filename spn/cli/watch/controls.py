@@ -8,8 +8,7 @@ from fractions import Fraction
 
 import numpy as np
 
-from spn.core.expr.dimensions import NUMBER
-from spn.core.expr.units import UNITS
+from spn.core.expr.units import read_literal_unit
 from spn.core.formatting import common_unit, number, with_unit
 from spn.core.immutable import immutable
 from spn.core.model import Model, Parameter
@@ -21,7 +20,6 @@ from spn.viz.report import find_comment
 FACTORS = (0.25, 0.5, 0.75, 1, 1.25, 1.5, 2, 3, 4)
 SMALL_COUNT = 8  # Up to this count, every value is offered.
 RANGE_STEPS = 10  # A range that is at most this many times the value is divided evenly instead.
-_LITERAL = re.compile(r"[-+]?[\d.]+(?:[eE][-+]?\d+)? *([A-Za-z%]*) *(?:/ *([A-Za-z]+))?")
 
 
 @immutable(kw_only=True)
@@ -96,7 +94,10 @@ def _add_type(control: Control, parameter: Parameter, model: Model) -> Control:
     if parameter.word:
         words = tuple(parameter.kind.strip("[]").split(","))
         return replace(control, kind="choice", value=parameter.word, choices=words)
-    suffix, size = _choose_unit(parameter)
+    literal_unit = read_literal_unit(parameter.text)
+    unit, size = common_unit([float(parameter.value)], parameter.dimension)
+    if literal_unit and literal_unit[0]:
+        unit, size = literal_unit
     value = float(parameter.value / size)
     low, high = parameter.low, parameter.high
     if low is None and parameter.kind in ("count", "probability"):
@@ -106,10 +107,10 @@ def _add_type(control: Control, parameter: Parameter, model: Model) -> Control:
     control = replace(
         control,
         kind="count" if parameter.kind == "count" else "number",
-        value=number(value, 12 if _LITERAL.fullmatch(parameter.text) else 6),
-        suffix=suffix,
-        low=None if low is None else float(low / size),
-        high=None if high is None else float(high / size),
+        value=number(value, 12 if literal_unit else 6),
+        suffix=with_unit("", unit),
+        low=None if low is None else float(number(low / size, 12)),
+        high=None if high is None else float(number(high / size, 12)),
     )
     swept = [
         float(point[sweep.names.index(parameter.name)] / size)
@@ -123,27 +124,6 @@ def _add_type(control: Control, parameter: Parameter, model: Model) -> Control:
     return replace(control, choices=tuple(dict.fromkeys(map(number, sorted(values)))))
 
 
-def _choose_unit(parameter: Parameter) -> tuple[str, Fraction]:
-    """Return the text after the number, and the size of that unit. A literal keeps its own unit."""
-    literal = _LITERAL.fullmatch(parameter.text)
-    numerator, denominator = literal.groups("") if literal else ("", "")
-    words = {numerator, denominator} - {""}
-    if words and words <= UNITS.keys():
-        suffix = ""
-        size = Fraction(1)
-        if numerator:
-            suffix += f" {numerator}"
-            size *= UNITS[numerator][1]
-        if denominator:
-            suffix += f"/{denominator}"
-            size /= UNITS[denominator][1]
-        return suffix, size
-    if parameter.dimension == NUMBER:
-        return "", Fraction(1)
-    unit, factor = common_unit([float(parameter.value)], parameter.dimension)
-    return with_unit("", unit), Fraction(factor)
-
-
 def _suggest_values(control: Control, value: float) -> list[float]:
     """Return about ten values around the current one, all within the declared range."""
     low = -np.inf if control.low is None else control.low
@@ -153,6 +133,8 @@ def _suggest_values(control: Control, value: float) -> list[float]:
         values = list(range(1, SMALL_COUNT + 1))
     elif control.kind == "count":
         values = [round(value * factor) for factor in FACTORS if factor <= 2]
+    elif 0 < high - value < abs(value) / RANGE_STEPS:  # as for a coverage of 99.9 %
+        values = [high - (high - value) * factor for factor in (0, *FACTORS)]
     elif high - low <= RANGE_STEPS * abs(value):
         values = [float(number(x, 3)) for x in np.linspace(low, high, RANGE_STEPS + 1)]
     elif value == 0:

@@ -105,13 +105,17 @@ def draw_gantt_chart(task: Task, report: Report) -> Panel:
             drawings.append(_draw_steps(other))
     flags = ["--gantt", "--steady", *_format_seed(task)]
     schedules = [x.schedule for x in drawings if x.schedule]
-    shared_horizon = align_schedules(schedules)[0].horizon
+    aligned = align_schedules(schedules)
+    shared_horizon = aligned[0].horizon
     if shared_horizon != schedules[0].horizon:
         horizon = f"{shared_horizon:.4g}"
         flags += ["--horizon", horizon]
         drawing = _draw_steps(revision, float(horizon))
+    blocks: list[Block] = [Net(drawing)]
+    if any(schedule.horizon != shared_horizon for schedule in aligned):
+        blocks.append(Prose("Not all charts on this page have the same time axis."))
     command = _format_command("draw", [revision], *flags)
-    return Panel(blocks=(Net(drawing),), figure=drawing, command=command)
+    return Panel(blocks=tuple(blocks), figure=drawing, command=command)
 
 
 @lru_cache(maxsize=8)  # Each chart needs the time axes of all others.
@@ -127,13 +131,20 @@ def compute_measures(task: Task, report: Report) -> Panel:
     options = {"seed": revision.seed, "progress": lambda state: report(Panel(progress=str(state)))}
     result = solve_measures(model, AUTO, options)
     assert result is not None  # The session asks only for models that have measures.
-    values, *classes = result.measure_blocks()
-    changes = [_describe_change(revision.previous.get(n), x) for n, x in result.measures.items()]
-    rows = tuple((*row, change) for row, change in zip(values.rows, changes, strict=True))
+    _values, *classes = result.measure_blocks()
+    rows = tuple(
+        (
+            name,
+            f"{estimate} {estimate.note}",
+            _describe_change(revision.previous.get(name), estimate),
+        )
+        for name, estimate in result.measures.items()
+    )
+    values = Table(tuple(map(Column, ("measure", "value", "change"))), rows)
     failures = [text for text in result.warnings() if text.startswith("error[")]
     shown_elsewhere = {*failures, *(warning.headline() for warning in model.warnings)}
     remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
-    blocks = _to_blocks([Table((*values.columns, Column("change")), rows), *remarks])
+    blocks = _to_blocks([values, *remarks])
     details: list[str | Table] = [
         *classes,
         *(f"fitted: {fit}" for fit in model.fits),
@@ -224,8 +235,11 @@ def plot_measure(task: Task, report: Report) -> Panel:
     chart = table_charts(table)[0]
     flags = ["--over", f"{options.parameter}={options.values}", "--measure", table.measure]
     flags += [*_format_seed(task), "-o", "plot.svg"]
+    notes = _to_blocks(map(label_note, table.warnings()))
+    if len(notes) > 2:  # Each point may have its own.
+        notes = notes[0], Folded(f"{len(notes) - 1} more notes", notes[1:])
     return Panel(
-        blocks=(chart, *_to_blocks(map(label_note, table.warnings()))),
+        blocks=(chart, *notes),
         figure=chart,
         command=_format_command("compare", task.revisions, *flags),
     )

@@ -56,6 +56,21 @@ UNITS: dict[str, Unit] = {
 }
 
 _WORD = re.compile(r"[^\W\d]+|%")
+_LITERAL = re.compile(r"[-+]?[\d.]+(?:[eE][-+]?\d+)? *([A-Za-z%]*) *(?:/ *([A-Za-z]+))?")
+
+
+def read_literal_unit(text: str) -> tuple[str, float] | None:
+    """Return the unit of a literal such as ``2/year`` and its size, or None for any other text."""
+    literal = _LITERAL.fullmatch(text)
+    if literal is None:
+        return None
+    numerator, denominator = literal.groups("")
+    if not {numerator, denominator} <= {"", *UNITS}:
+        return None
+    size = UNITS[numerator][1] if numerator else Fraction(1)
+    if denominator:
+        return f"{numerator or 1}/{denominator}", float(size / UNITS[denominator][1])
+    return numerator, float(size)
 
 
 def name_base_unit(unit: str, factor: float) -> str:

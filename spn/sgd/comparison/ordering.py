@@ -228,7 +228,11 @@ def _describe_difference(a: str, b: str, pairs: Pairs, table: ResultTable) -> st
     if not gaps[where]:
         first, second = _simulate_paired(last, table) or (first, second)
     gap = linear_combination([(1, second), (-1, first)], table.measure)
+    if gap.error is None and not gaps[where] and math.isfinite(gap.value):
+        gap = gap.scaled(0)  # Only numerical noise is left.
     text = f"{b} differs from {a} by {gap}"
+    if math.isnan(gap.value):
+        text = f"{b} cannot be compared with {a}, because a value of {table.measure} is undefined"
     if "pseudo_values" in first.details:
         text += " in paired runs"
     if where:

@@ -11,9 +11,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Node as Expression
 from spn.core.expr.nodes import Tokens
-from spn.core.formatting import estimate, number, percent
+from spn.core.formatting import common_unit, estimate, number, percent, with_unit
 from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Timed
@@ -21,6 +22,7 @@ from spn.core.result import Result
 from spn.viz.diagram.model import Diagram, Frame, FrameKind, Legend, Line, Node
 
 DIGITS: Final = 3
+MIN_RATE: Final = 1e-3  # per second; slower nets get a longer unit of time
 
 Solver = Callable[[Model], Result]
 
@@ -38,7 +40,10 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         what: max((v for (w, _), v in values.items() if w == what), default=0.0)
         for what in ("tokens", "throughput")
     }
-    rate = "" if model.unitless else "/s"
+    rate, rate_size = ("" if model.unitless else "/s"), 1.0
+    if not model.unitless and maxima["throughput"] < MIN_RATE:
+        unit, rate_size = common_unit([maxima["throughput"]], RATE)
+        rate = with_unit("", unit)
 
     def format_value(what: str, of: str, factor: float = 1.0) -> str:
         """Format a value with no more digits than its confidence interval supports."""
@@ -56,7 +61,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
             return replace(n, notes=notes, heat=mean / (maxima["tokens"] or 1.0))
         parts = []
         if ("throughput", n.name) in values:
-            parts.append(format_value("throughput", n.name) + rate)
+            parts.append(format_value("throughput", n.name, 1 / rate_size) + rate)
         if (use := values.get(("use", n.name))) is not None:
             parts.append(f"{format_value('use', n.name, 100)} % busy")
         frames = tuple(_annotate_frame(f, values) for f in n.frames)
@@ -78,7 +83,9 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         if p.name == model.size_parameter:
             method = f"{p.name} = {p.value}, {method}"
     legend = Legend(
-        number(maxima["tokens"], DIGITS), number(maxima["throughput"], DIGITS) + rate, method
+        number(maxima["tokens"], DIGITS),
+        number(maxima["throughput"] / rate_size, DIGITS) + rate,
+        method,
     )
     return replace(
         diagram,

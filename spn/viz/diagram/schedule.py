@@ -142,6 +142,9 @@ def record_schedule(
 
 def align_schedules(schedules: Sequence[Schedule]) -> list[Schedule]:
     """Give charts the shortest of their time axes, unless one would then show less than two steps."""
+    if all(s.steps == 1 for s in schedules):  # Each pipeline must keep its one whole step.
+        longest = max((s.horizon for s in schedules), default=0.0)
+        return [replace(s, horizon=longest) for s in schedules]
     common = min((s.horizon for s in schedules if s.steps > 1), default=0.0)
     aligned = []
     for s in schedules:

@@ -376,7 +376,10 @@ class _Describer:
     def _list_footnotes(self, shown: Sequence[str]) -> Iterator[Footnote]:
         """Explain the marks, indices and constants in the texts that are `shown`."""
         texts = [f"{mark}: {text}" for text, mark in self.wording.long_texts.items()]
-        texts += self._list_scopes(_find_words(shown))
+        # A user's parameter k must not be explained as the index k of the layers inside a Worker.
+        constants = self.outline.top.scope.values.keys()
+        subscripts = _find_words(re.findall(r"\w\[([^]]*)", " ".join(shown)))
+        texts += self._list_scopes((_find_words(shown) - constants) | subscripts)
         yield from map(Footnote, texts)
         words = _find_words([*shown, *texts])
         source = self.outline.source
