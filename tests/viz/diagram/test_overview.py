@@ -39,7 +39,9 @@ VARIANTS = [
 def read_notes(diagram, n):
     """Return the text beside a node, with the footnotes that it refers to."""
     footnotes = dict(f.text.partition(": ")[::2] for f in diagram.footnotes)
-    return " ".join(footnotes.get(line, line) for line in diagram.nodes[n].notes)
+    text = " ".join(footnotes.get(line, line) for line in diagram.nodes[n].notes)
+    formulas = dict(f.text.partition(" = ")[::2] for f in diagram.footnotes if "#" in f.text)
+    return re.sub(r"\w+", lambda word: formulas.get(word[0], word[0]), text)
 
 
 def check_truth(net, diagram):
