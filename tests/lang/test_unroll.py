@@ -138,3 +138,9 @@ def test_freezing_a_fit(tmp_path: Path) -> None:
     step = next(k for k, line in enumerate(lines) if line.startswith("dist step"))
     assert lines[step - 1] == "/// A step." and lines[step].endswith("// note")
     assert tree(Source("m", text)).statements[1].doc == "A step."
+
+
+def test_the_sides_of_before_are_conditions_and_not_transitions(tmp_path: Path) -> None:
+    path = tmp_path / "race.spn"
+    path.write_text("place a  timed t : -> a ~ det(1 s)  measure m = P(#a == 1 before #a == 2)")
+    assert_equal(path)

@@ -197,7 +197,7 @@ class _Writer:
         changed = {}
         for name in {f.name for f in fields(node)} - _NO_VALUES:
             part = getattr(node, name)
-            if part and name in _REFERENCES:
+            if part and name in _REFERENCES and not isinstance(node, ast.Before):
                 changed[name] = ast.Name(
                     self.names.resolve(_REFERENCES[name], part, frame), part.span
                 )
