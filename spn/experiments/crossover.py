@@ -162,4 +162,7 @@ def add_crossovers(
 
 def _difference(pair: Sequence[Row], measure: str) -> float:
     first, second = (row.result for row in pair)
-    return significant_difference(first, second, measure, COMPARISONS) if first and second else 0.0
+    if not (first and second):
+        return 0.0
+    # A wider band of ties would end the search for an exact crossing early.
+    return significant_difference(first, second, measure, COMPARISONS, noise=0.0)

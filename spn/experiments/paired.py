@@ -138,7 +138,11 @@ def unseen_variance(observations: Floats, weights: Sequence[float]) -> float:
 
 
 def significant_difference(
-    first: Result, second: Result, measure: str, comparisons: int = 1
+    first: Result,
+    second: Result,
+    measure: str,
+    comparisons: int = 1,
+    noise: float = UNREPORTED_ERROR,
 ) -> float:
     """Return `second` minus `first`, or 0 if their errors could explain the difference."""
     gap = linear_combination([(1, second), (-1, first)], measure, comparisons)
@@ -146,7 +150,7 @@ def significant_difference(
         return 0.0
     size = min(abs(first[measure]), abs(second[measure]))
     # Availabilities differ in their distance from 1, so that distance sets their scale.
-    rounding = max(ROUNDING * size, UNREPORTED_ERROR * min(size, abs(1 - size)))
+    rounding = max(ROUNDING * size, noise * min(size, abs(1 - size)))
     return gap.value if abs(gap.value) > (gap.error or 0.0) + rounding else 0.0
 
 

@@ -23,8 +23,17 @@ from spn.core.formatting import (
 )
 
 UNITS = {
-    TIME: {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400},
-    RATE: {"/s": 1, "/min": 1 / 60, "/h": 1 / 3600, "/d": 1 / 86400},
+    TIME: {
+        "ns": 1e-9,
+        "us": 1e-6,
+        "ms": 1e-3,
+        "s": 1,
+        "min": 60,
+        "h": 3600,
+        "years": 31_536_000,
+        "d": 86400,
+    },
+    RATE: {"/s": 1, "/min": 1 / 60, "/h": 1 / 3600, "/year": 1 / 31_536_000, "/d": 1 / 86400},
     DATA: {
         "B": 1,
         **{f"{p}B": 1000**k for k, p in enumerate("kMGT", 1)},
