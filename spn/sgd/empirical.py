@@ -10,9 +10,6 @@ RUN_ERROR = 0.025
 # The error of the modelled time in which workers communicate and wait.
 COORDINATION_ERROR = 0.07
 
-# The error that each doubling of the workers adds beyond those observed.
-DOUBLING_ERROR = 0.01
-
 # The error on a saturated link, where unsynchronised workers lock into or out of phase. It was chosen
 # with the errors of the server jobs in docs/validation.md in view, except those of ResNet50.
 CONTENTION_ERROR = 0.09
@@ -47,9 +44,17 @@ SPREAD_DEVIATION = 1.0
 OVERHEAD = 0.013
 OVERHEAD_DEVIATION = 1.0
 
+# The median and the deviation of the logit of three shares, learnt from the "more series" of
+# docs/validation.md: the transfers that computation does not hide, the part of a pass that does not
+# shrink with the batch, and the computing time that is lost with each doubling of the workers.
+EXPOSED_SHARE = (0.48, 2.1)
+FIXED_SHARE = (0.05, 1.4)
+SCALING_LOSS = (0.02, 1.5)
+
 # Any host fills a link of up to 1 Gbit/s. TCP's payload is 1,448 of the 1,514 bytes of a frame.
 SLOW_LINK = 125e6  # bytes/s
 SLOW_LINK_SHARE = (3.1, 0.6)
+FAST_LINK = 1.25e9  # bytes/s, the slowest link from which LINK_SHARE was learnt
 
 # The wait in a server's queue lies anywhere from none to twice that of docs/theory/server-links.md.
 QUEUE_DEVIATION = 2.5
@@ -57,7 +62,7 @@ QUEUE_DEVIATION = 2.5
 # Seconds of computation that a GPU loses per second of a concurrent collective. This is the mean
 # of four traces on V100, A800 and H100 (docs/how-to/clusters.md).
 CONTENTION = 0.175
-CONTENTION_DEVIATION = 1.6  # of its logit, from the scaling series
+CONTENTION_DEVIATION = 0.53  # of the logit of a traced value
 MIN_CONTENTION = 0.03  # A job below it hardly uses its device.
 
 # The layers of a job whose own are unknown, as many as BERT-base and the smallest GPT-2 have.

@@ -4,6 +4,8 @@ Usage: ``python -m tests.validation.scaling [WORD ...]`` prints every point of t
 contain a word. The tables are found as in published.py.
 """
 
+import json
+import math
 import sys
 from collections import defaultdict
 from concurrent.futures import ProcessPoolExecutor
@@ -61,6 +63,57 @@ def list_scaling_series(*, with_runs):
         small = [r.workers for r in rows if with_runs and r.role == "small"]
         large = [r.workers for r in rows[1:] if r.role == "large" or not with_runs]
         yield request_series(name, params, {r.workers: r.step_s for r in rows}, small, large)
+
+
+def read_settings(row):
+    """Return the parameters of a run in scaling_series_more.csv."""
+    names = "size", "per_node", "local_bandwidth", "bandwidth"
+    settings = {name: getattr(row, name) for name in names if getattr(row, name)}
+    for option in row.options.split():
+        name, text = option.split("=")
+        settings[name] = json.loads(text)
+    return settings
+
+
+def time_transfers(row):
+    """Return the seconds for which a step uses its links at their nominal rates."""
+    params = {"local_bandwidth": math.inf, "delay": 0} | read_settings(row)
+    if row.kind == "pipeline":
+        messages = params["microbatches"] + params["stages"] - 1
+        return messages * (params["activation"] / params["bandwidth"] + params["delay"])
+    if row.mechanism == "sync-ps":
+        remote_nodes = math.ceil(row.workers / row.per_node) - 1
+        return 2 * remote_nodes * row.size / params["shards"] / row.bandwidth
+    return time_ring(params, row.workers) + 2 * (row.workers - 1) * params["delay"]
+
+
+def request_run(name, known, row):
+    """Predict a row from the `known` ones. The baseline adds the change in work and transfers."""
+    base = known[0]
+    last = known[-1]
+    params = read_settings(row)
+    baseline = last.step_s + time_transfers(row) - time_transfers(last)
+    if base.workers == 1:
+        per_sample = base.step_s / read_settings(base).get("batch", 1)
+        params["compute"] = per_sample * params.get("batch", 1)
+        baseline += params["compute"] - per_sample * read_settings(last).get("batch", 1)
+        known = known[1:]
+    options = {"mechanism": row.mechanism, "params": params}
+    if known:
+        runs = pd.DataFrame(map(read_settings, known))
+        changed = [column for column in runs if (runs[column] != params[column]).any()]
+        options["measured"] = runs[changed].assign(
+            workers=[r.workers for r in known], step_time=[r.step_s for r in known]
+        )
+    return Request(name, options, {row.workers: row.step_s}, {row.workers: baseline})
+
+
+def list_more_series(*, with_runs):
+    given = ("base", "small") if with_runs else ("base",)
+    scored = ("large",) if with_runs else ("small", "middle", "large")
+    for name, rows in group(read_table("scaling_series_more.csv"), "source", "job"):
+        known = [row for row in rows if row.role in given]
+        yield from (request_run(name, known, row) for row in rows if row.role in scored)
 
 
 def list_pollux(*, with_runs):
@@ -146,6 +199,8 @@ def list_cmdare():
 TASKS = {
     "scaling series, from one device": partial(list_scaling_series, with_runs=False),
     "scaling series, with small runs": partial(list_scaling_series, with_runs=True),
+    "more series, from the smallest run": partial(list_more_series, with_runs=False),
+    "more series, with small runs": partial(list_more_series, with_runs=True),
     "Pollux, other batch sizes, from one device": partial(list_pollux, with_runs=False),
     "Pollux, other batch sizes, with small runs": partial(list_pollux, with_runs=True),
     "HKBU, a server on each node, with small runs": list_byteps,

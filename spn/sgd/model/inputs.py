@@ -43,6 +43,7 @@ class Inputs:
     slow_link: tuple[str, float, float] | None = None
     coarse: bool = False
     exact: frozenset[str] = frozenset()  # inputs of which the user is certain
+    timed_workers: int = 1  # devices of the trace or the run from which `compute` is known
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with further given values."""
@@ -172,6 +173,10 @@ class Inputs:
         if Trait.PIPELINE in mechanism.traits:
             replicas /= self.get_count("stages", workers // self.tensor)
         return global_batch / (self.batch * replicas)
+
+    def count_doublings(self, workers: int) -> float:
+        """Return how often the timed devices have to double to become `workers` devices."""
+        return max(0.0, math.log2(workers / self.timed_workers))
 
     def count_samples(self, values: Mapping[str, float]) -> float:
         """Return the samples per device and step of a net with these parameter values."""

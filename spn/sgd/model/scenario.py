@@ -24,7 +24,7 @@ from spn.core.result_table import ResultTable
 from spn.experiments.runner import Context, run
 from spn.io.loading import Setting
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import Configuration, configure
+from spn.sgd.model.configuration import Configuration, configure, find_own_means
 from spn.sgd.model.inputs import Inputs
 from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.simulation.estimators.batch_means import GROUPS
@@ -134,7 +134,28 @@ def try_plans(
             if simulate_configurations(list(missing.values()), TRIAL, limited).interrupted:
                 raise make_error(RunInterruptedError, "E0690", "interrupted")
         budget.check()
-    return [context.solved.get(x.key) for x in configurations]
+    results = [context.solved.get(x.key) for x in configurations]
+    return [x and add_scaling_loss(inputs, plan, x) for plan, x in zip(plans, results, strict=True)]
+
+
+def add_scaling_loss(inputs: Inputs, plan: Plan, result: Result) -> Result:
+    """Lengthen a simulated step by what larger jobs lose for reasons that the net omits.
+
+    With a ``scaling_loss`` of 0.02, eight times the timed workers add 6 % of the computing time.
+    """
+    loss = inputs.with_params(dict(plan.params)).settings.scaling_loss
+    if not loss:
+        return result
+    lost_share = loss * inputs.count_doublings(plan.workers) * find_efficiency(inputs, plan, result)
+    # The steps and the loads of the links, which are the only measures, fall by the same factor.
+    measures = {name: x.scaled(1 / (1 + lost_share)) for name, x in result.measures.items()}
+    return replace(result, measures=measures)
+
+
+def find_efficiency(inputs: Inputs, plan: Plan, result: Result) -> float:
+    """Return the share of a step in which a worker computes, or 0 if that is unknown."""
+    values = parameter_values(result) | find_own_means(inputs, plan.mechanism, plan.workers)
+    return min(float(np.nan_to_num(local_time(values))) * result["steps"] / plan.workers, 1.0)
 
 
 def simulate_configurations(

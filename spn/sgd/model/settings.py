@@ -19,6 +19,11 @@ from spn.sgd.hardware.cluster import parse_parameter
 from spn.simulation.options import require
 
 NODES = "nodes"  # as the value of `shards`, one server for each node
+# These are given and fitted like parameters, but act outside the net. See docs/theory/prediction.md.
+CORRECTIONS = {
+    "scaling_loss": "share of the computing time that each doubling of the workers adds",
+    "fixed_share": "share of a pass that does not shrink with the batch",
+}
 
 
 def declare(kind: str) -> Any:
@@ -62,6 +67,8 @@ class Settings:
     period: int | None = declare("count")
     overlap: bool | None = declare("bool")
     reshard: bool | None = declare("bool")
+    scaling_loss: float | None = declare("probability")
+    fixed_share: float | None = declare("probability")
     slowdown: tuple[float, ...] = ()  # if it is a list of numbers
     params: Mapping[str, Setting] = field(default_factory=dict)
     redefined: frozenset[str] = frozenset()

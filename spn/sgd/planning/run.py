@@ -504,6 +504,8 @@ def _recommend(
     trials: list[Row] = []
     outcomes = {best.plan: summarise_result(inputs, best.plan, search.results[best])}
     effects = measure_effects(best.basis.tuning, outcomes, context)[best.plan]
+    # The scaling loss slows all plans of one size alike, so it is not worth two more searches.
+    effects = {prior: effect for prior, effect in effects.items() if prior.name != "scaling_loss"}
     if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects)):
         for candidate, value, outcome in _list_rivals(search, fitting, best, prior):
             trials.append(Row(_describe_candidate(candidate, shows_batch), outcome))

@@ -15,7 +15,13 @@ from spn.experiments.paired import ROUNDING
 from spn.experiments.runner import Context
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.memory import Memory, estimate_memory
-from spn.sgd.model.scenario import ROW, Plan, parameter_values, simulate_configurations
+from spn.sgd.model.scenario import (
+    ROW,
+    Plan,
+    add_scaling_loss,
+    parameter_values,
+    simulate_configurations,
+)
 from spn.sgd.planning.candidates import Candidate
 from spn.sgd.planning.result import Goal
 from spn.sgd.prediction.run import Basis
@@ -75,9 +81,10 @@ class Search:
         for candidate in candidates:
             row = self.rows[candidate.basis, candidate.plan]
             if row.result:
-                self.results[candidate] = row.result
+                inputs = candidate.basis.inputs
+                self.results[candidate] = add_scaling_loss(inputs, candidate.plan, row.result)
                 values = parameter_values(row.result)
-                memory = estimate_memory(candidate.basis.inputs, candidate.plan.mechanism, values)
+                memory = estimate_memory(inputs, candidate.plan.mechanism, values)
                 if self.admits(candidate, memory):
                     self.feasible.add(candidate)
             elif row.error:
@@ -165,7 +172,9 @@ class Search:
         bounds = {}
         for c, (basis, plan) in cases.items():
             result = self.rows[basis, plan].result
-            relaxed = plan.workers / result["steps"] if result else 0.0
+            relaxed = 0.0
+            if result:
+                relaxed = plan.workers / add_scaling_loss(basis.inputs, plan, result)["steps"]
             # Rounding keeps equal bounds equal, so that the simplest plan is tried first.
             bounds[c] = float(f"{c.length.time(c.bound_step_time(relaxed)):.11g}")
         return bounds

@@ -25,6 +25,7 @@ from spn.sgd.model.configuration import (
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import find_optimizer_ratio
 from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.prediction.fitting import Tuning
 from spn.sgd.prediction.priors import UNKNOWN, Prior
@@ -62,6 +63,14 @@ def list_assumptions(inputs: Inputs, plans: Sequence[Plan], tuning: Tuning) -> I
     for name in dict.fromkeys(name for entries in listed.values() for name in entries):
         for entry in _merge_entries(name, listed):
             yield _add_uncertainty(entry, priors[name], tuning) if name in priors else entry
+    for name, note in CORRECTIONS.items():
+        share = getattr(inputs.settings, name) or 0.0
+        entry = Assumption(name, share, format_quantity(share, NUMBER), "given", note)
+        if name in priors:
+            entry = replace(entry, origin="fitted" if name in fitted else "assumed")
+            yield _add_uncertainty(entry, priors[name], tuning)
+        elif name in inputs.params:
+            yield entry
     for name, value, text, note in inputs.recording.list_facts():
         is_given = name == "unprofiled step" and not inputs.recording.source
         yield Assumption(name, value, text, "given" if is_given else "measured", note)

@@ -102,7 +102,7 @@ def break_down(
     for plan in cases:
         # A server's workers interact within a step only through transfers.
         has_server = Trait.SERVER in plan.mechanism.traits
-        changes: dict[str, Setting] = {**INSTANT, "loading": 0}
+        changes: dict[str, Setting] = {**INSTANT, "loading": 0, "scaling_loss": 0}
         if "tcp_window" in plan.mechanism.parameters:
             changes["sharing"] = "ideal"  # An instant link has no queue to simulate.
         instant.append(replace(plan.with_params(changes), coarse=has_server))
@@ -120,12 +120,13 @@ def break_down(
     breakdowns = []
     for plan, rate, times in zip(cases, list_throughputs(simulate(instant)), samples, strict=True):
         parts, bottleneck = _split_step(inputs, plan, cases[plan], plan.workers / rate, simulate)
+        lost = parts.get("scaling loss", 0.0)  # The net's steps lack it.
         breakdowns.append(
             Breakdown(
                 mechanism=plan.mechanism.name,
                 workers=plan.workers,
-                median=float(np.median(times)) if len(times) else math.nan,
-                p99=float(np.quantile(times, 0.99)) if len(times) >= 200 else math.nan,
+                median=lost + float(np.median(times)) if len(times) else math.nan,
+                p99=lost + float(np.quantile(times, 0.99)) if len(times) >= 200 else math.nan,
                 parts=parts,
                 bottleneck=bottleneck,
             )
@@ -143,7 +144,7 @@ def _split_step(
     local = min(local_time(values), step_time)
 
     def time_step(changes: dict[str, Setting]) -> float:
-        results = simulate([plan.with_params(changes | {"loading": 0})])
+        results = simulate([plan.with_params(changes | {"loading": 0, "scaling_loss": 0})])
         return float(plan.workers / list_throughputs(results)[0])
 
     def time_network(compute: float) -> float:
@@ -157,6 +158,9 @@ def _split_step(
         idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
         if idle > 1e-6:
             parts = {"compute": local * (1 - idle), "host and input": local * idle}
+    if lost := (inputs.settings.scaling_loss or 0) * inputs.count_doublings(plan.workers) * local:
+        parts["scaling loss"] = lost
+        step_time -= lost
     if values.get("loading"):
         parts["data loader"] = max(0.0, step_time - time_step({}))
         step_time -= parts["data loader"]

@@ -21,7 +21,7 @@ from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.sgd.caveat import Caveat, Note
-from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
+from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR, SLOW_LINK
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
@@ -34,7 +34,7 @@ from spn.sgd.model.scenario import (
 )
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.priors import MAX_SCORE, UNKNOWN, Prior
+from spn.sgd.prediction.priors import MAX_SCORE, QUEUE, UNKNOWN, Prior
 from spn.sgd.prediction.result import format_quantity, format_time
 
 MAX_ROUNDS = 8
@@ -109,22 +109,50 @@ class Posterior:
     def tune(self, inputs: Inputs) -> Tuning:
         """Apply the results to a request, which may be for another network than the runs."""
         priors = self.list_priors(inputs)
-        # Another nominal link is expected to reach the same share, but stays as uncertain.
-        shares = {(p.name, p.centre): z for p, z in self.scores.items() if p.shape == "share"}
-        alike = {p: shares[p.name, p.centre] for p in priors if (p.name, p.centre) in shares}
-        fitted = _assign(priors, {**alike, **self.scores})
+        # A server's queue on another link is expected to be alike, but stays as uncertain.
+        queues = {p.name: z for p, z in self.scores.items() if p.name == QUEUE}
+        scores = {p: queues[p.name] for p in priors if p.name in queues} | dict(self.scores)
         ranges = {}
         extremes = {}
         for prior in priors:
             ends = self.extremes.get(prior, [{prior: -Z}, {prior: Z}])
+            if source := self._find_measured_link(prior):
+                ends = self._transfer_link(source, prior, scores)
             limits = [end[prior] for end in ends]
             if prior in self.scores:
                 reach = Z * self.deviations.get(prior, 1.0)
                 limits = [self.scores[prior] - reach, self.scores[prior] + reach]
             ranges[prior.name] = sorted(map(prior.compute_value, limits))
-            extremes[prior] = [_assign(priors, scores) for scores in ends]
+            extremes[prior] = [_assign(priors, end) for end in ends]
+        fitted = _assign(priors, scores)
         values = {prior.name: prior.stated for prior in priors} | fitted
         return Tuning(inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes)
+
+    def _find_measured_link(self, link: Prior) -> Prior | None:
+        """Return the nominal link of the runs that is closest to one on which nothing was run."""
+        if not link.is_nominal or link in self.extremes:
+            return None
+        measured = [p for p in self.extremes if p.is_nominal and p.name == link.name]
+        return min(measured, key=lambda p: abs(math.log(p.scale / link.scale)), default=None)
+
+    def _transfer_link(
+        self, source: Prior, link: Prior, scores: dict[Prior, float]
+    ) -> list[Scores]:
+        """Add the score of a `link` that follows from runs on the `source`, and return its ends.
+
+        A fast link falls short mostly because the hosts need time for each byte. If 100 Gbit/s
+        deliver 20 %, the same hosts reach 71 % of 10 Gbit/s, and at worst 20 %. A faster link is
+        expected to deliver the same share, but stays as uncertain as before the runs.
+        """
+        slower_by = math.log(max(source.scale, SLOW_LINK) / max(link.scale, SLOW_LINK))
+        if source in scores:
+            scores[link] = link.transfer_score(source, scores[source], max(slower_by, 0.0))
+        fast, slow = self.extremes[source]
+        best = min(-Z, link.transfer_score(source, fast[source], max(slower_by, 0.0)))
+        worst = link.transfer_score(source, slow[source], 0.0)
+        if slower_by < 0:
+            worst = max(worst, Z)
+        return [{**fast, link: best}, {**slow, link: worst}]
 
 
 def _assign(priors: Sequence[Prior], scores: Scores) -> Values:
@@ -233,6 +261,7 @@ class _Fit:
         self.own = [[p for p in listed[run.params] if p.affects(run.plan)] for run in runs]
         self.priors = list(dict.fromkeys(prior for own in self.own for prior in own))
         self.measured = np.array([run.step_time for run in runs])
+        self.batches = np.array([run.work for run in runs])
         self.all_runs = np.ones(len(runs))
         self.scores = np.array([self._choose_start(prior) for prior in self.priors])
         self.free = np.ones(len(self.priors), dtype=bool)
@@ -289,7 +318,9 @@ class _Fit:
         before = self._list_demands(self.scores)
         self.free = free
         self.scores = np.where(free, self.scores, 0.0)
-        expected = self.times + self.slopes @ (self._list_demands(self.scores) - before)
+        expected = self.times + (self.slopes * (self._list_demands(self.scores) - before)).sum(
+            axis=1
+        )
         if self._is_small_move(expected):
             self.times = expected
         else:
@@ -397,8 +428,23 @@ class _Fit:
         plan = run.plan.with_params(_assign(self.own[k], scores))
         if run.work != 1:
             compute = list_parameters(self.inputs, [plan])["compute"].value
-            plan = plan.with_params({"compute": run.work * float(compute)})
+            plan = plan.with_params({"compute": self._compare_passes(scores)[k] * float(compute)})
         return plan
+
+    def _compare_passes(self, scores: Scores) -> Floats:
+        """Return the time of a pass in each run, relative to one with the predicted batch.
+
+        If a tenth of the timed pass is fixed, half its batch takes 0.1 + 0.9 / 2 of its time.
+        """
+        fixed = self.inputs.settings.fixed_share or 0.0
+        timed_batch = 1.0
+        for prior, score in scores.items():
+            if prior.name == "fixed_share":
+                fixed = prior.compute_value(score)
+            elif prior.name == "compute" and prior.deviation == UNKNOWN:
+                timed_batch = self.batches.max()
+        constant = fixed * timed_batch
+        return (constant + (1 - fixed) * self.batches) / (constant + 1 - fixed)
 
     def _simulate(self, scores: Floats) -> tuple[Floats, Floats, list[Outcome]]:
         """Return the step time, the noise and the outcome of each run at some scores."""
@@ -420,6 +466,7 @@ class _Fit:
 
     def _measure_slopes(self) -> None:
         scores = self.label_scores(self.scores)
+        passes = self._compare_passes(scores)
         trials = {}
         distances = {}
         for k, own in enumerate(self.own):
@@ -427,14 +474,20 @@ class _Fit:
             for prior in (prior for prior in own if prior in scores):
                 value = prior.compute_value(scores[prior])
                 cell = k, self.priors.index(prior)
+                if prior.name == "fixed_share":
+                    # If `compute` is uncertain too, its demand already contains this one.
+                    if all(other.name != "compute" for other in own):
+                        outcome = self.outcomes[k]
+                        self.slopes[cell] = outcome.efficiency * outcome.step_time / passes[k]
+                    continue
+                work = passes[k] if prior.name == "compute" else 1.0
                 if (slope := _estimate_slope(prior, value, self.outcomes[k])) is not None:
-                    self.slopes[cell] = slope
+                    self.slopes[cell] = slope / work
                     continue
                 step = _choose_step(prior, value, plan, self.outcomes[k])
                 other = _choose_neighbour(prior, scores[prior], step)
-                work = self.runs[k].work if prior.name == "compute" else 1
                 trials[cell] = plan, {prior.name: work * other}
-                distances[cell] = _to_demand(prior, other) - _to_demand(prior, value)
+                distances[cell] = work * (_to_demand(prior, other) - _to_demand(prior, value))
         factors = compare_variants(self.inputs, list(trials.values()), self.context)
         for (cell, distance), factor in zip(distances.items(), factors, strict=True):
             slope = self.times[cell[0]] * (factor - 1) / distance if distance else 0.0
@@ -444,15 +497,23 @@ class _Fit:
             self.slopes[cell] = slope
 
     def _list_demands(self, scores: Floats) -> Floats:
-        demands = []
-        for prior, score, is_free in zip(self.priors, scores.tolist(), self.free, strict=True):
-            value = prior.compute_value(score) if is_free or score else prior.stated
-            demands.append(_to_demand(prior, value))
-        return np.array(demands)
+        """Return the demand of each input in each run, with shape (n, k)."""
+        labelled = self.label_scores(scores)
+        passes = self._compare_passes(labelled)
+        demands = np.empty_like(self.slopes)
+        for k, prior in enumerate(self.priors):
+            value = prior.compute_value(scores[k]) if prior in labelled else prior.stated
+            if prior.name == "compute":
+                demands[:, k] = value * passes
+            elif prior.name == "fixed_share":
+                demands[:, k] = passes
+            else:
+                demands[:, k] = _to_demand(prior, value)
+        return demands
 
     def _extrapolate(self, scores: Floats) -> Floats:
         change = self._list_demands(scores) - self._list_demands(self.scores)
-        return np.maximum(self.times + self.slopes @ change, 1e-3 * self.times)
+        return np.maximum(self.times + (self.slopes * change).sum(axis=1), 1e-3 * self.times)
 
     def _list_residuals(self, scores: Floats, weights: Floats) -> Floats:
         errors = np.log(self._extrapolate(scores) / self.measured)
@@ -483,8 +544,8 @@ def _estimate_slope(prior: Prior, value: float, outcome: Outcome) -> float | Non
     computes for 70 % of a step, that part is taken to follow ``compute``, and the other 30 % to
     follow the rate.
     """
-    if prior.name == "update":
-        return outcome.update_slope
+    if prior.name in outcome.derivatives:
+        return outcome.derivatives[prior.name]
     plausible = prior.compute_value(-Z), value, prior.compute_value(Z)
     if max(plausible) > (1 + NARROW) * min(plausible) or not outcome.efficiency:
         return None

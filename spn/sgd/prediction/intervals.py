@@ -14,7 +14,6 @@ from spn.core.result import Result
 from spn.sgd.empirical import (
     CONTENTION_ERROR,
     COORDINATION_ERROR,
-    DOUBLING_ERROR,
     MEASUREMENT_ERROR,
     RUN_ERROR,
     SINGLE_STEP_ERROR,
@@ -31,9 +30,9 @@ from spn.sgd.job.variation import (
     separate_workers,
 )
 from spn.sgd.mechanism import Trait
-from spn.sgd.model.configuration import LINK_LOADS, find_own_means
+from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, local_time, parameter_values
+from spn.sgd.model.scenario import Plan, find_efficiency, parameter_values
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -55,9 +54,9 @@ class Outcome:
         Workers that wait for each other, and the steps after which they do.
     is_contended : bool
         Whether unsynchronised workers use the link in both directions.
-    update_slope : float or None
-        The seconds by which a step grows for each second of ``update``, if that is known without a
-        simulation. The 4 stages of a pipeline each apply a quarter of it at the end of a step.
+    derivatives : dict of str to float
+        The derivatives of the step time that are known without a simulation, by input. For example,
+        the 4 stages of a pipeline each apply a quarter of ``update`` at the end of a step.
     """
 
     step_time: float
@@ -66,29 +65,30 @@ class Outcome:
     synchronised: int
     period: int
     is_contended: bool
-    update_slope: float | None = None
+    derivatives: dict[str, float]
 
 
 def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
     """Reduce the simulation of a plan to what its errors depend on."""
     mechanism = plan.mechanism
     workers = plan.workers
-    values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
+    values = parameter_values(result)
     step_time = workers / result["steps"]
     replicas = workers // inputs.tensor // int(values.get("stages", 1))
     traits = mechanism.traits
     never_waits = Trait.ASYNCHRONOUS in traits and Trait.SLACK not in traits
-    update_slope = None
+    efficiency = find_efficiency(inputs, plan, result)
+    derivatives = {"scaling_loss": inputs.count_doublings(workers) * efficiency * step_time}
     if Trait.PIPELINE in traits and mechanism.is_standard:
-        update_slope = 1 / values["stages"]
+        derivatives["update"] = 1 / values["stages"]
     return Outcome(
         step_time=step_time,
-        efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
+        efficiency=efficiency,
         load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
         synchronised=1 if never_waits else replicas,
         period=plan.configure(inputs).period,
         is_contended="downlink" in result.measures and Trait.BARRIER not in traits and workers > 1,
-        update_slope=update_slope,
+        derivatives=derivatives,
     )
 
 
@@ -101,18 +101,14 @@ def estimate_run_error(outcome: Outcome, least: float = MEASUREMENT_ERROR) -> fl
     )
 
 
-def bound_step_time(
-    job: Profile | None, outcome: Outcome, doublings: float, errors: Floats
-) -> tuple[float, float]:
+def bound_step_time(job: Profile | None, outcome: Outcome, errors: Floats) -> tuple[float, float]:
     """Return the ends of a 90 % interval for the step time, in seconds.
 
-    `doublings` counts how often the workers double beyond those observed. `errors` holds further
-    half-widths on a logarithmic scale, towards shorter and towards longer steps.
+    `errors` holds further half-widths on a logarithmic scale, towards shorter and longer steps.
     """
     run_error = estimate_run_error(outcome, RUN_ERROR if job else MEASUREMENT_ERROR)
-    model_error = Z * math.hypot(run_error, DOUBLING_ERROR * doublings)
     shortest = longest = outcome.step_time
-    widths = np.hypot(model_error, errors)
+    widths = np.hypot(Z * run_error, errors)
     if job:
         widths = np.hypot(widths, recording_error(job, outcome))
         widths[0] = math.hypot(widths[0], _hidden_host_time(job, outcome))

@@ -167,8 +167,6 @@ def read_runs(
         Run(p, float(np.mean(x)), work=_compare_work(p, inputs), assumed_passes=assumed.get(p))
         for p, x in repeats.items()
     ]
-    if any(run.work != 1 for run in runs):
-        warnings.append("runs with another batch are taken to compute in proportion to it")
     return runs, warnings
 
 

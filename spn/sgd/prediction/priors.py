@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field, replace
+from functools import partial
 from typing import Literal
 
+import numpy as np
 from scipy.special import expit, logit
 
 from spn.core.errors import ModelError, make_error
@@ -19,6 +21,7 @@ from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import DEFAULT_BANDWIDTH
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.measured import Run
 
@@ -47,6 +50,8 @@ class Prior:
         The workers from which on the parameter has an effect.
     link_rate : float
         If not 0, only a run on a link of this rate settles the parameter.
+    is_nominal : bool
+        Whether `scale` is the rate at which a link is sold.
     """
 
     name: str
@@ -58,6 +63,7 @@ class Prior:
     parameter: Parameter = field(compare=False)
     fewest: int = field(default=1, compare=False)
     link_rate: float = 0.0
+    is_nominal: bool = False
 
     @property
     def is_rate(self) -> bool:
@@ -74,6 +80,14 @@ class Prior:
             return self.clip(self.scale * float(expit(exponent)))
         return self.clip(self.scale * math.exp(max(-20.0, min(exponent, 20.0))))
 
+    def transfer_score(self, source: Prior, score: float, gain: float) -> float:
+        """Return the score of a nominal link that delivers at least the share of another one.
+
+        The `source` has the given `score`, and `gain` is added to the logit of its share.
+        """
+        exponent = source.centre - source.deviation * score + gain
+        return min(score, (self.centre - exponent) / self.deviation)
+
     def clip(self, value: float) -> float:
         """Return the nearest value that the model allows."""
         p = self.parameter
@@ -83,7 +97,7 @@ class Prior:
     def affects(self, plan: Plan) -> bool:
         """Return whether the parameter can change the step time of a plan."""
         mechanism = plan.mechanism
-        if self.name not in mechanism.parameters:
+        if self.name not in mechanism.parameters and self.name not in CORRECTIONS:
             return False
         if self.name == QUEUE:
             return plan.is_contended and plan.workers <= MAX_QUEUED_WORKERS
@@ -102,6 +116,7 @@ def list_priors(
     smallest = {p.mechanism: p for p in sorted(plans, key=lambda p: -p.workers)}
     smallest |= {run.plan.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
     parameters = _list_common(inputs, list(smallest.values()))
+    parameters |= {name: Parameter(name=name, kind="probability", value=0) for name in CORRECTIONS}
     shortest = min((run.step_time for run in runs), default=0.0)
     priors: dict[str, Prior] = {}
     for name in ("bandwidth", "local_bandwidth"):
@@ -117,6 +132,7 @@ def list_priors(
     if per_node == 1 and "per_node" in parameters:
         per_node = int(parameters["per_node"].value)
     fewest = {"bandwidth": per_node + 1, "local_bandwidth": 2, "contention": 2, "spread": 2}
+    fewest["scaling_loss"] = inputs.timed_workers + 1
     if per_node <= inputs.tensor and "local_bandwidth" not in unknown:
         priors.pop("local_bandwidth", None)
     return [replace(prior, fewest=fewest.get(name, 1)) for name, prior in priors.items()]
@@ -142,6 +158,12 @@ def _list_common(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
     return {name: p for name, p in found.items() if name not in disputed}
 
 
+def interpolate_links(rate: float, slow: float, fast: float) -> float:
+    """Return a constant that changes gradually from links of 1 Gbit/s to those of 10 Gbit/s."""
+    ends = np.log([empirical.SLOW_LINK, empirical.FAST_LINK])
+    return float(np.interp(math.log(rate), ends, [slow, fast]))
+
+
 def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanism]) -> Prior:
     level = inputs.cluster.levels.get(p.name.removesuffix("bandwidth"))
     # The net has one device of each tensor-parallel group, but a given rate is that of the node.
@@ -155,9 +177,8 @@ def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanis
         is_nominal = any(p.name in mechanism.own_names for mechanism in mechanisms)
     if is_nominal:
         share = empirical.LINK_SHARE if p.name == "bandwidth" else empirical.LOCAL_SHARE
-        if rate <= empirical.SLOW_LINK:
-            share = empirical.SLOW_LINK_SHARE
-        return Prior(p.name, rate, "share", rate, *share, p)
+        centre, deviation = map(partial(interpolate_links, rate), empirical.SLOW_LINK_SHARE, share)
+        return Prior(p.name, rate, "share", rate, centre, deviation, p, is_nominal=True)
     if level is None or level.origin == "assumed":
         return Prior(p.name, rate, "guessed", rate, 0.0, empirical.GUESS_ERROR, p)
     if level.error is not None:
@@ -194,9 +215,14 @@ def _describe_others(
         yield Prior("compute", seconds, "measured", seconds, 0.0, error, parameters["compute"])
     is_assumed = "contention" not in stated and inputs.cluster.contention is None
     if is_assumed and empirical.MIN_CONTENTION < values.get("contention", 0) < 1:
-        is_measured = job and find_contention(job) is not None
-        deviation = empirical.CONTENTION_DEVIATION / (3 if is_measured else 1)
-        yield describe_share("contention", 1, values["contention"], deviation)
+        share = empirical.EXPOSED_SHARE
+        if job and find_contention(job) is not None:
+            share = values["contention"], empirical.CONTENTION_DEVIATION
+        yield describe_share("contention", 1, *share)
+    if inputs.settings.spread != 0:  # That describes an ideal job, to be checked by hand.
+        yield describe_share("scaling_loss", 1, *empirical.SCALING_LOSS)
+    if any(run.work != 1 for run in runs):
+        yield describe_share("fixed_share", 1, *empirical.FIXED_SHARE)
     if job is None and "spread" in values and stated.isdisjoint({"spread", "step"}):
         yield describe_share("spread", 1, empirical.SPREAD, empirical.SPREAD_DEVIATION)
     uses_tcp = "sharing" in parameters and parameters["sharing"].word == "tcp"
@@ -215,7 +241,12 @@ def _describe_others(
         p = parameters["update"]
         yield Prior("update", values["update"], "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
     elif job is None and work and stated.isdisjoint({"update", "apply"}):
-        yield describe_share("update", work, empirical.OVERHEAD, empirical.OVERHEAD_DEVIATION)
+        largest = max((min(run.work * work, run.step_time) for run in runs), default=0.0)
+        if largest > work and "compute" in inputs.params:
+            # A time that was scaled down from a larger batch lacks the part that does not shrink.
+            yield describe_share("update", largest, *empirical.FIXED_SHARE)
+        else:
+            yield describe_share("update", work, empirical.OVERHEAD, empirical.OVERHEAD_DEVIATION)
 
 
 def _describe_unknown(name: str, p: Parameter | None, step_time: float) -> Prior:

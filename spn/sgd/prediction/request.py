@@ -35,7 +35,7 @@ from spn.sgd.model.configuration import (
 )
 from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
 from spn.sgd.model.scenario import Plan, list_parameters
-from spn.sgd.model.settings import convert_value, split_values
+from spn.sgd.model.settings import CORRECTIONS, convert_value, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
 from spn.sgd.prediction.measured import Run
 from spn.simulation.options import require
@@ -180,8 +180,8 @@ def find_default_mechanism(job: Profile | None) -> Mechanism:
 
 
 def list_declared(mechanisms: Iterable[Mechanism]) -> set[str]:
-    """Return the parameters that any of the mechanisms has."""
-    return {name for m in mechanisms for name in m.parameters}
+    """Return the parameters that any of the mechanisms has, and the corrections to all nets."""
+    return {name for m in mechanisms for name in m.parameters}.union(CORRECTIONS)
 
 
 def check_parameters(
@@ -199,7 +199,7 @@ def check_parameters(
             ]:
                 help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
             raise make_error(ModelError, "E0212", message, help=help)
-        if lacking := [m.name for m in mechanisms if name not in m.parameters]:
+        if lacking := [m.name for m in mechanisms if name not in list_declared([m])]:
             yield (
                 f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
                 "other mechanisms"

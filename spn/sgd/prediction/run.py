@@ -29,7 +29,7 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import LINK_LOADS, align_means
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import Plan, evaluate, parameter_values
+from spn.sgd.model.scenario import Plan, add_scaling_loss, evaluate, parameter_values
 from spn.sgd.model.settings import SETTINGS, split_values
 from spn.sgd.model.terms import (
     check_terms,
@@ -241,6 +241,7 @@ class Basis:
 
     def move(self, given: Inputs) -> Basis:
         """Return the basis for the same job on another network, on which nothing was measured."""
+        given = replace(given, timed_workers=self.given.timed_workers)
         posterior = replace(self.posterior, runs=())
         return replace(self, given=given, posterior=posterior, tuning=posterior.tune(given))
 
@@ -372,6 +373,10 @@ def fit_basis(
     has_parameter = any("compute" in run.plan.mechanism.parameters for run in runs)
     if (logged or lacks_time) and has_parameter:
         unknown.append("compute")
+    timed_workers = inputs.job.devices if inputs.job else inputs.tensor
+    if "compute" in unknown:
+        timed_workers = min(run.workers for run in runs)
+    inputs = replace(inputs, timed_workers=timed_workers)
     inputs, replay = replay_job(inputs, context)
     check = check_count(inputs, replay, context, fits_time="compute" in unknown)
     if check and check.disagreement:
@@ -451,7 +456,7 @@ def predict_plans(
     with budget.share(0.8):  # leaves time to report the points that finish
         table = simulated or evaluate(inputs, plans, context)
     rows = _match_rows(plans, table) | deadlocked
-    results = {plan: row.result for plan, row in rows.items() if row.result}
+    results = {p: add_scaling_loss(inputs, p, row.result) for p, row in rows.items() if row.result}
     warnings = list(basis.posterior.warnings)
     with budget.suspended():
         summaries = {p: intervals.summarise_result(inputs, p, x) for p, x in results.items()}
@@ -541,14 +546,13 @@ def add_interval(basis: Basis, plan: Plan, result: Result, effects: Effects) -> 
     observed = max(timed, inputs.job.layout.devices if inputs.job else 1)
     simulated = result.measures["steps"]
     outcome = intervals.summarise_result(inputs, plan, result)
-    doublings = max(0.0, math.log2(plan.workers / observed))
     drift = estimate_drift(basis.tuning, plan, outcome, observed)
     noise = (simulated.half_width or 0.0) / simulated.value
     common = math.hypot(intervals.Z * misfit, intervals.Z * drift, noise)
     errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)
     # Up to the size of a measured run, the limits of the recording no longer matter.
     job = inputs.job if plan.workers > timed else None
-    shortest, longest = intervals.bound_step_time(job, outcome, doublings, errors)
+    shortest, longest = intervals.bound_step_time(job, outcome, errors)
     rates = plan.workers / longest, plan.workers / shortest if shortest else math.inf
     estimate = partial(
         Estimate, kind="statistical", confidence=intervals.CONFIDENCE, method="predict"

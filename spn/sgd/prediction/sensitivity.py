@@ -11,13 +11,13 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.formatting import count
 from spn.experiments.runner import Context
-from spn.sgd.empirical import RATE_DRIFT, SLOW_LINK
+from spn.sgd.empirical import RATE_DRIFT
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import Plan
 from spn.sgd.prediction.fitting import NARROW, Tuning, Values, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.priors import QUEUE, Prior
+from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links
 from spn.sgd.prediction.result import format_quantity
 
 WIDE = math.log(1.2)  # range of the step time from which on an input is worth measuring
@@ -96,6 +96,7 @@ def _select_sizes(prior: Prior, plans: Sequence[Plan]) -> Sequence[Plan]:
 
 def _list_changes(tuning: Tuning, prior: Prior, values: Values) -> Values:
     changes = dict(values)
+    changes.pop("fixed_share", None)  # It acts only through the `compute` that is fitted with it.
     if prior.name != QUEUE:
         changes.pop(QUEUE, None)
     low, high = tuning.ranges[prior.name]
@@ -111,21 +112,23 @@ def _is_narrow(tuning: Tuning, changes: Values, outcome: Outcome) -> bool:
     return all(
         math.isclose(x, tuning.values[name], rel_tol=NARROW)
         for name, x in changes.items()
-        if name != "update" or outcome.update_slope is None
+        if name not in outcome.derivatives
     )
 
 
 def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
     """Weigh small changes by the parts of a step in which a worker computes and does not."""
-    ratios = {
-        name: math.log(x / tuning.values[name]) for name, x in changes.items() if name != "update"
-    }
+    ratios = {}
+    added = 0.0
+    for name, value in changes.items():
+        if name in outcome.derivatives:
+            added += outcome.derivatives[name] * (value - tuning.values[name])
+        else:
+            ratios[name] = math.log(value / tuning.values[name])
     # Which of several links is the slowest is unknown, so the largest change counts.
     rates = [ratios[p.name] for p in tuning.extremes if p.is_rate and p.name in ratios]
     shift = outcome.efficiency * ratios.get("compute", 0.0)
-    if "update" in changes and outcome.update_slope is not None:
-        added = outcome.update_slope * (changes["update"] - tuning.values["update"])
-        shift += math.log1p(added / outcome.step_time)
+    shift += math.log1p(added / outcome.step_time)
     return shift - (1 - outcome.efficiency) * max(rates, key=abs, default=0.0)
 
 
@@ -138,9 +141,10 @@ def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) 
     for prior in tuning.extremes:
         is_measured = prior.shape == "measured" or prior.name in tuning.fitted
         rate = prior.stated if prior.shape == "share" else tuning.values[prior.name]
-        is_fast = prior.name == "bandwidth" and rate > SLOW_LINK
-        if is_measured and is_fast and prior.affects(plan):
-            return drift * min(1 - outcome.efficiency, outcome.load or 1)
+        if is_measured and prior.name == "bandwidth" and prior.affects(plan):
+            return interpolate_links(rate, 0.0, drift) * min(
+                1 - outcome.efficiency, outcome.load or 1
+            )
     return 0.0
 
 
@@ -166,7 +170,7 @@ def suggest_measurement(
     plan, prior = max(wide, key=lambda pair: effects[pair[0]][pair[1]].sum())
     inputs = tuning.inputs
     has_server = Trait.SERVER in plan.mechanism.traits
-    if prior.name in tuning.fitted or prior.name == QUEUE or has_server:
+    if prior.name in {*tuning.fitted, QUEUE, "scaling_loss"} or has_server:
         # Smaller runs have not settled it, so it takes one on which it has a large effect.
         plan = min((other for other, cause in wide if cause == prior), key=lambda p: p.workers)
         workers = plan.workers
@@ -175,7 +179,7 @@ def suggest_measurement(
     else:
         workers = min(plan.workers, max(inputs.per_node, prior.fewest))
     workers = min(plan.workers, max(workers, inputs.tensor * inputs.get_count("stages")))
-    if prior.name == "compute":
+    if prior.name in ("compute", "fixed_share"):
         workers = inputs.tensor
     elif _is_traced(tuning, Plan(plan.mechanism, workers)):
         workers = min(plan.workers, 2 * workers)
