@@ -6,7 +6,7 @@ This file needs only PyTorch and the standard library, so it can be copied to a 
 the command with a copy of itself as `sitecustomize`, which every Python process imports at start-up.
 Each process that steps an optimizer writes rankN.pt.trace.json.gz (the profiled steps),
 rankN.steps.csv (the time, samples and tokens of unprofiled steps) and rankN.recording.json (sizes,
-settings and hardware). It has been tested on CPUs only, not with CUDA.
+settings and hardware). It has been tested on CPUs and on a stand-in for CUDA, but on no real GPU.
 """
 
 from __future__ import annotations
@@ -49,6 +49,8 @@ OPERATORS_PER_NODE = 11  # of the autograd graph, in the forward and the backwar
 OPERATORS_PER_UPDATE = 32  # of one tensor
 NODES_PER_MODULE = 5
 SKIPPED_PASSES = "SkippedPasses#"  # marks where the profile leaves out that many passes
+# The driver lists a GPU here even if CUDA_VISIBLE_DEVICES or Slurm hides it from the process.
+DRIVER_GPUS = "/proc/driver/nvidia/gpus"
 LOCAL_WORLD_SIZES = (
     "LOCAL_WORLD_SIZE",
     "LOCAL_SIZE",
@@ -139,7 +141,7 @@ def read_settings(objects: dict[str, list[Any]]) -> dict[str, Any]:
 
 
 def describe_hardware(torch: Any, device: Any) -> dict[str, Any]:
-    """Return the host, the device, and the most memory that the job has used on it so far."""
+    """Return the host and the device."""
     facts = {"host": socket.gethostname(), "device": device.type}
     for name in reversed(LOCAL_WORLD_SIZES):
         if os.environ.get(name, "").isdecimal():
@@ -148,8 +150,9 @@ def describe_hardware(torch: Any, device: Any) -> dict[str, Any]:
         properties = torch.cuda.get_device_properties(device)
         facts["device_name"] = properties.name
         facts["capacity_bytes"] = properties.total_memory
-        facts["peak_memory_bytes"] = torch.cuda.max_memory_allocated(device)
-        facts["reserved_bytes"] = torch.cuda.max_memory_reserved(device)
+        facts["machine_devices"] = torch.cuda.device_count()
+        with suppress(OSError):
+            facts["machine_devices"] = max(facts["machine_devices"], len(os.listdir(DRIVER_GPUS)))
     return facts
 
 
@@ -201,6 +204,10 @@ class Weights:
             degrees = degrees[1:]  # FSDP's dimension of the mesh comes first.
         return int(whole // math.prod(degrees))
 
+    def is_trained(self, module: Any) -> bool:
+        """Return whether a module contains a trained parameter."""
+        return not self.trained.isdisjoint(module.parameters())
+
     def list_models(self) -> list[Any]:
         """Return the modules that contain all trained parameters."""
         return [m for m in self.modules if self.trained <= set(m.parameters())]
@@ -212,14 +219,14 @@ class Weights:
         """
         used = set()
         for module in self.modules:
-            if self.trained.isdisjoint(module.parameters()):
+            if not self.is_trained(module):
                 continue
             used.update(module.parameters(recurse=False))
             for child in module.children():
                 parts = set(map(id, child.modules()))
                 # Attention uses the weights of a layer without calling it.
                 has_run = called is None or len(parts) == 1 or parts & called
-                if has_run and self.trained.isdisjoint(child.parameters()):
+                if has_run and not self.is_trained(child):
                     used.update(child.parameters())
         return (used & self.all) - self.trained
 
@@ -488,6 +495,8 @@ class Recorder:
         self.nodes = [0]  # autograd's count of nodes when the step and each backward pass began
         self.counter = SampleCounter(torch)
         self.facts: dict[str, Any] = {}
+        self.gpus: set[Any] = set()  # those that hold parameters
+        self.peaks: dict[str, int] = {}  # bytes on the fullest of them
         self.started: Any = None
         self.profiler: StepProfiler | None = None
         self.hooks = ExitStack()
@@ -637,6 +646,28 @@ class Recorder:
             watch_calls(iterator, "__next__", after=self.counter.note_batch),
         ):
             self.hooks.enter_context(hook)
+        if device.type == "cuda":
+            self.gpus.add(device)
+            self._watch_peak_resets()
+
+    def _watch_peak_resets(self) -> None:
+        """Read the peak memory before the script resets it, as torchtitan does whenever it logs."""
+        # The private functions also catch aliases, and names that the script has already imported.
+        for owner, name in (
+            (self.torch.cuda, "reset_peak_memory_stats"),
+            (self.torch._C, "_cuda_resetPeakMemoryStats"),
+            (self.torch._C, "_accelerator_resetPeakStats"),
+        ):
+            if hasattr(owner, name):
+                self.hooks.enter_context(watch_calls(owner, name, self._protect(self._read_peaks)))
+
+    def _read_peaks(self, *_: Any) -> None:
+        for key, read_peak in (
+            ("peak_memory_bytes", self.torch.cuda.max_memory_allocated),
+            ("reserved_bytes", self.torch.cuda.max_memory_reserved),
+        ):
+            for gpu in self.gpus:
+                self.peaks[key] = max(self.peaks.get(key, 0), read_peak(gpu))
 
     def _path(self, suffix: str) -> Path:
         return self.folder / f"rank{self.rank}.{suffix}"
@@ -688,8 +719,16 @@ class Recorder:
         self.module_hooks.close()
         objects = find_objects()
         weights = Weights(torch, objects, set(self.trainable.values()))
-        called = self.counter.called if self.watched is torch.nn.Module else None
+        wrappers = objects["torch.DataParallel"]
+        replicas = max([1, *(len(w.device_ids) for w in wrappers if weights.is_trained(w))])
+        # DataParallel calls copies of the modules, so the originals seem never to run.
+        sees_calls = self.watched is torch.nn.Module and replicas == 1
+        called = self.counter.called if sees_calls else None
         self.facts = weights.measure(self.optimizers, called, self.timer.device)
+        self.gpus.update(p.device for p in weights.all if p.is_cuda)
+        # Under torchrun, weights on another GPU are on that of another rank.
+        if self.world_size == 1 and (devices := max(replicas, len(self.gpus))) > 1:
+            self.facts.update(process_devices=devices, process_replicas=replicas)
         self.facts.update(read_settings(objects))
         if self.counter.inputs:
             self.facts["input_size"] = self.counter.inputs[0][0]
@@ -728,6 +767,14 @@ class Recorder:
                 "wrote the trace, and goes on timing steps to catch evaluations and checkpoints. "
                 "Press Ctrl-C to end the job, or use --stop next time"
             )
+            # Detaching CUPTI can crash a job that uses CUDA graphs or starts another profiler
+            # (PyTorch's issue 144455, Kineto's pull request 1169), so that is the user's choice.
+            if self.gpus and os.environ.get("TEARDOWN_CUPTI") != "1":
+                report(
+                    "CUDA's tracing library CUPTI can stay attached and slow the rest of this run "
+                    "by up to about 20 %. For a long run, restart without the recorder, or set "
+                    "TEARDOWN_CUPTI=1, which can crash with CUDA graphs or a second profiler"
+                )
 
     def _save_times(self) -> None:
         for seconds, cells in self.timer.collect():
@@ -735,6 +782,8 @@ class Recorder:
 
     def _save_facts(self) -> None:
         facts = {"format": FORMAT, **describe_hardware(self.torch, self.timer.device), **self.facts}
+        self._read_peaks()
+        facts.update(self.peaks)
         if self.world_size == 1:
             facts["local_world_size"] = 1
         if self.counter.dataset_size:
