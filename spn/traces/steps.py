@@ -13,6 +13,7 @@ from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.immutable import immutable
 from spn.traces.classify import GRADIENT, TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
+from spn.traces.kernels import find_incomplete_steps, launch_times
 from spn.traces.periodicity import first_of_period
 from spn.traces.records import (
     NO_TIME,
@@ -34,9 +35,7 @@ MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
 MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
 # An initial step is warm-up if it exceeds this multiple of the median of later steps.
 WARMUP_RATIO = 2.0
-LAUNCH = "^(cu|hip).*Launch"  # host calls that start a kernel
 MISSING_KERNELS = "step that lacks kernels, left out"
-MAX_LOST_KERNELS = 0.05  # of those that a step launches
 MIN_LAST_STEP = 0.9  # of the shortest other step, if no mark ends it
 
 
@@ -202,7 +201,7 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
         if simulated and warmup is None
         else _select_complete(boundaries, ranks, warmup)
     )
-    lacking = keep & _lacks_kernels(trace, boundaries)
+    lacking = keep & find_incomplete_steps(trace, boundaries.step_of, len(keep))
     if 0 < lacking.sum() < keep.sum():
         keep &= ~lacking
         example = f"step {boundaries.number[lacking][0]}"
@@ -521,15 +520,6 @@ def _from_edges(
     )
 
 
-def launch_times(trace: Trace) -> Ints:
-    """Return the time at which the host launched each device record, and other records' starts."""
-    times = trace.start_ns.copy()
-    record, call = trace.dependencies.T
-    launches = (trace.layer[record] == Layer.DEVICE) & (trace.layer[call] == Layer.HOST)
-    times[record[launches]] = trace.start_ns[call[launches]]
-    return times
-
-
 def _processes(trace: Trace, marks: Flags) -> Iterator[Flags]:
     """Yield the records of each file and rank, or of each node if several have ``marks``."""
     node = trace.node()
@@ -591,18 +581,6 @@ def _select_complete(
             )
         )
     return keep, tuple(problems)
-
-
-def _lacks_kernels(trace: Trace, boundaries: _Boundaries) -> Flags:
-    """Return the steps whose kernels were launched, but lost or cut off by the profiler."""
-    launches = trace.matching(LAUNCH) & (boundaries.step_of >= 0)
-    lost = launches.copy()
-    lost[trace.dependencies[:, 1]] = False
-    count = len(boundaries.number)
-    launched = np.bincount(boundaries.step_of[launches], minlength=count)
-    share = np.bincount(boundaries.step_of[lost], minlength=count) / np.maximum(launched, 1)
-    # Every step loses the kernels that are too short for the profiler's clock.
-    return np.asarray(share > share[launched > 0].min(initial=1.0) + MAX_LOST_KERNELS)
 
 
 def _is_usual(duration: int, others: Ints) -> bool:

@@ -72,6 +72,35 @@ def test_loop(features):
     check_recording()
 
 
+def record_on_stand_in(*features):
+    script = SCRIPT.with_name("stand_in_cuda_job.py")
+    done = run(PYTHON, "recorder.py", "-o", "run", "--", PYTHON, script, *features)
+    assert done.returncode == 0 and "recording stopped" not in done.stderr, done.stderr
+    return done, spn.read_profile("run")
+
+
+@pytest.mark.parametrize("reset", ["never", "public", "imported"])
+def test_cuda_peak_survives_a_reset(reset):
+    done, job = record_on_stand_in(reset)
+    assert job.recording.sizes["peak_memory_bytes"] == int(done.stdout)
+    assert job.step_time == pytest.approx(0.2)
+    assert job.machine_devices >= 4 and job.devices == 1
+    assert "TEARDOWN_CUPTI" in done.stderr
+
+
+def test_cuda_job_that_slows_down(monkeypatch):
+    monkeypatch.setenv("TEARDOWN_CUPTI", "1")
+    done, job = record_on_stand_in("throttle")
+    assert job.step_time == pytest.approx(0.28)
+    assert "TEARDOWN_CUPTI" not in done.stderr
+
+
+def test_cuda_data_parallel():
+    _, job = record_on_stand_in("data-parallel")
+    assert (job.devices, job.recording.batch) == (4, 8)
+    assert job.frozen == 4 * 9 * 64
+
+
 def test_torchrun():
     record("ddp", launcher=TORCHRUN)
     check_recording(workers=2)

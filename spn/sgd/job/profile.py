@@ -57,6 +57,8 @@ class Recording:
         Mean seconds per step without and with the profiler.
     source : str
         How the first was measured. It is empty if the user gave it.
+    jump : float
+        The fraction by which the steps of a GPU job became longer right after the profile.
     times, numbers : ndarray, shape (steps,)
         Seconds and numbers of the unprofiled steps that contain no pause.
     samples, tokens : float
@@ -76,6 +78,7 @@ class Recording:
     step_time: float | None = None
     profiled_time: float | None = None
     source: str = ""
+    jump: float = 0.0
     times: Floats = field(default_factory=lambda: np.zeros(0))
     numbers: Ints = field(default_factory=lambda: np.zeros(0, dtype=int))
     samples: float = 0.0
@@ -179,6 +182,11 @@ class Profile:
     logged_workers : int
         For a log or table of whole steps, the number of workers in its run, and otherwise 0. Such
         steps do not show their communication, so ``workers`` is 1.
+    machine_devices : int
+        The GPUs of the recorded machine, or 0 if unknown.
+    process_devices, process_replicas : int
+        The GPUs that one process drove, and the copies of the model on them. Of several copies, as
+        under ``nn.DataParallel``, the profile describes one.
     size : float or None
         Bytes of all gradients, if recorded. With tensor parallelism, one device's share of them.
     frozen : float
@@ -215,6 +223,9 @@ class Profile:
     mechanism: str = "all-reduce"
     layout: Layout = field(default_factory=Layout)
     logged_workers: int = 0
+    machine_devices: int = 0
+    process_devices: int = 1
+    process_replicas: int = 1
     size: float | None = None
     frozen: float = 0
     period: float | None = None
@@ -266,12 +277,17 @@ class Profile:
     @property
     def devices(self) -> int:
         """The devices of the recorded run, also if only its log is known."""
-        return self.logged_workers or self.layout.devices
+        return (self.logged_workers or self.layout.devices) * self.process_replicas
 
     @property
     def replicas(self) -> int:
         """The batches that the recorded run processed side by side."""
-        return self.logged_workers or self.layout.replicas
+        return (self.logged_workers or self.layout.replicas) * self.process_replicas
+
+    @property
+    def uses_gpu(self) -> bool:
+        """Whether the trace or the recorder shows that the job ran on an accelerator."""
+        return self.steps[0].on_device or self.recording.facts.get("device") == "cuda"
 
     @property
     def blocked_time(self) -> float:

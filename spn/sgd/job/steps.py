@@ -22,8 +22,9 @@ from spn.core.immutable import immutable
 from spn.recorder import SKIPPED_PASSES
 from spn.traces.classify import GRADIENT
 from spn.traces.intervals import Intervals, clip, covers, length_before, overlap, union, without
+from spn.traces.kernels import launch_times
 from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Trace
-from spn.traces.steps import Steps, launch_times, members
+from spn.traces.steps import Steps, members
 
 NS = 1e-9
 MIN_BLOCKED_NS = 10_000  # shorter gaps separate any two kernels

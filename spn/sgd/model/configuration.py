@@ -604,7 +604,7 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
             defaults["contention"] = choose_contention(job)
         elif inputs.settings.spread != 0:  # That describes an ideal job, to be checked by hand.
             defaults["contention"] = CONTENTION
-    if job and job.shows_passes and not job.steps[0].on_device and not cluster.name:
+    if job and job.shows_passes and not job.uses_gpu and not cluster.name:
         defaults["backend"] = "gloo"
     if job and (loader := find_loader(job)) and not loader.has_caught_up:
         passes = 1 if "steps_per_cycle" in mechanism.parameters else job.settings["accumulation"]

@@ -109,7 +109,7 @@ class Inputs:
             terms["samples"] = epoch
         if recording.pause:
             terms |= {"pause": recording.pause, "pause_every": recording.pause_every}
-            per_step = recording.samples * self.job.layout.replicas
+            per_step = recording.samples * self.job.replicas
             if 0 < per_step <= epoch and not given.pause_every:
                 # The last batch of an epoch may be dropped, or be short.
                 for steps in (math.floor(epoch / per_step), math.ceil(epoch / per_step)):
@@ -275,11 +275,19 @@ def read_inputs(
         job = attribute_pauses(job, has_server, settings.size)
     per_node = settings.per_node
     # Processes on the CPUs of one host usually stand in for machines.
-    if job and job.recording.facts.get("device") == "cuda" and job.layout.devices > 1 and not base:
-        per_node = per_node or job.recording.facts.get("local_world_size")
+    if job and job.uses_gpu and not base:
+        per_node = per_node or _find_node_size(job, benchmarks)
     assembled = assemble_cluster(base, job.link if job else None, benchmarks, per_node)
     inputs = Inputs(job=job, cluster=assembled, settings=settings)
     return replace(inputs, slow_link=_find_slow_link(inputs, base or Cluster(), benchmarks))
+
+
+def _find_node_size(job: Profile, benchmarks: tuple[Level, ...]) -> int | None:
+    """Return the GPUs of a node. A job that ran on one machine fills it before it takes another."""
+    used: int = job.recording.facts.get("local_world_size", 1) * job.process_devices
+    if used < job.devices or any(level.per_node > 1 and not level.is_local for level in benchmarks):
+        return used if used > 1 else None
+    return max(used, job.machine_devices - job.machine_devices % job.layout.tensor)
 
 
 def _find_slow_link(

@@ -44,7 +44,7 @@ def find_caveats(
     for configuration, outcome in outcomes.items():
         yield from _check_mechanism(inputs, configuration, outcome)
     if job:
-        is_cpu = job.shows_passes and not job.steps[0].on_device and job.steps[0].operators
+        is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
         if is_cpu and inputs.cluster.name and inputs.settings.compute is None:
             message = (
                 f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
@@ -87,8 +87,8 @@ def _check_network(
 ) -> Iterator[Caveat]:
     job = inputs.job
     has_nodes = inputs.cluster.name or inputs.per_node > 1 or "per_node" in inputs.params
-    is_gpu_job = job and job.layout.devices > 1 and job.steps[0].on_device
-    if is_gpu_job and "bandwidth" in inputs.params and not has_nodes:
+    has_network = "bandwidth" in inputs.params or (job and not job.link and inputs.cluster.network)
+    if job and job.uses_gpu and workers > 1 and has_network and not has_nodes:
         message = "each device is taken to be a node with a link of its own: give -p per_node=N"
         yield Caveat(message, "W0803", exposed)
     if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:

@@ -12,9 +12,10 @@ from spn.sgd.job.profile import Profile, select_training, select_typical
 from spn.sgd.job.steps import Step, merge_gradients
 from spn.sgd.mechanism import Trait
 from spn.traces.classify import GRADIENT
-from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Flags, Layer, Trace
-from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS
+from spn.traces.kernels import LAUNCH, find_incomplete_steps
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Ints, Layer, Trace
 
+_GPU_OPERATORS = "^nccl:|^aten::(cudnn_(?!is_acceptable)|_(flash|efficient|cudnn)_attention_)"
 NO_OPTIMIZER = (
     "no optimizer call was recorded, so gradients are taken to be exchanged in every "
     "profiler step: if they are accumulated for longer, set -p accumulation=N"
@@ -65,6 +66,12 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
     ]
     steps = max(map(len, job.runs))
     passes = job.settings["accumulation"]
+    may_use_gpu = job.uses_gpu if job.recording.facts else job.machine_devices
+    if has_timeline and may_use_gpu and not job.steps[0].on_device:
+        warnings.append(
+            "the trace has no GPU kernels, so for a job on a GPU it shows when work was launched, "
+            "not when it ran: record CUDA activity, and look for errors of CUPTI in the job's output"
+        )
     warnings += _check_optimizer(job)
     warnings += _check_hidden_behaviour(trace, job)
     if Trait.PIPELINE not in job.traits and not job.recording.is_counted:
@@ -143,21 +150,17 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
         )
 
 
-def check_kernels(trace: Trace, in_steps: Flags) -> None:
-    """Reject a trace of a GPU job whose kernels end before its steps do, or are all missing."""
-    launches = np.flatnonzero(trace.matching(LAUNCH) & in_steps)
-    last = launches[np.isin(launches, trace.dependencies[:, 1])].max(initial=-1)
+def check_kernels(trace: Trace, step_of: Ints, steps: int) -> None:
+    """Reject a trace of a GPU job in which even the best steps lack kernels."""
     if (trace.layer == Layer.DEVICE).any():
-        is_lacking = last >= 0 and (launches > last).mean() > MAX_LOST_KERNELS
+        is_lacking = find_incomplete_steps(trace, step_of, steps).any()
     else:
-        is_lacking = (
-            len(launches) > 0 or trace.matching("^nccl:|^aten::cudnn_(?!is_acceptable)").any()
-        )
+        is_lacking = trace.matching(f"{LAUNCH}|{_GPU_OPERATORS}").any()
     if is_lacking:
         message = f"no step of {trace.origin.path} has all its GPU kernels"
         help = (
-            "if the file was cut off, copy it again; otherwise record CUDA activity too, and "
-            "synchronise the device before the profiler stops"
+            "if the file was cut off, copy it again; otherwise record CUDA activity too, "
+            "profile fewer steps, and synchronise the device before the profiler stops"
         )
         raise make_error(DataError, "E0805", message, help=help)
 

@@ -42,7 +42,12 @@ from spn.sgd.reading.groups import (
 )
 from spn.sgd.reading.horovod import read_horovod
 from spn.sgd.reading.pipelines import detect_pipeline, read_named_passes
-from spn.sgd.reading.recording import apply_recording, read_recording, select_steps
+from spn.sgd.reading.recording import (
+    apply_recording,
+    divide_among_devices,
+    read_recording,
+    select_steps,
+)
 from spn.sgd.reading.servers import detect_server
 from spn.sgd.reading.tables import (
     check_level,
@@ -58,6 +63,7 @@ from spn.traces import steps as find_steps
 from spn.traces.combine import combine
 from spn.traces.files import list_files
 from spn.traces.fitting import durations
+from spn.traces.kernels import count_process_devices
 from spn.traces.records import (
     OVERLAPPING_MARKS,
     TABLE_FORMATS,
@@ -134,7 +140,7 @@ def read_profile(
     if step_time is not None:
         if trace.is_table():
             raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
-        recording = replace(recording, step_time=step_time, source="", notes=())
+        recording = replace(recording, step_time=step_time, source="", jump=0.0, notes=())
     analyse = partial(_analyse, trace, unused, recording, mark, warmup, stated)
     job = analyse(size)
     return job if job.size else replace(job, with_size=analyse)
@@ -173,6 +179,7 @@ def _analyse(
 ) -> Profile:
     size = size or recording.sizes.get("trainable_bytes")
     job = apply_recording(detect_job(trace, mark, warmup, size, stated, recording), trace)
+    job = divide_among_devices(job)
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
     return replace(job, notes=(*warnings, *job.notes))
 
@@ -204,7 +211,7 @@ def detect_job(
         help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
     warnings = list(job.notes)
-    job = _count_gradients(job, trace)
+    job = _count_gradients(_count_devices(job, trace, groups), trace)
     check_work(trace, job)
     job = _detect_mechanism(job, trace, groups, size)
     check_one_model(trace, job)
@@ -221,6 +228,21 @@ def detect_job(
         path=trace.origin.path,
         problems=trace.problems,
         notes=tuple(dict.fromkeys(warnings)),
+    )
+
+
+def _count_devices(job: Profile, trace: Trace, groups: Groups) -> Profile:
+    """Add the GPUs of the machine and of a process, as recorded or else as the trace shows them."""
+    facts = job.recording.facts
+    devices, replicas = count_process_devices(trace)
+    if devices > 1 and not groups.world:  # nn.DataParallel calls NCCL within its one process.
+        job = replace(job, steps=[count_as_work(step, step.transfers) for step in job.steps])
+    visible = trace.parts[0].about.get("deviceProperties") or 0
+    return replace(
+        job,
+        machine_devices=facts.get("machine_devices", visible),
+        process_devices=facts.get("process_devices", devices),
+        process_replicas=facts.get("process_replicas", replicas),
     )
 
 
@@ -273,9 +295,9 @@ def _check_drift(trace: Trace, complete: Steps, warmup: int | None) -> list[Note
 def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
     """Reject steps without their kernels or backward pass, and warn if they are guessed."""
     backward = trace.matching("^autograd::engine")
-    in_steps = members(trace, complete, mark) >= 0
-    check_kernels(trace, in_steps)
-    if backward.any() and not in_steps[backward].any():
+    step_of = members(trace, complete, mark)
+    check_kernels(trace, step_of, len(complete))
+    if backward.any() and step_of[backward].max() < 0:
         message = f"no step of {trace.origin.path} contains its backward pass"
         help = "call profiler.step() after each step, or name its first operation with --mark"
         raise make_error(DataError, "E0805", message, help=help)

@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -31,6 +32,12 @@ OPERATOR_COST = 2e-6
 DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
 MAX_OVERHEAD = 0.05
 MIN_LEVEL_EFFECT = 0.1  # of the mean step
+MIN_LASTING_SHARE = 1 / 3  # of the timed steps; with --stop, just under half follow the profile
+# CUPTI, CUDA's tracing library, stays attached after a profile. PyTorch's pull request 146604
+# reports that this slows training by 10 to 20 %.
+MAX_CUPTI_OVERHEAD = 0.2
+MIN_JUMP = 0.02
+_STATE_SIZES = ("trainable_bytes", "frozen_bytes", "other_bytes", "optimizer_bytes")
 MAX_ROUNDING = 0.02  # of the mean batch
 _COUNTS = (
     "batch_size",
@@ -38,6 +45,9 @@ _COUNTS = (
     "accumulation",
     "dataset_size",
     "local_world_size",
+    "machine_devices",
+    "process_devices",
+    "process_replicas",
     "steps_before_profile",
 )
 
@@ -63,18 +73,24 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     except (KeyError, OSError, TypeError, ValueError) as error:
         message = f"the recording in {file.parent} is damaged: {error}"
         raise make_error(DataError, "E0802", message, help="copy or record it again") from None
+    # If a script reset its statistics, spn 0.4 recorded a peak that lacks even the gradients.
+    if "machine_devices" not in facts and rows and rows[0].get("world_size") == "1":
+        least = sum(sizes.get(key, 0) for key in _STATE_SIZES) + sizes.get("trainable_bytes", 0)
+        if sizes.get("peak_memory_bytes", least) < least:
+            del sizes["peak_memory_bytes"]
     if not rows:
         message = f"the recording in {file.parent} has no steps"
         help = "record a longer run, without the script's own profiler"
         raise make_error(DataError, "E0805", message, help=help)
-    if facts.get("device") == "cuda":
-        times = _remove_lasting_overhead(times, facts.get("steps_before_profile", len(times)))
     is_pause = times > MIN_PAUSE_RATIO * np.quantile(times, 0.95, method="lower")
     usual = times[~is_pause]
-    samples, tokens, filling = _count_full_step(counts[~is_pause])
+    start, jump, doubts = _find_lasting_level(usual, numbers[~is_pause], facts)
+    lasting = usual[start:]
+    samples, tokens, filling = _count_full_step(counts[~is_pause][start:])
     recording = Recording(
-        step_time=float(usual.mean()) / filling,
-        source=f"mean of {count(len(usual), 'step')} in {quantity(usual.sum(), TIME, 3)}",
+        step_time=float(lasting.mean()) / filling,
+        source=f"mean of {count(len(lasting), 'step')} in {quantity(lasting.sum(), TIME, 3)}",
+        jump=jump,
         times=usual,
         numbers=numbers[~is_pause],
         samples=samples,
@@ -82,7 +98,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         batch=facts.get("batch_size"),
         sizes=sizes,
         facts=facts,
-        notes=(*_warn_incomplete(file.parent, facts), *_warn_level(usual, numbers[~is_pause])),
+        notes=(*_warn_incomplete(file.parent, facts), *doubts),
     )
     return _add_pauses(recording, times, numbers, is_pause) if is_pause.any() else recording
 
@@ -115,15 +131,6 @@ def _add_pauses(recording: Recording, times: Floats, numbers: Ints, is_pause: Fl
     return replace(recording, pause=pause, pause_every=interval, only_pause=only_pause)
 
 
-def _remove_lasting_overhead(times: Floats, profile: int) -> Floats:
-    """Undo a jump at the `profile`, since CUDA's tracing library can leave a process slower."""
-    before = times[:profile]
-    after = times[profile : 2 * profile]
-    if len(after) and np.median(after) > np.quantile(before, 0.75):
-        return np.append(before, times[profile:] * np.median(before) / np.median(after))
-    return times
-
-
 def _find_period(numbers: Ints, is_pause: Flags) -> float:
     """Return the steps between pauses, or 0 if they are irregular."""
     paused = numbers[is_pause]
@@ -144,17 +151,61 @@ def _warn_incomplete(folder: Path, facts: Mapping[str, object]) -> Iterator[str]
         yield f"this is the first recording in {folder}: for a later one, give {' or '.join(later)}"
 
 
-def _warn_level(times: Floats, numbers: Ints) -> Iterator[Caveat]:
+def _find_lasting_level(
+    times: Floats, numbers: Ints, facts: Mapping[str, Any]
+) -> tuple[int, float, list[Caveat]]:
+    """Return the index from which steps stand for a long run, the jump at the profile, and doubts.
+
+    A GPU that has heated up stays slow. On a CPU, levels come and go with other processes.
+    """
+    is_gpu = facts.get("device") == "cuda"
+    latest = (1 - MIN_LASTING_SHARE) * len(times) if is_gpu else 0
     change = find_level_change(times)
-    if change and len(times) - change >= FEW_STEPS:
-        before = times[:change].mean()
-        after = times[change:].mean()
-        if (effect := abs(after / times.mean() - 1)) > MIN_LEVEL_EFFECT:
-            message = (
-                f"steps take {quantity(before, TIME, 3)} at first and {quantity(after, TIME, 3)} from "
-                f"step {numbers[change]}, and their mean is used: if that lasts, give it as --step-time"
-            )
-            yield Caveat(message, "W0801", effect)
+    profile = facts.get("steps_before_profile", 0)
+    if change <= profile and 0 < profile <= latest:
+        after = np.median(times[profile : 2 * profile])
+        jump = after / np.median(times[:profile]) - 1
+        if jump > MIN_JUMP and after > np.quantile(times[:profile], 0.9):
+            return profile, float(jump), []
+    after = times[change:].mean()
+    effect = abs(after / times.mean() - 1)
+    if 0 < change <= latest:
+        start, advice = change, "the later time is used: to use another, give --step-time"
+    elif effect > MIN_LEVEL_EFFECT and (is_gpu or len(times) - change >= FEW_STEPS):
+        start, advice = 0, "their mean is used: if that lasts, give it as --step-time"
+    else:
+        return 0, 0.0, []
+    message = (
+        f"steps take {quantity(times[:change].mean(), TIME, 3)} at first and "
+        f"{quantity(after, TIME, 3)} from step {numbers[change]}, and {advice}"
+    )
+    return start, 0.0, [Caveat(message, "W0801", effect)]
+
+
+def _explain_jump(job: Profile) -> Recording:
+    """Undo a jump at the profile if CUPTI, which slows only the host, can have caused it."""
+    recording = job.recording
+    if not (recording.jump and recording.step_time):
+        return recording
+    later = recording.step_time
+    earlier = later / (1 + recording.jump)
+    if recording.jump <= MAX_CUPTI_OVERHEAD and 2 * _measure_host_gaps(job) > later - earlier:
+        recording = replace(recording, step_time=earlier, source="as before the profile")
+        choice = (
+            "earlier time is used, since the profiler's CUPTI stays attached and slows the host"
+        )
+    else:
+        choice = "later time is used, since the profiler is unlikely to be the cause"
+    message = (
+        f"steps take {quantity(earlier, TIME, 3)} before the profile and {quantity(later, TIME, 3)} "
+        f"after it. The {choice}: time the job without spn record, and give that as --step-time"
+    )
+    return replace(recording, notes=(*recording.notes, Caveat(message, "W0801", recording.jump)))
+
+
+def _measure_host_gaps(job: Profile) -> float:
+    """Return the mean seconds per step in which the device waited for its host to launch work."""
+    return float(np.mean([step.idle - step.loading for step in job.steps]))
 
 
 def select_steps(steps: list[Step], recording: Recording) -> list[Step]:
@@ -177,9 +228,8 @@ def select_steps(steps: list[Step], recording: Recording) -> list[Step]:
     return steps
 
 
-def _complete_old_recording(job: Profile, trace: Trace) -> Recording:
+def _complete_old_recording(job: Profile, recording: Recording, trace: Trace) -> Recording:
     """Count in the trace what the recorder of spn 0.3 did not."""
-    recording = job.recording
     gaps = np.diff([step.number for step in job.runs[0]])
     calls = int(np.median(gaps)) if len(gaps) else 1  # It ended a step with each optimizer call.
     if calls > 1 and recording.step_time and recording.source:
@@ -223,9 +273,9 @@ def _find_batch(recording: Recording, passes: float) -> float | None:
 
 def apply_recording(job: Profile, trace: Trace) -> Profile:
     """Return the job with what was counted, as it runs without the profiler."""
-    recording = job.recording
+    recording = _explain_jump(job)
     if recording.facts and not recording.is_counted:
-        recording = _complete_old_recording(job, trace)
+        recording = _complete_old_recording(job, recording, trace)
     recording = replace(recording, batch=_find_batch(recording, job.settings["accumulation"]))
     job = replace(job, recording=recording, notes=(*recording.notes, *job.notes))
     is_plain = job.workers == 1 and Trait.SHARDED_PARAMETERS not in job.traits
@@ -247,6 +297,36 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
         return replace(job, notes=(*_warn_overhead(job, trace), *job.notes))
     job = replace(job, recording=replace(recording, profiled_time=job.step_time))
     return _remove_overhead(job, recording.step_time)
+
+
+def divide_among_devices(job: Profile) -> Profile:
+    """Divide the batch, or else the model, among the GPUs that one process drove."""
+    devices = job.process_devices
+    recording = job.recording
+    if devices <= 1:
+        return job
+    if job.process_replicas > 1:
+        recording = replace(
+            recording,
+            batch=recording.batch and recording.batch / devices,
+            samples=recording.samples / devices,
+            tokens=recording.tokens / devices,
+        )
+        note = (
+            f"one process drove {devices} GPUs, as nn.DataParallel does, so a worker is one GPU with "
+            "its part of the batch. A process for each GPU is usually faster: record with torchrun"
+        )
+    else:
+        shares = {key: n // devices for key, n in recording.sizes.items() if key in _STATE_SIZES}
+        recording = replace(recording, sizes=recording.sizes | shares)
+        size = job.size and job.size / devices
+        layout = replace(job.layout, tensor=devices)
+        job = replace(job, layout=layout, size=size, frozen=job.frozen / devices, logged_workers=0)
+        note = (
+            f"one process spread its model over {devices} GPUs, which are modelled as a "
+            "tensor-parallel group with equal shares: launch one process for each such group"
+        )
+    return replace(job, recording=recording, notes=(note, *job.notes))
 
 
 def _remove_overhead(job: Profile, step_time: float) -> Profile:
@@ -303,8 +383,7 @@ def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Caveat]:
     cost = DETAILED_OPERATOR_COST if options else OPERATOR_COST
     effect = min(1.0, cost * len(starts) / max(np.ptp(starts) * NS, NS))
     if job.steps[0].on_device:  # A busy device hides a slow host.
-        idle = float(np.mean([step.idle - step.loading for step in job.steps]))
-        effect = min(effect, idle / job.step_time)
+        effect = min(effect, _measure_host_gaps(job) / job.step_time)
     if effect > MAX_OVERHEAD:
         causes = ", ".join(["many short operators", *options])
         yield Caveat(

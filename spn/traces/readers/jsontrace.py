@@ -139,7 +139,9 @@ def _read(source: Source) -> Trace:
             consumer.take(devices if isinstance(devices, list) else [])
         elif elements and consumer is not None and key == key_of_consumer:
             consumer.take(value)
-        elif key in _METADATA_KEYS or key == "deviceProperties":
+        elif key == "deviceProperties":  # The list of visible GPUs can arrive in several pieces.
+            about[key] = about.get(key, 0) + (len(value) if isinstance(value, list) else 0)
+        elif key in _METADATA_KEYS:
             about[key] = value if not elements else len(value)
         elif key == "otherData" and isinstance(value, dict) and value.get("writer") == TIMELINE:
             about["writer"] = TIMELINE
