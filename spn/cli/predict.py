@@ -39,6 +39,7 @@ class Predict(TraceCommand):
     period, bound, microbatches, delay and per_node. What the trace shows is the default for both.
     For run time and cost, add -p batch; steps, epochs, samples or tokens; and price per worker and
     hour. A transformer's config.json tells whether it fits in memory, even without a step time.
+    With --cluster, it also gives a first estimate of the speed.
 
     Examples:
       spn predict trace.json.gz --workers 1..16 --bandwidth 25Gbit/s

@@ -67,6 +67,26 @@ COARSE_LAYERS = 12
 # unknown. GPT-3 has 12,288 / 96, and Llama has 4,096 / 32 and 16,384 / 126.
 WIDTH_PER_LAYER = 128
 
-# The share of a device that has to stay free for a job to fit. Calibrated peaks are off by 6 to 9 %,
-# and in the A100 runs of docs/validation.md the driver needed at least 6 % more than the tensors.
-HEADROOM = 0.15
+# The share of a device that has to stay free at the upper end of a range for a job to fit. In the
+# A100 runs of docs/validation.md, the driver needed at least 6 % more than the tensors.
+HEADROOM = 0.06
+
+# The margin around any peak of memory. Calibrated peaks are off by 6 to 9 % on average.
+MEMORY_MARGIN = 0.1
+
+# The factors on the estimated bytes of the layers and of the loss, at the ends of a range. Fused
+# kernels keep less. Autocast and PEFT's adapters keep more (tests/sgd/test_memory.py).
+LEAST_ACTIVATIONS = (0.6, 0.3)
+MOST_ACTIVATIONS = (1.4, 1.0)
+MOST_WITH_ADAPTERS = (2.2, 1.0)
+
+# The share of its peak rate that a device reaches while it computes, unless its cluster has another.
+# Llama 3 reached 38 to 43 % on H100, including communication (arXiv:2407.21783, table 4).
+MFU = 0.45
+
+# The mean and the deviation of the logarithm of a pass's time, relative to that at the assumed share.
+# Published jobs are well tuned, so others are more often slower. Experts and short layers have small
+# kernels, which wait for the host. Short layers were added with the errors of vTrain in view.
+MFU_ERROR = (0.2, 0.33)
+SMALL_KERNEL_ERROR = (0.6, 0.55)
+SHORT_LAYER = 5e-3  # seconds in a pass

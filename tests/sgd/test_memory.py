@@ -7,6 +7,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.errors import SpnError
+from tests.validation.memory import describe
 
 LARGE = {"parameters": "8B", "dtype": "bf16"}
 GPT3 = {
@@ -27,6 +28,14 @@ MISTRAL = {
     "vocab_size": 32000,
     "torch_dtype": "bfloat16",
 }
+QWEN = describe("qwen2", 28, 1536, 12, intermediate_size=8960, num_key_value_heads=2)
+QWEN |= {"vocab_size": 151936, "tie_word_embeddings": True}
+LLAMA = describe("llama", 32, 4096, 32, intermediate_size=11008, vocab_size=32000)
+GLM = describe("glm4_moe", 92, 5120, 96, intermediate_size=12288, num_key_value_heads=8)
+GLM |= {"head_dim": 128, "vocab_size": 151552, "hidden_act": "silu", "first_k_dense_replace": 3}
+GLM |= {"n_routed_experts": 160, "n_shared_experts": 1, "num_experts_per_tok": 8}
+GLM |= {"moe_intermediate_size": 1536}
+PASS = {"dtype": "bf16", "batch": 1, "sequence": 4096}
 
 
 def estimate(params, *files, mechanism="fsdp", workers=8):
@@ -110,6 +119,95 @@ def test_mistral_on_two_gpus(tmp_path, adapters, measured):
     assert estimate(params, tmp_path, workers=2)["recomputed_memory"] == pytest.approx(
         measured, rel=0.1
     )
+
+
+@pytest.mark.parametrize(
+    ("config", "terms", "gibibytes"),
+    [
+        (LLAMA, {"batch": 2}, 62.51),
+        (LLAMA, {"batch": 2, "recompute": True}, 50.63),
+        (LLAMA, {"batch": 2, "master_weights": True}, 117.50),
+        (LLAMA, {"batch": 2, "flash_attention": False}, 110.00),
+        (LLAMA, {"batch": 2, "parameters": 39_976_960}, 65.66),
+        (LLAMA, {"batch": 2, "parameters": 39_976_960, "recompute": True}, 16.08),
+        (QWEN, {"batch": 4}, 46.71),
+        (QWEN, {"batch": 4, "recompute": True}, 23.30),
+        (QWEN, {"batch": 4, "master_weights": True}, 61.51),
+        (QWEN, {"batch": 4, "flash_attention": False}, 77.32),
+        (QWEN, {"batch": 4, "parameters": 18_464_768}, 65.63),
+    ],
+)
+def test_range_holds_the_peak_of_transformers(tmp_path, config, terms, gibibytes):
+    """The peaks are of one pass of transformers 5.27 on fake tensors, with AdamW's state.
+
+    Master weights stand for autocast. The adapters are PEFT's, of rank 16 on all linear layers.
+    """
+    params = PASS | {"sequence": 2048, "master_weights": False, "update_memory": 0} | terms
+    row = estimate(params, write_config(tmp_path, config), workers=1)
+    assert row["memory_low"] <= gibibytes * 2**30 <= row["memory_high"]
+    if "parameters" not in terms:
+        assert row["memory"] == pytest.approx(gibibytes * 2**30, rel=0.1)
+
+
+def test_verdict_rests_on_the_range(tmp_path):
+    config = write_config(tmp_path, LLAMA)
+    row = estimate(PASS, config)
+    low, high = row["memory_low"], row["memory_high"]
+    capacities = 0.99 * low, 1.01 * low, high, 1.07 * high
+    verdicts = [estimate(PASS | {"memory": size}, config)["memory_verdict"] for size in capacities]
+    assert verdicts == ["does not fit", "tight", "tight", "fits"]
+
+
+def test_fused_loss(tmp_path):
+    """This job takes about 50 GB with Liger's loss (huggingface/open-r1, issues 446 and 506)."""
+    config = write_config(tmp_path, QWEN)
+    params = PASS | {"batch": 16, "sequence": "16k", "recompute": True, "memory": "80 GiB"}
+    plain = estimate(params, config)
+    assert (plain["memory_largest_part"], plain["memory_verdict"]) == ("logits", "does not fit")
+    fused = estimate(params | {"fused_loss": True}, config)
+    assert (fused["memory_largest_part"], fused["memory_verdict"]) == ("activations", "fits")
+    assert fused["memory"] == pytest.approx(50e9, rel=0.1)
+
+
+def test_a_peak_of_a_sharded_run():
+    """The backward pass starts with 14 bytes per parameter, which the workers divide."""
+    params = LARGE | {"peak_memory": 50e9, "peak_workers": 8}
+    table = spn.predict(params=params, mechanism="fsdp", workers=[8, 16])
+    assert table["memory"] == pytest.approx([50e9, 43e9])
+    pipeline = estimate(params, mechanism="1f1b")
+    assert pipeline["memory"] == pytest.approx(50e9)
+    single = estimate(params | {"peak_mechanism": "zero1", "update_memory": 0}, workers=1)
+    assert single["memory"] == pytest.approx(16 * 8e9)
+    with pytest.raises(SpnError, match="peak_mechanism"):
+        estimate(params, mechanism=None)
+    with pytest.raises(SpnError, match="peak_workers"):
+        estimate(LARGE | {"peak_memory": 50e9})
+
+
+def test_routed_experts(tmp_path):
+    """GLM-4.5 has 355B parameters (arXiv:2508.06471)."""
+    row = estimate(PASS | {"memory": "80 GiB"}, write_config(tmp_path, GLM))
+    assert row["update_memory"] == pytest.approx(20 * 355e9 / 8, rel=0.01)
+    assert row["memory_verdict"] == "does not fit"
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"model_type": "zamba"},
+        {"model_type": "mixtral"},
+        {"moe_num_experts": 64},
+        {"num_experts": 8, "num_experts_per_tok": 2, "decoder_sparse_step": 2},
+    ],
+)
+def test_no_verdict_on_a_guessed_size(tmp_path, keys):
+    config = write_config(tmp_path, LLAMA | keys)
+    params = PASS | {"activation_memory": 1e9}
+    for capacity in (1e9, 1e13):
+        assert estimate(params | {"memory": capacity}, config)["memory_verdict"] == "unknown"
+    known = {"memory": 1e13, "parameters": "50B"}
+    assert estimate(PASS | known, config)["memory_verdict"] == "unknown"
+    assert estimate(params | known, config)["memory_verdict"] == "fits"
 
 
 def test_other_architectures_are_refused(tmp_path):

@@ -40,14 +40,14 @@ def test_case(name, monkeypatch, capsys):
     text = "\n".join(list_strings(data))
     assert all(re.search(pattern, text, re.I) for pattern in case.get("says", ()))
     assert not any(re.search(pattern, text, re.I) for pattern in case.get("never_says", ()))
-    values = {f"step_time:{row['workers']}": row["step_time"] for row in data["rows"]}
+    values = {f"step_time:{row['workers']}": row.get("step_time") for row in data["rows"]}
     values |= {f"input:{entry['name']}": entry["value"] for entry in data["assumptions"]}
     first = data["rows"][0]
     values |= {
         "any:samples per second": first.get("samples_per_second"),
         "any:seconds": first.get("duration"),
-        "step_time:8 slow": first["step_time"],
-        "step_time:8 fast": data["rows"][-1]["step_time"],
+        "step_time:8 slow": first.get("step_time"),
+        "step_time:8 fast": data["rows"][-1].get("step_time"),
         **{f"row:{key}": value for key, value in data["rows"][-1].items()},
         **{f"best:{key}": value for key, value in data.get("best", {}).items()},
         "best_gain": max((change["gain"] for change in data["changes"]), default=0),

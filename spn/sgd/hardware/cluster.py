@@ -24,7 +24,9 @@ from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
 
 CURVE_SIZES = 2.0 ** np.arange(1, 33)  # bytes, as in models/library/network.spn
 DEFAULT_LOCAL_BANDWIDTH = 100e9  # bytes/s, likewise
-_FIELDS = ("source", "memory", "contention", "node", "network")
+FLOPS_KIND = "number in 1e9..1e18"
+MFU_KIND = "number in 0.001..1"
+_FIELDS = ("source", "memory", "peak_flops", "mfu", "contention", "node", "network")
 _LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark")
 
 
@@ -38,6 +40,8 @@ class Cluster:
         The preset or file, if any.
     memory : float or None
         Bytes on each device.
+    peak_flops, mfu : float or None
+        Dense 16-bit operations per second of a device, and the share that a transformer reaches.
     per_node : int
         Devices in a node.
     node, network : Level or None
@@ -51,6 +55,8 @@ class Cluster:
 
     name: str = ""
     memory: float | None = None
+    peak_flops: float | None = None
+    mfu: float | None = None
     per_node: int = 1
     node: Level | None = None
     network: Level | None = None
@@ -215,6 +221,8 @@ def _convert_fields(fields: Mapping[str, Any], name: str, base: Path) -> Cluster
     return Cluster(
         name=name,
         memory=_read_field(fields, "memory", "bytes in 1 MB..1000 TB"),
+        peak_flops=_read_field(fields, "peak_flops", FLOPS_KIND),
+        mfu=_read_field(fields, "mfu", MFU_KIND),
         per_node=per_node,
         node=node,
         network=network,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -12,11 +13,14 @@ from spn.core.immutable import immutable
 
 MAX_CONFIG_BYTES = 2**22  # A larger file is a trace.
 LOSS_BYTES = 12  # per logit: its log-probability and two gradients, with 32 bits each
+ROUTED_COPIES = 3  # of a token for each of its experts, as measured for Qwen3-MoE in transformers
 # tests/verify compares the parameters of these with those that transformers builds.
 CHECKED_TYPES = (
-    "bert", "bloom", "distilbert", "falcon", "gemma", "gemma2", "gemma3_text", "gpt2", "gpt_bigcode",
-    "gpt_neox", "gptj", "granite", "llama", "mistral", "mixtral", "olmo", "olmo2", "opt", "phi", "phi3",
-    "qwen2", "qwen2_moe", "qwen3", "qwen3_moe", "roberta", "smollm3", "starcoder2", "vit", "xlm-roberta",
+    "bert", "bloom", "cohere", "cohere2", "distilbert", "exaone4", "falcon", "gemma", "gemma2",
+    "gemma3_text", "glm", "glm4", "glm4_moe", "gpt2", "gpt_bigcode", "gpt_neox", "gpt_oss", "gptj",
+    "granite", "granitemoe", "llama", "mistral", "mixtral", "olmo", "olmo2", "olmo3", "olmoe", "opt",
+    "phi", "phi3", "phimoe", "qwen2", "qwen2_moe", "qwen3", "qwen3_moe", "roberta", "smollm3",
+    "stablelm", "starcoder2", "vit", "xlm-roberta",
 )  # fmt: skip
 # Keys of architectures that are not one stack of attention and feed-forward layers.
 _OTHER_ARCHITECTURES = ("is_encoder_decoder", "vision_config", "kv_lora_rank", "state_size")
@@ -24,10 +28,23 @@ _LEARNED_POSITIONS = ("bert", "distilbert", "gpt2", "gpt_bigcode", "opt", "rober
 
 
 class Activations(NamedTuple):
-    """The bytes that a pass keeps for its backward pass, and that it briefly needs besides."""
+    """The bytes that a pass keeps for its backward pass, and that it briefly needs besides.
+
+    ``recomputed`` is for one layer and ``logits`` for the loss, which are not needed together.
+    """
 
     kept: float
-    transient: float = 0.0
+    recomputed: float = 0.0
+    logits: float = 0.0
+
+    @property
+    def peak(self) -> float:
+        """The most bytes at one time."""
+        return self.kept + max(self.recomputed, self.logits)
+
+    def scale(self, layers: float, logits: float) -> Activations:
+        """Multiply the bytes of the layers and those of the loss."""
+        return Activations(layers * self.kept, layers * self.recomputed, logits * self.logits)
 
 
 @immutable(kw_only=True)
@@ -40,14 +57,18 @@ class Transformer:
         The file, its ``model_type``, and the type of its weights or else "".
     hidden, queries, keys : int
         Widths between the layers, and of all queries and all keys.
-    feed_forward, saved : int
-        Inner width of all experts of a layer, and of what they keep for the backward pass.
+    parameters, active : int
+        All weights but those of biases and norms, and the weights by which one token is multiplied.
+    saved : float
+        Mean width of what the feed-forward part of a layer keeps for the backward pass.
     logits : int
         Width of the output, or 0 if the model does not predict tokens.
     embeddings : int
         Parameters outside the layers.
     patches : int
         Tokens of an image, or 0 for text.
+    is_understood : bool
+        Whether these figures can be trusted. Otherwise they are those of a usual transformer.
     """
 
     path: str
@@ -58,20 +79,16 @@ class Transformer:
     hidden: int
     queries: int
     keys: int
-    feed_forward: int
-    saved: int
+    parameters: int
+    active: int
+    saved: float
     logits: int
     embeddings: int
     patches: int
     is_gated: bool
     has_dropout: bool
-
-    @property
-    def parameters(self) -> int:
-        """The number of weights, without those of biases and norms."""
-        matrices = 3 if self.is_gated else 2
-        per_layer = self.hidden * (2 * self.queries + 2 * self.keys + matrices * self.feed_forward)
-        return self.layers * per_layer + self.embeddings
+    has_experts: bool
+    is_understood: bool
 
     def estimate_activations(
         self, sequence: float, value_bytes: int, tensor: int, *, recompute: bool, flash: bool
@@ -89,12 +106,14 @@ class Transformer:
         divided: float = value_bytes * (2 * self.queries + 2 * self.keys + self.saved)
         if not flash:
             score_bytes = 2 * value_bytes + 1 if self.has_dropout else value_bytes
+            if self.is_gated and value_bytes == 2:  # Llama also keeps their softmax in 32 bits.
+                score_bytes += 4
             divided += score_bytes * self.heads * sequence
         layer = sequence * (replicated + divided / tensor)
         loss = sequence * self.logits * (value_bytes + LOSS_BYTES) / tensor
         if recompute:
-            return Activations(self.layers * sequence * self.hidden * value_bytes, max(layer, loss))
-        return Activations(self.layers * layer, loss)
+            return Activations(self.layers * sequence * self.hidden * value_bytes, layer, loss)
+        return Activations(self.layers * layer, logits=loss)
 
 
 def read_transformer(path: Path) -> Transformer | None:
@@ -141,11 +160,11 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
     hidden = get("hidden_size", "n_embd", "n_embed", "d_model", "dim")
     heads = get("num_attention_heads", "n_head", "n_heads")
     head = get("head_dim", default=hidden // heads)
-    key_heads = get("num_key_value_heads", "num_kv_heads", default=heads)
+    key_heads = get("num_kv_heads", "num_key_value_heads", default=heads)
     if config.get("multi_query") and not config.get("new_decoder_architecture"):
         key_heads = 1
+    layers = get("num_hidden_layers", "n_layer", "n_layers", "num_layers")
     inner = get(
-        "moe_intermediate_size",
         "intermediate_size",
         "n_inner",
         "ffn_dim",
@@ -153,7 +172,25 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
         "hidden_dim",
         default=4 * hidden,
     )
-    shared = get("shared_expert_intermediate_size", default=0)
+    # These are the inner widths of all layers together, and the part that one token passes through.
+    width = active_width = layers * inner
+    routes = get("num_experts_per_tok", default=0)
+    if experts := get("num_local_experts", "num_experts", "n_routed_experts", default=0):
+        expert = get("moe_intermediate_size", default=inner)
+        shared = expert * get("n_shared_experts", default=0)
+        shared += get("shared_expert_intermediate_size", default=0)
+        dense = get("first_k_dense_replace", default=0)
+        common = dense * inner + (layers - dense) * shared
+        width = common + (layers - dense) * expert * experts
+        active_width = common + (layers - dense) * expert * routes
+    # A file may leave the number of experts to its type's default, or mix in further dense layers.
+    mentions_experts = re.search("expert|moe|mixtral|gpt_oss", " ".join([kind, *config]))
+    is_irregular = config.get("mlp_only_layers") or get("decoder_sparse_step", default=1) > 1
+    has_unread_layers = (
+        is_irregular
+        or config.get("add_cross_attention")
+        or (mentions_experts and not (experts and routes))
+    )
     is_gated = config.get("hidden_act") in ("silu", "swiglu") or "rms_norm_eps" in config
     is_gated |= kind in ("llama", "mistral", "mixtral", "qwen2", "qwen3")  # by their defaults
     tensors = 4 if is_gated else 2
@@ -165,26 +202,33 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
         embeddings = hidden * (patches + get("num_channels", default=3) * get("patch_size") ** 2)
     else:
         logits = 0 if "Classification" in str(config.get("architectures")) else get("vocab_size")
-        is_tied = config.get("tie_word_embeddings", not is_gated or kind.startswith("gemma"))
+        is_tied = config.get(
+            "tie_word_embeddings", not is_gated or kind.startswith(("gemma", "cohere", "smollm3"))
+        )
         embeddings = get("word_embed_proj_dim", default=hidden) * get("vocab_size")
         if not is_tied:
             embeddings += hidden * logits
         if kind in _LEARNED_POSITIONS:
             embeddings += hidden * get("max_position_embeddings", "n_positions", default=0)
+    attention = 2 * layers * head * (heads + key_heads)
+    matrices = 3 if is_gated else 2
     return Transformer(
         path=path,
         kind=kind,
         dtype=str(config.get("dtype") or config.get("torch_dtype") or ""),
-        layers=get("num_hidden_layers", "n_layer", "n_layers", "num_layers"),
+        layers=layers,
         heads=heads,
         hidden=hidden,
         queries=heads * head,
         keys=key_heads * head,
-        feed_forward=inner * get("num_local_experts", "num_experts", default=1) + shared,
-        saved=tensors * (inner * get("num_experts_per_tok", default=1) + shared),
+        parameters=hidden * (attention + matrices * width) + embeddings,
+        active=hidden * (attention + matrices * active_width + logits),
+        saved=tensors * active_width / layers + ROUTED_COPIES * routes * hidden,
         logits=logits,
         embeddings=embeddings,
         patches=patches,
         is_gated=is_gated,
         has_dropout=any(map(config.get, ("resid_pdrop", "hidden_dropout_prob", "dropout"))),
+        has_experts=experts > 1,
+        is_understood=kind in CHECKED_TYPES and not has_unread_layers,
     )

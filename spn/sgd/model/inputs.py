@@ -33,7 +33,8 @@ class Inputs:
     """A traced job, if any, with a cluster and given parameter values.
 
     ``slow_link`` is the parameter of a link that was measured at under half its nominal rate, with
-    these two rates.
+    these two rates. ``peak_setup`` is the mechanism and the parameter values with which a given
+    peak of memory was measured on several devices.
     """
 
     job: Profile | None = None
@@ -43,6 +44,8 @@ class Inputs:
     slow_link: tuple[str, float, float] | None = None
     coarse: bool = False
     exact: frozenset[str] = frozenset()  # inputs of which the user is certain
+    derived: frozenset[str] = frozenset()  # values that follow from the model's shape
+    peak_setup: tuple[Mechanism, dict[str, float]] | None = None
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with further given values."""
@@ -121,7 +124,7 @@ class Inputs:
             terms.get("sequence", given.sequence),
         )
         is_same_job = self.settings.size is None and not (
-            has_other_length or self.changes_recompute
+            has_other_length or self.changes_recompute or given.fused_loss is not None
         )
         if is_same_job and given.peak_memory is None:
             terms["peak_memory"] = recording.sizes.get("peak_memory_bytes") or None
@@ -147,6 +150,12 @@ class Inputs:
         """The bytes of memory on a device; infinite if unknown."""
         recorded = self.recording.sizes.get("capacity_bytes")
         return self.given_terms.memory or self.cluster.memory or recorded or math.inf
+
+    @property
+    def has_guessed_size(self) -> bool:
+        """Whether the size of the model comes from a configuration that is not understood."""
+        shape = self.given_terms.shape
+        return bool(shape and not shape.is_understood and self.derived & {"parameters", "weights"})
 
     @property
     def has_half_precision(self) -> bool:

@@ -6,11 +6,14 @@ import math
 from collections.abc import Mapping
 from dataclasses import field, replace
 from enum import StrEnum
+from functools import reduce
+from operator import attrgetter
 
 from spn.core.errors import ModelError, make_error
 from spn.core.formatting import format_memory
 from spn.core.immutable import immutable
-from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, WIDTH_PER_LAYER
+from spn.sgd import empirical
+from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, MEMORY_MARGIN, WIDTH_PER_LAYER
 from spn.sgd.job.transformer import Activations
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
@@ -33,16 +36,25 @@ class Memory:
     """The bytes on the fullest device by their use, at the two peaks of a step.
 
     If the activations are unknown, ``backward`` lacks them, and they are at most ``missing``.
+    The real peak is expected between ``low`` and ``high``.
     """
 
     backward: dict[str, float] = field(default_factory=dict)
     update: dict[str, float] = field(default_factory=dict)
     missing: float = math.inf
+    low: float = 0.0
+    high: float = math.inf
 
     @property
     def peak(self) -> float:
         """The higher of the two peaks, or 0 if the size of the model is unknown."""
         return max(sum(self.backward.values()), sum(self.update.values()))
+
+    @property
+    def largest_part(self) -> str:
+        """The name of what takes the most bytes at the higher peak."""
+        parts = max(self.backward, self.update, key=lambda parts: sum(parts.values()))
+        return max(parts, key=lambda name: parts[name])
 
     @property
     def upper_bound(self) -> float:
@@ -56,21 +68,20 @@ class Memory:
 
     def judge(self, capacity: float) -> MemoryVerdict:
         """Return the verdict for a device of so many bytes, which are infinite if unknown."""
-        if self.peak > capacity:
+        if self.low > capacity:
             return MemoryVerdict.DOES_NOT_FIT
-        if math.isinf(capacity) or (self.is_lower_bound and self.upper_bound > capacity):
+        is_open = self.is_lower_bound and self.upper_bound > capacity
+        if is_open or math.inf in (capacity, self.high):
             return MemoryVerdict.UNKNOWN
-        return (
-            MemoryVerdict.FITS
-            if self.upper_bound <= (1 - HEADROOM) * capacity
-            else MemoryVerdict.TIGHT
-        )
+        if self.high <= (1 - HEADROOM) * capacity:
+            return MemoryVerdict.FITS
+        return MemoryVerdict.TIGHT
 
     def has_room(self, capacity: float) -> bool:
         """Return whether the job fits, or else leaves half of a device to unknown activations."""
         if self.judge(capacity) is MemoryVerdict.UNKNOWN:
             leaves_half = sum(self.backward.values()) <= capacity / 2
-            return leaves_half and self.peak <= (1 - HEADROOM) * capacity
+            return leaves_half and (1 + MEMORY_MARGIN) * self.peak <= (1 - HEADROOM) * capacity
         return self.judge(capacity) is MemoryVerdict.FITS
 
     def add_to_both(self, name: str, size: float) -> Memory:
@@ -94,29 +105,45 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, f
     if job and job.frozen and "weights" not in inputs.params:
         values["weights"] = values["size"] + job.frozen
     state = _divide_state(inputs, mechanism, values)
-    if inputs.terms.peak_memory is not None:
-        return _calibrate(inputs, inputs.terms.peak_memory, state, values)
-    return _add_activations(state, _find_activations(inputs), values)
+    terms = inputs.terms
+    if terms.peak_memory is not None:
+        memory = largest = _calibrate(inputs, terms.peak_memory, state, values)
+        low = max((1 - MEMORY_MARGIN) * memory.peak, sum(memory.update.values()))
+    else:
+        activations = _find_activations(inputs)
+        memory = largest = _add_activations(state, activations, values)
+        low = memory.peak
+        if activations and terms.estimates_activations:
+            largest = _add_activations(state, _find_activations(inputs, at_most=True), values)
+            if terms.update_memory is None:
+                state = reduce(_remove_part, _AVOIDABLE, state)
+            least = activations.scale(*empirical.LEAST_ACTIVATIONS)
+            low = _add_activations(state, least, values).peak
+    if inputs.has_guessed_size:
+        return memory  # Its range is unlimited.
+    return replace(memory, low=low, high=(1 + MEMORY_MARGIN) * largest.upper_bound)
 
 
-def _find_activations(inputs: Inputs) -> Activations | None:
+def _find_activations(inputs: Inputs, *, at_most: bool = False) -> Activations | None:
     """Return the given activations of a pass, or those that follow from the model's shape."""
     terms = inputs.terms
     if terms.activation_memory is not None:
         return Activations(terms.activation_memory)
     shape = terms.shape
-    if not (
-        shape and terms.batch and terms.dtype and (sequence := shape.patches or terms.sequence)
-    ):
+    if not (shape and shape.is_understood and terms.batch and terms.dtype and terms.sample_tokens):
         return None
-    kept, transient = shape.estimate_activations(
-        sequence,
-        terms.dtype.bytes,
-        inputs.tensor,
-        recompute=bool(terms.recompute),
-        flash=terms.flash_attention is not False,
+    flash = terms.flash_attention
+    if flash is None:  # Older architectures, such as Megatron's GPT, often run without it.
+        flash = shape.is_gated or not at_most
+    recompute = bool(terms.recompute)
+    sample = shape.estimate_activations(
+        terms.sample_tokens, terms.dtype.bytes, inputs.tensor, recompute=recompute, flash=flash
     )
-    return Activations(terms.batch * kept, terms.batch * transient)
+    if at_most and "weights" in inputs.params and not recompute:
+        sample = sample.scale(*empirical.MOST_WITH_ADAPTERS)
+    elif at_most:
+        sample = sample.scale(*empirical.MOST_ACTIVATIONS)
+    return sample.scale(terms.batch, 0.0 if terms.fused_loss else terms.batch)
 
 
 def _add_activations(
@@ -125,9 +152,13 @@ def _add_activations(
     if activations is None:
         return state
     # A pipeline's first stage keeps the most micro-batches, and its last computes the loss of one.
-    last = activations.kept / values.get("stages", 1) + activations.transient
-    size = max(activations.kept * _count_held_passes(values), last * _find_microbatch(values))
-    backward = state.backward | {"activations": size}
+    microbatch = _find_microbatch(values)
+    first = Activations(activations.kept * _count_held_passes(values))
+    last = activations._replace(kept=activations.kept / values.get("stages", 1))
+    fullest = max(first, last.scale(microbatch, microbatch), key=attrgetter("peak"))
+    logits = fullest.logits if fullest.logits > fullest.recomputed else 0.0
+    size = fullest.peak
+    backward = state.backward | {"activations": size - logits, "logits": logits}
     if not backward["gradients"] and size < state.update["gradients"]:  # The pass peaks at its end.
         backward = state.backward | {"gradients": state.update["gradients"]}
     return replace(state, backward=backward, missing=0.0)
@@ -155,7 +186,7 @@ def _describe_measured(
 def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, float]) -> Memory:
     """Complete the `state` of a plan so that the same rules reproduce a measured `peak`."""
     terms = inputs.terms
-    mechanism, traced = _describe_measured(inputs, values)
+    mechanism, traced = inputs.peak_setup or _describe_measured(inputs, values)
     measured = _divide_state(inputs, mechanism, traced)
     for name in _AVOIDABLE:
         if sum(measured.update.values()) > (1 + PEAK_TOLERANCE) * peak and measured.update[name]:
@@ -168,8 +199,8 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
             f"{list_parts(measured.update)}"
         )
         help = (
-            "give -p master_weights=false or -p optimizer_memory=SIZE, or activation_memory "
-            "instead of peak_memory"
+            "for a sharded run, give -p peak_workers=N; otherwise give -p master_weights=false or "
+            "-p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
         )
         raise make_error(ModelError, "E0212", message, help=help)
     growth = inputs.batch / terms.peak_batch if terms.peak_batch else 1.0
@@ -184,7 +215,9 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
         return _add_activations(state, Activations(most), values)
     # The peak was that of the update, so it only limits the activations.
     if estimated := _find_activations(inputs):
-        return _add_activations(state, min(estimated, Activations(most), key=sum), values)
+        return _add_activations(
+            state, min(estimated, Activations(most), key=attrgetter("peak")), values
+        )
     return replace(state, missing=most * _count_held_passes(values))
 
 

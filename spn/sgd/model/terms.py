@@ -16,7 +16,7 @@ from spn.core.errors import ModelError, make_error
 from spn.core.immutable import immutable
 from spn.core.result import Result
 from spn.io.loading import Setting
-from spn.sgd.hardware.cluster import parse_parameter
+from spn.sgd.hardware.cluster import FLOPS_KIND, MFU_KIND, parse_parameter
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.settings import Settings, convert_value, declare, list_kinds, parse_numbers
@@ -39,6 +39,7 @@ _ALTERNATIVES = {
         "size",
     ): "both describe what is trained; -p weights=SIZE includes frozen parameters",
     ("recompute", "activation_memory"): "the given activations replace the estimate",
+    ("fused_loss", "activation_memory"): "the given activations replace the estimate",
     ("global_batch", "accumulation"): "the global batch determines the accumulation",
 }
 # Each term needs one of these others.
@@ -51,6 +52,7 @@ _NEEDS = {
     "pause_every": ("pause",),
     "parameters": ("dtype",),
     "dtype": ("parameters",),
+    "peak_mechanism": ("peak_workers",),
 }
 
 
@@ -96,10 +98,15 @@ class Terms:
     reserved_memory: float | None = declare(_BYTES)
     peak_memory: float | None = declare(_BYTES)
     peak_batch: float | None = declare(_COUNT)
+    peak_workers: float | None = declare(_COUNT)
+    peak_mechanism: str | None = declare("name")
     update_memory: float | None = declare(_BYTES)
     master_weights: bool | None = declare("bool")
     recompute: bool | None = declare("bool")
     flash_attention: bool | None = declare("bool")
+    fused_loss: bool | None = declare("bool")
+    peak_flops: float | None = declare(FLOPS_KIND)
+    mfu: float | None = declare(MFU_KIND)
     lifetime: float | None = declare(_TIME)
     saving: float | None = declare(_TIME)
     downtime: float | None = declare(_TIME)
@@ -113,6 +120,18 @@ class Terms:
     def counts_tokens(self) -> bool:
         """Whether a batch is a number of tokens, because the length of a sample is unknown."""
         return self.tokens is not None and self.sequence is None
+
+    @property
+    def sample_tokens(self) -> float | None:
+        """The tokens of a sample, which for an image are its patches."""
+        return self.shape.patches if self.shape and self.shape.patches else self.sequence
+
+    @property
+    def hidden_bytes(self) -> float:
+        """The bytes that one layer hands to the next in a pass, or 0 if they are unknown."""
+        if not (self.shape and self.batch and self.sample_tokens and self.dtype):
+            return 0.0
+        return self.batch * self.sample_tokens * self.shape.hidden * self.dtype.bytes
 
     @property
     def estimates_activations(self) -> bool:
@@ -179,6 +198,8 @@ def expand_suffix(value: Setting) -> Setting:
 
 
 def _parse_term(name: str, value: Setting) -> Any:
+    if TERMS[name] == "name":
+        return str(value)
     if name == "sequence" and (context := re.fullmatch(r"(\d+) ?[kK]", str(value))):
         value = 1024 * int(context[1])  # as in "a context of 4k"
     if TERMS[name].startswith(("count", "number")):
@@ -200,7 +221,7 @@ def check_terms(given: Terms, terms: Terms) -> None:
             if name == "epochs":
                 help += " for the size of one epoch"
             raise make_error(ModelError, "E0212", f"{name} needs {' or '.join(others)}", help=help)
-        if name in ("recompute", "flash_attention") and not terms.shape:
+        if name in ("recompute", "flash_attention", "fused_loss") and not terms.shape:
             help = "add the model's config.json to the files"
             raise make_error(ModelError, "E0212", f"{name} needs the shape of the model", help=help)
     if given.peak_batch and terms.peak_memory is None:

@@ -67,7 +67,8 @@ class Goal:
             lead = f"No plan stays within {' and '.join(violated.values())}. The nearest"
         elif self.deadline == math.inf:
             lead = "Fastest plan within the budget"
-        if row.result and row.result.details.get("memory_verdict") == "tight":
+        is_tight = row.result and row.result.details.get("memory_verdict") == "tight"
+        if is_tight and "memory" not in violated:
             margins.append("Its memory is tight, and no plan with more room meets the goal.")
         return list(violated), [
             f"{lead}: {describe_plan(row)}.",
@@ -196,7 +197,8 @@ class Recommendation(Prediction):
         nearest = rows[self.rows.index(self.nearest)]
         for row in rows:
             if row is not nearest:  # Only the chosen plan has intervals.
-                row |= {name: None for name in row if name.endswith(("low", "high"))}
+                ends = [name for name in row if name.endswith(("low", "high"))]
+                row |= {name: None for name in ends if not name.startswith("memory")}
         extra = {
             "rows": rows,
             "best": self.best and nearest,

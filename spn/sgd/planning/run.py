@@ -74,7 +74,7 @@ _PER_PROFILE = (
     "activation_memory",
     "peak_memory",
 )
-_PER_CLUSTER = ("price", "memory", "lifetime")
+_PER_CLUSTER = ("price", "memory", "lifetime", "peak_flops", "mfu")
 
 
 def plan(  # noqa: PLR0913 (one keyword for each option)
@@ -158,6 +158,11 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
                 inputs = read_request(
                     files, mechanisms, given, source, detail, reading | {"job": job}
                 )
+                inputs = request.complete_inputs(inputs, mechanisms, params, measured)
+                if inputs.job is None and measured is None:
+                    request.require_step_time(
+                        inputs, mechanisms or choose_mechanisms(inputs), given
+                    )
                 job = inputs.job
                 variants[_name_network(inputs.cluster, rate)] = inputs
             require(
@@ -351,8 +356,6 @@ def _fit_profile(
         require(is_usable, "a mechanism in a plan", "built on library/workload.spn", mechanism.name)
     # A search expects that some mechanisms lack a parameter, so only the errors matter.
     list(request.check_parameters(inputs, mechanisms, params))
-    if inputs.job is None and measured is None:
-        request.require_step_time(mechanisms, set(params))
     if "size" not in params:
         request.check_size(inputs, mechanisms, counts)
     default = find_mechanism(inputs.job.mechanism) if inputs.job else mechanisms[0]
@@ -494,8 +497,8 @@ def _recommend(
     if "memory" in violated and "activations" in best.memory.backward:
         summary.append(
             "Activations shrink with a smaller batch, or with recomputation (-p recompute=true "
-            "beside a config.json). That repeats the forward pass, so compute must be timed with "
-            "it."
+            "beside a config.json). That repeats the forward pass, so a given compute must be "
+            "timed with it."
         )
     elif is_largest and (violated or goal.deadline == math.inf):
         summary.append(
@@ -570,7 +573,7 @@ def _estimate_without_interval(candidate: Candidate, result: Result) -> Result:
     predicted = add_interval(candidate.basis, candidate.plan, result, {})
     measures = dict(predicted.measures)
     for name, estimate in measures.items():
-        if estimate.interval:
+        if estimate.interval and name != "memory":
             measures[name] = replace(estimate, interval=(math.nan, math.nan))
     return replace(predicted, measures=measures)
 
@@ -615,7 +618,8 @@ def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
     if search.failures:
         reason = next(iter(search.failures.values())).diagnostics[0].message
         yield f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
-    if len({c.basis.inputs.cluster.name for c in search.results}) > 1:
+    is_timed = "compute" not in best.basis.inputs.derived
+    if is_timed and len({c.basis.inputs.cluster.name for c in search.results}) > 1:
         yield Caveat("all clusters are taken to compute as fast as the profiled device", "W0802")
     capacity = best.basis.inputs.capacity
     memory = best.memory

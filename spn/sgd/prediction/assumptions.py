@@ -181,6 +181,9 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
         if terms.recompute is None:
             yield Assumption("recompute", "false", "false", "assumed", "activation checkpointing")
         yield Assumption("flash_attention", "true", "true", "assumed", "keeps no attention scores")
+        yield Assumption("fused_loss", "false", "false", "assumed", "the loss holds all logits")
+    if terms.peak_memory and not inputs.job:
+        yield Assumption("peak_workers", 1, "1", "assumed", "of the run with peak_memory")
     for name, value in inputs.given_terms.to_dict().items():
         if isinstance(value, str | bool):
             yield Assumption(name, str(value).lower(), str(value).lower(), "given")
@@ -189,7 +192,9 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
         text = format_quantity(value, _DIMENSIONS.get(kind, NUMBER), 7)
         if name == "batch" and terms.counts_tokens:
             text += " tokens (-p sequence=N makes them samples)"
-        yield Assumption(name, value, text, "given")
+        if name in ("mfu", "peak_flops"):
+            text = f"{value:.3g}"
+        yield Assumption(name, value, text, "assumed" if name in inputs.derived else "given")
     if shape := terms.shape:
         name = "parameters" if terms.parameters in (None, shape.parameters) else "all parameters"
         unit, suffix = (1e9, "B") if shape.parameters >= 999.5e6 else (1e6, "M")
@@ -233,6 +238,8 @@ def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tup
     for name in inputs.params:
         note = "the estimate takes it as the payload rate" if name == "bandwidth" else ""
         origins[name] = "given", note
+    if "compute" in inputs.derived:
+        origins["compute"] = "estimated", "from the model's operations, peak_flops and mfu"
     return origins
 
 

@@ -110,6 +110,12 @@ def list_priors(
     for prior in _describe_others(inputs, parameters, smallest, runs):
         if prior.name not in inputs.params:
             priors[prior.name] = prior
+    shape = inputs.terms.shape
+    if shape and "mfu" in inputs.derived and (p := parameters.get("compute")):
+        has_small_kernels = shape.has_experts or p.value < shape.layers * empirical.SHORT_LAYER
+        error = empirical.SMALL_KERNEL_ERROR if has_small_kernels else empirical.MFU_ERROR
+        seconds = float(p.value)
+        priors["compute"] = Prior("compute", seconds, "guessed", seconds, *error, p)
     priors = {name: p for name, p in priors.items() if not {name, ALL} & inputs.exact}
     for name in unknown:
         priors[name] = _describe_unknown(name, parameters.get(name), shortest)

@@ -27,6 +27,7 @@ from spn.sgd.caveat import Caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, list_mechanisms
+from spn.sgd.model.compute import advise_step_time, estimate_compute
 from spn.sgd.model.configuration import (
     Configuration,
     configure,
@@ -34,7 +35,7 @@ from spn.sgd.model.configuration import (
     is_traced_bucket,
 )
 from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
-from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.scenario import Plan, list_parameters, read_values
 from spn.sgd.model.settings import convert_value, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
 from spn.sgd.prediction.measured import Run
@@ -50,6 +51,7 @@ _FRAMEWORK_TERMS = {
     "gradient_accumulation_steps": "accumulation",
     "accumulate_grad_batches": "accumulation",
     "gradient_checkpointing": "recompute",
+    "use_liger_kernel": "fused_loss",
     "num_train_epochs": "epochs",
     "max_length": "sequence",
     "seq_length": "sequence",
@@ -70,13 +72,41 @@ def find_missing_time(mechanisms: Sequence[Mechanism], given: set[str]) -> str:
     return ""
 
 
-def require_step_time(mechanisms: Sequence[Mechanism], given: set[str]) -> None:
+def complete_inputs(
+    inputs: Inputs, mechanisms: Sequence[Mechanism], params: Mapping[str, Setting], measured: object
+) -> Inputs:
+    """Add the set-up of a given peak of memory and, if nothing was timed, the time of a pass."""
+    terms = inputs.given_terms
+    if terms.peak_workers:
+        if terms.peak_memory is None or not (terms.peak_mechanism or len(mechanisms) == 1):
+            message = "peak_workers needs the peak and the mechanism of that run"
+            help = "give -p peak_memory=SIZE and, for example, -p peak_mechanism=fsdp"
+            raise make_error(ModelError, "E0212", message, help=help)
+        mechanism = find_mechanism(terms.peak_mechanism) if terms.peak_mechanism else mechanisms[0]
+        measured = inputs.with_terms(batch=terms.peak_batch or terms.batch)
+        values = read_values(measured, Plan(mechanism, int(terms.peak_workers)))
+        require("weights" in values, "peak_mechanism", "a model of training", mechanism.name)
+        inputs = replace(inputs, peak_setup=(mechanism, values))
+    is_timed = inputs.job or measured is not None or params.keys() & {"compute", "step"}
+    if not is_timed and all(find_missing_time([m], set()) == "compute" for m in mechanisms):
+        inputs = estimate_compute(inputs)
+    if (terms.mfu or terms.peak_flops) and "compute" not in inputs.derived:
+        help = "leave them out, since the job was timed" if is_timed else advise_step_time(inputs)
+        raise make_error(ModelError, "E0212", "mfu and peak_flops cannot be used", help=help)
+    return inputs
+
+
+def require_step_time(
+    inputs: Inputs, mechanisms: Sequence[Mechanism], given: Iterable[str]
+) -> None:
     """Reject a prediction that would rest on the example time of a library model."""
-    if name := find_missing_time(mechanisms, given):
+    if name := find_missing_time(mechanisms, {*given, *inputs.params}):
         help = (
             f"give a trace or a log, or the time on one device, as in -p {name}=300ms. For memory "
             "alone, give spn predict a config.json or -p parameters=N, and no length of the run"
         )
+        if inputs.terms.shape and name == "compute":
+            help = advise_step_time(inputs)
         raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
 
 

@@ -23,6 +23,7 @@ from spn.sgd.prediction.replay import Count, Replay
 MAX_WARNINGS = 3
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
 _VERDICTS = {"memory": "memory_verdict", "recomputed_memory": "recomputed_verdict"}  # by measure
+_MEMORY_DETAILS = (*_VERDICTS.values(), "memory_largest_part")
 ChangeKind = Literal["fault", "setting", "optimisation"]
 _CHANGE_TITLES = {
     "setting": "same training",
@@ -98,7 +99,8 @@ class Prediction(ResultTable):
     As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
     ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device). That is the
     larger of ``backward_memory`` and ``update_memory``. ``to_pandas()`` and ``to_dict()`` add its
-    ``memory_verdict``: "fits", "tight", "does not fit" or "unknown".
+    range from ``memory_low`` to ``memory_high``, its ``memory_largest_part``, and the
+    ``memory_verdict`` on that range: "fits", "tight", "does not fit" or "unknown".
     Given measured runs, ``to_pandas()`` adds ``measured_steps`` and the relative ``error`` of a
     prediction that did not use that run.
 
@@ -156,7 +158,7 @@ class Prediction(ResultTable):
         yield from ResultTable._list_columns(self)
         if "memory" in self.measures:
             records = list(map(convert_row, self.rows))
-            for name in ("memory_is_lower_bound", *_VERDICTS.values()):
+            for name in ("memory_is_lower_bound", *_MEMORY_DETAILS):
                 if any(name in record for record in records):
                     yield name, [record.get(name) for record in records]
         if any(runs := self._list_measured()):
@@ -395,12 +397,12 @@ def convert_row(row: Row) -> dict[str, Any]:
             record |= {"value": estimate.value, "low": estimate.low, "high": estimate.high}
         else:
             record[name] = estimate.value
-        if name in ("duration", "cost"):
+        if name in ("duration", "cost", *_VERDICTS):
             record |= {f"{name}_low": estimate.low, f"{name}_high": estimate.high}
         if name == "memory":
             record["memory_is_lower_bound"] = bool(estimate.note)
     details = row.result.details if row.result else {}
-    return record | {name: details[name] for name in _VERDICTS.values() if name in details}
+    return record | {name: details[name] for name in _MEMORY_DETAILS if name in details}
 
 
 def tabulate(rows: list[dict[str, str]], title: str = "") -> Table:

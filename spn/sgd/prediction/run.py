@@ -99,7 +99,8 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
         A folder from ``spn record`` or the traces of one job, one per rank, and optionally
         the output of nccl-tests or iperf3. Of recordings with different numbers of workers, the
         largest is modelled, and all count as measured runs. A transformer's ``config.json`` gives
-        its parameters and activations. Without any step time, only memory is predicted.
+        its parameters and activations. Without any step time, the speed is estimated from the
+        peak rate of the `cluster`, or else only memory is predicted.
     mechanism : str, path, Model or sequence of them, optional
         Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or models. By default the
         traced mechanism. A model keeps the values with which it was loaded, unless they are given.
@@ -166,9 +167,12 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
     with Context.from_options("simulate", options).session() as context:
         traces, measured = separate_recordings(traces, measured, reading)
         inputs = read_request(traces, mechanisms, params, cluster, detail, reading)
+        inputs = request.complete_inputs(inputs, mechanisms, params, measured)
         params = with_unknowns(inputs, params)
         if measured is None and request.asks_only_memory(inputs, mechanisms):
             return _predict_memory(inputs, mechanisms, workers)
+        if not mechanisms and "compute" in inputs.derived:  # Few such models fit without sharding.
+            mechanisms = [find_mechanism("fsdp")]
         mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
         plans, runs, warnings = _list_plans(inputs, mechanisms, workers, params, measured)
         basis = fit_basis(inputs, plans, params, runs, warnings, context)
@@ -317,10 +321,10 @@ def read_request(
     inputs = read(settings=settings)
     if shape:
         has_size = bool(settings.size or (inputs.job and inputs.job.size))
-        terms, settings = parse_request(
-            request.describe_weights(shape, terms, has_size) | known, mechanisms
-        )
+        derived = request.describe_weights(shape, terms, has_size)
+        terms, settings = parse_request(derived | known, mechanisms)
         inputs = replace(inputs, settings=settings) if has_size else read(settings=settings)
+        inputs = replace(inputs, derived=frozenset(derived.keys() - known.keys()))
     inputs = replace(inputs, given_terms=replace(terms, shape=shape), coarse=detail == "coarse")
     inputs = request.adopt_declared(inputs, mechanisms)
     check_terms(inputs.given_terms, inputs.terms)
@@ -423,7 +427,7 @@ def _list_plans(
         runs, remarks = read_runs(measured, mechanisms, request.list_declared(mechanisms), inputs)
         warnings += remarks
     if job is None and not runs:
-        request.require_step_time(mechanisms, set(params))
+        request.require_step_time(inputs, mechanisms, params)
     counts = request.resolve_workers(inputs, mechanisms, workers, runs)
     counts = request.keep_global_batch(inputs, mechanisms, counts, workers is None)
     if job and "size" not in params:
@@ -608,16 +612,20 @@ def _measure_run(
 
 
 def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[Caveat]:
-    needs = {plan: r.measures["memory"].value for plan, r in rows.items() if "memory" in r.measures}
-    largest = {plan.mechanism: plan for plan, size in needs.items() if size > inputs.capacity}
+    needs = {plan: r.measures["memory"] for plan, r in rows.items() if "memory" in r.measures}
+    largest = {plan.mechanism: plan for plan, size in needs.items() if size.value > inputs.capacity}
     return [
         Caveat(
-            f"{name} with {count(plan.workers, 'worker')} does not fit in memory: it needs "
-            f"{format_memory(needs[plan])} of {format_memory(inputs.capacity)}",
+            f"{name} with {count(plan.workers, 'worker')} {_describe_excess(needs[plan], inputs)}: it "
+            f"needs {format_memory(needs[plan].value)} of {format_memory(inputs.capacity)}",
             "W0808",
         )
         for name, plan in largest.items()
     ]
+
+
+def _describe_excess(peak: Estimate, inputs: Inputs) -> str:
+    return "does not fit in memory" if peak.low > inputs.capacity else "may not fit in memory"
 
 
 def _summarise(plan: Plan, row: Row, inputs: Inputs) -> str:
@@ -631,7 +639,7 @@ def _summarise(plan: Plan, row: Row, inputs: Inputs) -> str:
         f"{format_time(workers / steps.value)} per step."
     )
     if "memory" in row.measures and row.measures["memory"].value > inputs.capacity:
-        return f"{summary} It does not fit in memory."
+        return f"{summary} It {_describe_excess(row.measures['memory'], inputs)}."
     if "duration" in row.measures:
         summary += f" {describe_run(row.measures)}"
     # Without this, a pipeline would seem faster than data parallelism by the number of its stages.

@@ -62,7 +62,7 @@ def measure_effects(
 
 
 def _may_matter(tuning: Tuning, prior: Prior, plan: Plan, outcome: Outcome) -> bool:
-    if prior.name == "compute" and prior.name not in tuning.fitted:
+    if prior.name == "compute" and prior.name not in tuning.fitted and tuning.inputs.job:
         return False  # `recording_error` has it, together with the error of the waiting.
     if prior.name == "bandwidth" and _is_traced(tuning, plan) and not tuning.inputs.params:
         return False  # Whatever the rate is, the replay has compared the step with the trace.
@@ -165,6 +165,9 @@ def suggest_measurement(
         return ""
     plan, prior = max(wide, key=lambda pair: effects[pair[0]][pair[1]].sum())
     inputs = tuning.inputs
+    if prior.name in inputs.derived:  # The model may not fit on one device.
+        advice = f"time any run and add --mechanism {plan.mechanism} --measured WORKERS=TIME"
+        return f"The interval is wide because mfu is assumed: {advice}."
     has_server = Trait.SERVER in plan.mechanism.traits
     if prior.name in tuning.fitted or prior.name == QUEUE or has_server:
         # Smaller runs have not settled it, so it takes one on which it has a large effect.

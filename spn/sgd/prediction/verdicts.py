@@ -13,8 +13,7 @@ from spn.core.result import Estimate, Result
 from spn.core.result_table import Row
 from spn.core.table import Table
 from spn.sgd.caveat import Note
-from spn.sgd.empirical import HEADROOM
-from spn.sgd.job.transformer import CHECKED_TYPES
+from spn.sgd.model.compute import advise_step_time
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import (
     Memory,
@@ -28,10 +27,7 @@ from spn.sgd.prediction.assumptions import list_terms
 from spn.sgd.prediction.result import Prediction, format_peak, tabulate
 
 MEMORY_MECHANISMS = ("all-reduce", "zero1", "zero2", "fsdp")  # compared unless one is asked for
-NO_STEP_TIME = (
-    "The time of a step is unknown, so only memory is estimated. For speed, add a recording or "
-    "-p compute=TIME."
-)
+NO_STEP_TIME = "The time of a step is unknown, so only memory is estimated."
 
 
 @immutable(kw_only=True, repr=False, enforced=True)
@@ -46,6 +42,8 @@ class MemoryPrediction(Prediction):
             if row.result:
                 cells["backward pass"] = format_peak(row.measures["backward_memory"])
                 cells["update"] = format_peak(row.measures["update_memory"])
+                if (peak := row.measures["memory"]).high < math.inf:
+                    cells["range of the peak"] = _format_range(peak)
                 cells["verdict"] = row.result.details["memory_verdict"]
                 if other := row.measures.get("recomputed_memory"):
                     cells["with recomputation"] = format_peak(other)
@@ -65,17 +63,28 @@ def add_memory(result: Result, memory: Memory, capacity: float) -> Result:
     if not memory.peak:
         return result
     measures = {
-        "memory": _estimate(memory.peak, memory.is_lower_bound),
+        "memory": _estimate_peak(memory),
         "backward_memory": _estimate(sum(memory.backward.values()), memory.missing > 0),
         "update_memory": _estimate(sum(memory.update.values()), False),
     }
     details = {**result.details, "memory_verdict": memory.judge(capacity).value}
+    details["memory_largest_part"] = memory.largest_part
     return replace(result, measures={**result.measures, **measures}, details=details)
 
 
 def _estimate(size: float, is_lower_bound: bool) -> Estimate:
     note = "lower bound" if is_lower_bound else ""
     return Estimate(value=size, unit="B", kind="approximate", method="predict", note=note)
+
+
+def _estimate_peak(memory: Memory) -> Estimate:
+    return replace(
+        _estimate(memory.peak, memory.is_lower_bound), interval=(memory.low, memory.high)
+    )
+
+
+def _format_range(peak: Estimate | Memory) -> str:
+    return f"{format_memory(peak.low)} to {format_memory(peak.high)}"
 
 
 def predict_memory(
@@ -101,7 +110,7 @@ def predict_memory(
             other = estimate_memory(recomputing, plan.mechanism, values)
             result = replace(
                 result,
-                measures={**result.measures, "recomputed_memory": _estimate(other.peak, False)},
+                measures={**result.measures, "recomputed_memory": _estimate_peak(other)},
                 details={
                     **result.details,
                     "recomputed_verdict": other.judge(inputs.capacity).value,
@@ -114,7 +123,7 @@ def predict_memory(
     prediction = MemoryPrediction(
         rows=tuple(rows),
         measure="memory",
-        summary=(NO_STEP_TIME,),
+        summary=(f"{NO_STEP_TIME} For speed, {advise_step_time(inputs)}.",),
         focus=smallest.configure(inputs, editable=True),
         memory=describe_memory(inputs, smallest, memories[smallest], inputs.capacity),
         capacity=inputs.capacity,
@@ -126,10 +135,11 @@ def predict_memory(
 def check_shape(inputs: Inputs) -> Iterator[str]:
     """Warn about an architecture whose configuration may mean something else."""
     shape = inputs.terms.shape
-    if shape and shape.kind not in CHECKED_TYPES:
+    if shape and inputs.has_guessed_size:
         yield (
-            f"{shape.path} is read as a usual transformer with {shape.parameters:,} parameters, which "
-            f"has not been checked for the type {shape.kind!r}: if that is wrong, give -p parameters=N"
+            f"the layers or experts of {shape.path} (type {shape.kind!r}) are not understood, so "
+            f"its {shape.parameters:,} parameters are a guess: give -p parameters=N, and for "
+            "adapters also -p weights=SIZE"
         )
 
 
@@ -138,12 +148,17 @@ def describe_memory(inputs: Inputs, plan: Plan, memory: Memory, capacity: float)
     if not memory.peak:
         return ""
     size = format_memory(memory.peak)
+    if memory.high < math.inf:
+        size += f" ({_format_range(memory)})"
     if capacity < math.inf:
         size += f" of {format_memory(capacity)}"
-    if memory.is_lower_bound:
+    if memory.is_lower_bound and not inputs.has_guessed_size:
         size += ", a lower bound without activations"
     setup = f"{plan.mechanism} with {count(plan.workers, 'worker')}"
     lines = [f"Memory per device for {setup}: {size}. {_explain_verdict(inputs, memory, capacity)}"]
+    lines[0] += f" Largest part: {memory.largest_part}."
+    if memory.largest_part == "logits":
+        lines.append("If the loss never holds all logits, as in Liger, give -p fused_loss=true.")
     is_assumed = find_optimizer_ratio(inputs, 1.0) is None
     peaks = {}
     if "activations" in memory.backward:
@@ -161,14 +176,16 @@ def describe_memory(inputs: Inputs, plan: Plan, memory: Memory, capacity: float)
 def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:
     verdict = memory.judge(capacity)
     if verdict is MemoryVerdict.TIGHT:
-        return (
-            f"That is tight: under {100 * HEADROOM:.0f} % may remain for the allocator and the "
-            "driver."
-        )
+        return "That is tight: it may not fit, so try the job before you rely on it."
     if verdict is not MemoryVerdict.UNKNOWN:
         return f"It {verdict}."
     needs = ["-p memory=SIZE"] if math.isinf(capacity) else []
-    if memory.is_lower_bound and inputs.terms.shape:
+    shape = inputs.terms.shape
+    if inputs.has_guessed_size:
+        needs.append("the size of the model")
+    if memory.is_lower_bound and shape and not shape.is_understood:
+        needs.append("-p peak_memory=SIZE or -p activation_memory=SIZE")
+    elif memory.is_lower_bound and shape:
         needs.append("-p batch=N -p sequence=N")
     elif memory.is_lower_bound:
         needs.append("the model's config.json or -p activation_memory=SIZE")

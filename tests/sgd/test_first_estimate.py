@@ -1,0 +1,111 @@
+"""The speed of a transformer that has never run, against counts of its operations."""
+
+import pytest
+
+import spn
+from spn.core.errors import SpnError
+from tests.sgd.test_memory import GLM, LLAMA, PASS, write_config
+
+# Operations of Llama 7B in a forward pass of 4,096 tokens. Its input embedding is only looked up.
+PRODUCTS = 2 * (6_738_415_616 - 32000 * 4096) * 4096
+ATTENTION = 2 * 32 * 4096 * 4096**2
+FORWARD = PRODUCTS + ATTENTION
+A100 = 0.55 * 312e12
+QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
+
+
+@pytest.fixture
+def predict(tmp_path):
+    def run(params, config=LLAMA, **options):
+        options = {"cluster": "a100-efa", "workers": 1} | QUICK | options
+        params = PASS | {"spread": 0} | params
+        return spn.predict(write_config(tmp_path, config), params=params, **options)
+
+    return run
+
+
+def find_input(table, name):
+    return next(entry for entry in table.assumptions if entry.name == name)
+
+
+@pytest.mark.parametrize(
+    ("params", "seconds"),
+    [
+        ({"batch": 2}, 6 * FORWARD / A100),
+        ({"recompute": True}, 4 * FORWARD / A100),
+        ({"recompute": True, "mfu": 0.3}, 3 * FORWARD / (0.3 * 312e12)),
+        ({"parameters": "1M"}, (2 * PRODUCTS + 3 * ATTENTION) / A100),
+        ({"dtype": "fp32", "peak_flops": "156T"}, 6 * FORWARD / A100),
+        ({"compute": 3}, 3),
+    ],
+)
+def test_time_of_a_pass(predict, params, seconds):
+    assert predict(params)["step_time"] == pytest.approx([seconds], rel=1e-3)
+
+
+def test_only_an_assumed_mfu_is_uncertain(predict):
+    assumed = predict({})
+    assert find_input(assumed, "mfu").origin == "assumed"
+    step = assumed.rows[0].measures["step_time"]
+    assert step.low < 0.75 * step.value and step.high > 2 * step.value
+    step = predict({"mfu": 0.5}).rows[0].measures["step_time"]
+    assert step.high < 1.2 * step.value
+
+
+def test_a_run_replaces_the_estimate(predict):
+    assert predict({}, measured={1: "20 s"})["step_time"] == pytest.approx([20], rel=0.01)
+
+
+def test_only_active_experts_compute(predict):
+    """GLM-4.5 activates 32B parameters (arXiv:2508.06471)."""
+    table = predict({"sequence": 128}, GLM)
+    assert table["step_time"] == pytest.approx([6 * 32e9 * 128 / A100], rel=0.04)
+
+
+@pytest.mark.heavy
+def test_tensor_and_pipeline_degrees(predict):
+    params = {"tensor": 2, "global_batch": 8, "local_bandwidth": 1e11}
+    table = predict(params, mechanism="1f1b", workers=8)
+    hidden_bytes = 2 * 4096 * 4096
+    one_pass = 3 * FORWARD / A100 / 2 + 4 * 32 * hidden_bytes / 1e11
+    assert table["step_time"] == pytest.approx([one_pass * (8 + 3) / 4], rel=0.01)
+    assert find_input(table, "activation").value == hidden_bytes / 2
+
+
+def test_a_pipeline_cannot_divide_one_sample(predict):
+    table = predict({}, mechanism="gpipe", workers=2)
+    assert table["step_time"] == pytest.approx([3 * FORWARD / A100], rel=0.01)
+
+
+def test_own_cluster(predict, tmp_path):
+    cluster = tmp_path / "lab.toml"
+    cluster.write_text('peak_flops = 100e12\nmfu = 0.3\n[network]\nbandwidth = "10 Gbit/s"')
+    assert predict({}, cluster=cluster)["step_time"] == pytest.approx([FORWARD / 1e13], rel=1e-3)
+
+
+@pytest.mark.parametrize(
+    ("params", "keys", "advice"),
+    [
+        ({"dtype": "fp32"}, {}, "rate in 32 bits"),
+        ({"tensor": 16}, {}, "at most per_node"),
+        ({}, {"model_type": "zamba"}, "known architecture"),
+        ({"mfu": 0.4, "compute": 1}, {}, "was timed"),
+        ({"compute": "fit"}, {}, "measured runs"),
+    ],
+)
+def test_what_cannot_be_estimated(predict, params, keys, advice):
+    with pytest.raises(SpnError, match=advice):
+        predict(params | {"steps": 10}, LLAMA | keys, workers=16)
+
+
+@pytest.mark.heavy
+def test_each_cluster_of_a_plan_has_its_own_rate(tmp_path):
+    config = write_config(tmp_path, LLAMA)
+    params = PASS | {"samples": 1000, "spread": 0, "price": [1, 4], "memory": "1 TB"}
+    options = {"deadline": "1 d", "workers": 1, "params": params} | QUICK
+    plans = spn.plan(config, cluster="a100-efa,h100-efa", **options)
+    expected = [3 * FORWARD / (0.45 * 989e12), 3 * FORWARD / A100]
+    assert sorted(plans["step_time"]) == pytest.approx(expected, rel=1e-3)
+    assert all(row["memory_low"] < row["memory_high"] for row in plans.to_dict()["rows"])
+    with pytest.raises(SpnError, match="peak_flops"):
+        spn.plan(config, cluster=["a100-efa", spn.Cluster()], **options)
