@@ -14,6 +14,7 @@ import numpy as np
 
 import spn
 from tests.validation import (
+    first_estimate,
     gpu,
     memory,
     plans,
@@ -185,6 +186,7 @@ SECTIONS["collectives"] = lambda: table(
 SECTIONS["layouts"] = lambda: table(*plans.tabulate_errors())
 SECTIONS["memory"] = lambda: table(*memory.tabulate_errors())
 SECTIONS["verdicts"] = lambda: table(*memory.tabulate_verdicts())
+SECTIONS["first_estimate"] = lambda: table(*first_estimate.tabulate())
 SECTIONS["choices"] = lambda: table(*plans.tabulate_choices())
 SECTIONS["published"] = published.render
 SECTIONS["models"] = public_models.render

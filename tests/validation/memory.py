@@ -107,6 +107,12 @@ def compare_a100():
         yield estimate_from_shape(
             "A100", label, run.peak_bytes or None, "fsdp", run.gpus, params, shape
         )
+        sharded = like(run, "model tuning gpus")
+        if run.gpus > 1 and sharded is not run and sharded.peak_bytes:
+            peak = {"peak_memory": sharded.peak_bytes, "peak_batch": sharded.batch_per_gpu}
+            row = estimate("fsdp", run.gpus, params | peak | {"peak_workers": run.gpus}, shape)
+            baseline = sharded.peak_bytes * run.batch_per_gpu / sharded.batch_per_gpu
+            yield Point("A100", "sharded run and shape", label, run.peak_bytes, row, baseline)
         first = like(run, "model tuning")
         if first is run or not first.peak_bytes:
             continue
@@ -134,8 +140,8 @@ def compare_sailor():
         params = {name: profile[name] for name in ("tensor", "batch", "global_batch", "stages")}
         params["memory"] = "96 GiB"
         setup = "1f1b", 4 * run.nodes
-        for flash in (True, False):
-            own = params | {"dtype": "fp32", "sequence": 2048, "flash_attention": flash}
+        for attention in ({}, {"flash_attention": False}):
+            own = params | {"dtype": "fp32", "sequence": 2048} | attention
             yield estimate_from_shape(
                 "Sailor", label, run.memory_bytes, *setup, own, SHAPES["opt-350m"]
             )
@@ -167,8 +173,8 @@ def compare_zero_bubble():
             }
             params["global_batch"] = run.micro_batch * run.microbatches
             label = f"{run.model}, {run.microbatches} micro-batches"
-            for flash in (True, False):
-                own = params | {"flash_attention": flash}
+            for attention in ({}, {"flash_attention": False}):
+                own = params | attention
                 yield estimate_from_shape(
                     "Zero Bubble", label, run.memory_gb * 2**30, "1f1b", run.stages, own, shape
                 )
@@ -186,8 +192,12 @@ def tabulate_errors():
         ours = np.array([p.row["memory"] / p.measured - 1 for p in group])
         baseline = np.mean([abs(p.baseline / p.measured - 1) for p in group])
         errors = f"{abs(ours).mean():.1%}", f"{max(ours, key=abs):+.0%}", f"{baseline:.1%}"
-        rows.append((group[0].source, group[0].basis, len(group), *errors))
-    return ("data", "from", "points", "mean error", "worst", "baseline"), rows
+        covered = sum(p.row["memory_low"] <= p.measured <= p.row["memory_high"] for p in group)
+        widths = [(p.row["memory_high"] - p.row["memory_low"]) / p.row["memory"] for p in group]
+        half_width = f"{np.median(widths) / 2:.0%}"
+        rows.append((group[0].source, group[0].basis, len(group), *errors, covered, half_width))
+    scores = "mean error", "worst", "baseline", "in the range", "median half-width"
+    return ("data", "from", "points", *scores), rows
 
 
 def tabulate_verdicts():
