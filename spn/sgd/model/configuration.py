@@ -618,13 +618,10 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
         can_overlap = mechanism.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}
         if can_overlap:
             defaults["layers"] = COARSE_LAYERS
-        if "microbatches" in mechanism.parameters and (size := inputs.terms.hidden_bytes):
+        if "microbatches" in mechanism.parameters and inputs.terms.hidden_bytes:
             passes = inputs.get_count("accumulation")
-            parts = int(mechanism.read_default("microbatches"))
-            if "compute" in inputs.derived:  # A micro-batch has at least one sample.
-                parts = defaults["microbatches"] = min(parts, int(inputs.batch * passes))
-            parts = inputs.get_count("microbatches", parts)
-            defaults["activation"] = size * passes / parts / inputs.tensor
+            parts = inputs.get_count("microbatches", int(mechanism.read_default("microbatches")))
+            defaults["activation"] = inputs.terms.hidden_bytes * passes / parts / inputs.tensor
     return values | {n: v for n, v in defaults.items() if n not in mechanism.own_declarations}
 
 

@@ -206,6 +206,9 @@ class Inputs:
                 values["accumulation"] = passes
             if Trait.PIPELINE in mechanism.traits:
                 values["microbatches"] = passes
+        elif "compute" in self.derived and Trait.PIPELINE in mechanism.traits:
+            # The library's default would divide even a single sample into 8 micro-batches.
+            values["microbatches"] = inputs.get_count("accumulation")
         return inputs.with_defaults(values)
 
     def _find_shards(self, mechanism: Mechanism, workers: int) -> dict[str, int]:
