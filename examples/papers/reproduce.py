@@ -25,12 +25,12 @@ STYLES = {
 ARCHITECTURES = ["MobileNetV2", "DenseNet121", "InceptionV3", "VGG16", "ResNet50"]
 
 
-def read_runs():
+def read_runs(folder=HERE):
     """Return the measured steps per second by job and mechanism, and then by number of workers."""
     runs = defaultdict(lambda: defaultdict(list))
-    with (HERE / "measured.csv").open() as file:
+    with (folder / "measured.csv").open() as file:
         for row in csv.DictReader(file):
-            runs[row["job"], row["mechanism"]][int(row["workers"])].append(
+            runs[row["job"], row.get("mechanism", "async-ps")][int(row["workers"])].append(
                 float(row["steps_per_s"])
             )
     return runs
@@ -53,9 +53,9 @@ def analyse_mean_values(profile, workers):
     return throughput
 
 
-def predict_job(job, mechanism, runs):
+def predict_job(job, mechanism, runs, folder=HERE / "traces"):
     """Return the measured and the predicted steps per second, as one record for each size."""
-    profile = spn.read_profile(HERE / "traces" / f"{job}.tar.gz")
+    profile = spn.read_profile(folder / f"{job}.tar.gz")
     options = {"mechanism": mechanism, "workers": sorted(runs), "explain": False, "seed": 1}
     fine = spn.predict(profile, **options)
     coarse = spn.predict(profile, detail="coarse", **options)
@@ -76,22 +76,24 @@ def list_errors(points, method):
     return np.array([p[method] / np.mean(p["runs"]) - 1 for p in points if method in p])
 
 
-def tabulate_errors(jobs):
+def tabulate_errors(jobs, architectures=ARCHITECTURES):
     """Return a Markdown table of the mean and the worst errors for several workers."""
     points = [point for job in jobs for point in job if point["workers"] > 1]
     groups = {}
-    for name in ARCHITECTURES:
+    for name in architectures:
         label = f"{name} (held out)" if name.lower() == HELD_OUT else name
         groups[label] = [p for p in points if p["job"].startswith(name.lower())]
     groups["all"] = points
-    rows = [["architecture", *STYLES, "in the interval"], ["---"] * (len(STYLES) + 2)]
+    rows = [["architecture", *STYLES, "in the interval", "median half-width"]]
+    rows.append(["---"] * len(rows[0]))
     for name, group in groups.items():
         cells = []
         for method in STYLES:
             errors = 100 * list_errors(group, method)
             cells.append(f"{abs(errors).mean():.1f} % ({max(errors, key=abs):+.0f} %)")
         covered = sum(p["low"] <= np.mean(p["runs"]) <= p["high"] for p in group)
-        rows.append([name, *cells, f"{covered} of {len(group)}"])
+        width = np.median([(p["high"] - p["low"]) / p["fine model"] / 2 for p in group])
+        rows.append([name, *cells, f"{covered} of {len(group)}", f"{100 * width:.0f} %"])
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 

@@ -14,6 +14,7 @@ import numpy as np
 
 import spn
 from tests.validation import (
+    first_estimate,
     gpu,
     memory,
     plans,
@@ -82,8 +83,10 @@ def rank_zero():
             s = score(group, bandwidth=rate)
             covered = ((s.low <= s.measured) & (s.measured <= s.high)).sum()
             errors = mean_error(s.error), f"{max(s.error, key=abs):+.0%}", mean_error(s.baseline)
-            rows.append((name, rate or "none", *errors, f"{covered} of {len(s)}"))
-    return table(("job", "given rate", "mean error", "worst", "formula", "in the interval"), rows)
+            width = np.median((s.high - s.low) / s.value / 2)
+            rows.append((name, rate or "none", *errors, f"{covered} of {len(s)}", f"{width:.0%}"))
+    scores = "mean error", "worst", "formula", "in the interval", "median half-width"
+    return table(("job", "given rate", *scores), rows)
 
 
 def mean_value_analysis():
@@ -169,14 +172,21 @@ def architectures():
     return study["reproduce"](PAGE.parent / "images/papers.svg")
 
 
+def later():
+    study = runpy.run_path(str(HERE.parents[1] / "examples/papers/reproduce.py"))
+    folder = study["HERE"] / "later"
+    runs = study["read_runs"](folder)
+    jobs = [study["predict_job"](*key, runs[key], folder) for key in runs]
+    return study["tabulate_errors"](jobs, ["Xception", "EfficientNetB0"])
+
+
 SECTIONS = {
     f.__name__: f
     for f in (architectures, accuracy, mean_value_analysis, contention, order, traces, branches)
 }
 SECTIONS["rank_zero"] = rank_zero
-SECTIONS["scaling"] = lambda: table(
-    scaling.TITLES, [scaling.summarise(title, scaling.score(title)) for title in scaling.TASKS]
-)
+SECTIONS["later"] = later
+SECTIONS["scaling"] = lambda: table(scaling.TITLES, scaling.tabulate())
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))
 SECTIONS["collectives"] = lambda: table(
@@ -185,6 +195,7 @@ SECTIONS["collectives"] = lambda: table(
 SECTIONS["layouts"] = lambda: table(*plans.tabulate_errors())
 SECTIONS["memory"] = lambda: table(*memory.tabulate_errors())
 SECTIONS["verdicts"] = lambda: table(*memory.tabulate_verdicts())
+SECTIONS["first_estimate"] = lambda: table(*first_estimate.tabulate())
 SECTIONS["choices"] = lambda: table(*plans.tabulate_choices())
 SECTIONS["published"] = published.render
 SECTIONS["models"] = public_models.render

@@ -78,10 +78,12 @@ def tabulate(scores, baselines):
     """Return the titles and rows of a table in milliseconds."""
     rows = []
     errors = []
+    widths = []
     covered = 0
     for label, workers, measured, estimate, formulas in scores:
         errors.append(np.array([estimate.value, *formulas]) / measured - 1)
         covered += estimate.low <= measured <= estimate.high
+        widths.append((estimate.high - estimate.low) / estimate.value / 2)
         times = (
             f"{1e3 * estimate.value:.0f} ({1e3 * estimate.low:.0f} to {1e3 * estimate.high:.0f})"
         )
@@ -89,7 +91,8 @@ def tabulate(scores, baselines):
             (label, workers, f"{1e3 * measured:.4g}", times, *(f"{e:+z.1%}" for e in errors[-1]))
         )
     means = (f"{error:.1%}" for error in np.abs(errors).mean(axis=0))
-    rows.append(("mean absolute error", "", "", f"{covered} of {len(rows)} covered", *means))
+    coverage = f"{covered} of {len(rows)} covered, median half-width {np.median(widths):.0%}"
+    rows.append(("mean absolute error", "", "", coverage, *means))
     return ("trace", "workers", "measured", "predicted", "error", *baselines), rows
 
 

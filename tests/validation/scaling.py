@@ -237,10 +237,25 @@ def score(title):
 
 def summarise(title, points):
     width = f"{np.median(points.width):.0%}"
-    if points.in_node.any():
-        width += f" ({np.median(points.width[points.in_node]):.0%} within a node)"
     errors = (f"{abs(x).mean():.1%}" for x in (points.error, points.baseline))
     return title, len(points), *errors, f"{points.covered.mean():.0%}", width
+
+
+def tabulate():
+    """Return a row for each task, and then rows that pool the two files of scaling series."""
+    scores = {title: score(title) for title in TASKS}
+
+    def pool(word):
+        parts = [points for title, points in scores.items() if word in title]
+        return np.concatenate(parts).view(np.recarray)
+
+    both = pool("series")
+    scores |= {
+        "both sets of series": both,
+        "of these, within a node": both[both.in_node],
+        "of these, with small runs": pool("series, with small runs"),
+    }
+    return [summarise(title, points) for title, points in scores.items()]
 
 
 if __name__ == "__main__":

@@ -125,6 +125,12 @@ def list_priors(
     for prior in _describe_others(inputs, parameters, smallest, runs):
         if prior.name not in inputs.params:
             priors[prior.name] = prior
+    shape = inputs.terms.shape
+    if shape and "mfu" in inputs.derived and (p := parameters.get("compute")):
+        has_small_kernels = shape.has_experts or p.value < shape.layers * empirical.SHORT_LAYER
+        error = empirical.SMALL_KERNEL_ERROR if has_small_kernels else empirical.MFU_ERROR
+        seconds = float(p.value)
+        priors["compute"] = Prior("compute", seconds, "guessed", seconds, *error, p)
     priors = {name: p for name, p in priors.items() if not {name, ALL} & inputs.exact}
     for name in unknown:
         priors[name] = _describe_unknown(name, parameters.get(name), shortest)
@@ -229,24 +235,33 @@ def _describe_others(
     if QUEUE in values and uses_tcp and stated.isdisjoint({QUEUE, "tcp_in_flight"}):
         queue = describe_share(QUEUE, 2 * values[QUEUE], 0.5, empirical.QUEUE_DEVIATION)
         yield replace(queue, link_rate=values.get("bandwidth", 0.0))
-    if "update" not in values or "apply" in inputs.params:
-        return
+    if "update" in values and "apply" not in inputs.params:
+        is_stated = not stated.isdisjoint({"update", "apply"})
+        yield from _describe_update(inputs, parameters["update"], values, runs, is_stated)
+
+
+def _describe_update(
+    inputs: Inputs, p: Parameter, values: Mapping[str, float], runs: Sequence[Run], is_stated: bool
+) -> Iterator[Prior]:
+    """Yield the prior of what a step takes besides its passes, unless that is known."""
+    job = inputs.job
+    update = values["update"]
     work = values.get("compute", 0.0)  # of one pass, since more of them do not lengthen an update
     if job is None and runs and "compute" not in inputs.params:
         work = min(run.step_time for run in runs) / values.get("accumulation", 1)
     # A worker's optimizer says little about that of a server.
     has_new_server = not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
     if runs and has_new_server and not (job and Trait.SERVER in job.traits):
-        guess = values["update"] or empirical.OVERHEAD * work
-        p = parameters["update"]
-        yield Prior("update", values["update"], "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
-    elif job is None and work and stated.isdisjoint({"update", "apply"}):
-        largest = max((min(run.work * work, run.step_time) for run in runs), default=0.0)
-        if largest > work and "compute" in inputs.params:
-            # A time that was scaled down from a larger batch lacks the part that does not shrink.
-            yield describe_share("update", largest, *empirical.FIXED_SHARE)
-        else:
-            yield describe_share("update", work, empirical.OVERHEAD, empirical.OVERHEAD_DEVIATION)
+        guess = update or empirical.OVERHEAD[0] * work
+        yield Prior("update", update, "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
+    elif job is None and work and not is_stated:
+        median, deviation = empirical.OVERHEAD
+        longest = max((min(run.work * work, run.step_time) for run in runs), default=0.0)
+        if longest > work and "compute" in inputs.params:
+            # A time that the user has scaled down from a larger batch lacks its fixed part.
+            work = longest
+            median, deviation = empirical.FIXED_SHARE
+        yield Prior("update", update, "share", work, logit(median), deviation, p)
 
 
 def _describe_unknown(name: str, p: Parameter | None, step_time: float) -> Prior:
