@@ -48,7 +48,7 @@ MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the m
 MIN_RATE_SHARE = 0.01  # of a nominal rate; less suggests that the runs have the wrong unit
 STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
 MAX_STEP = 4.0
-SMALL_CHANGE = 0.1  # of a step time, for which the linear model predicts a run that is left out
+SMALL_CHANGE = 0.1  # of a step time, up to which the linear model is trusted for one input or run
 SMALL_MOVE = 0.05  # of a step time, for which a move of the fit is accepted without a simulation
 NARROW = 0.15  # relative change of an input whose effect is estimated without a simulation
 
@@ -318,28 +318,30 @@ class _Fit:
         before = self._list_demands(self.scores)
         self.free = free
         self.scores = np.where(free, self.scores, 0.0)
-        expected = self.times + (self.slopes * (self._list_demands(self.scores) - before)).sum(
-            axis=1
-        )
-        if self._is_small_move(expected):
-            self.times = expected
+        shifts = self.slopes * (self._list_demands(self.scores) - before)
+        if self._is_small_move(shifts):
+            self.times = self.times + shifts.sum(axis=1)
         else:
             self.times, self.noise, self.outcomes = self._simulate(self.scores)
         self._converge(has_slopes=True)
 
-    def _is_small_move(self, times: Floats) -> bool:
-        """Return whether the linear model can be trusted for a move to these step times."""
-        return bool((abs(times / self.times - 1) < SMALL_MOVE).all())
+    def _is_small_move(self, shifts: Floats) -> bool:
+        """Return whether the linear model can be trusted for these seconds, by run and input.
+
+        Large shifts that cancel are no small move: trading computation for a slower link leaves
+        the linear model's times unchanged, but can saturate the link.
+        """
+        shares = shifts / self.times[:, None]
+        return bool(abs(shares.sum(axis=1)).max() < SMALL_MOVE and abs(shares).max() < SMALL_CHANGE)
 
     def _converge(self, has_slopes: bool = False) -> None:
         for attempt in range(MAX_ROUNDS if self.free.any() else 0):
             if attempt or not has_slopes:
                 self._measure_slopes()
             scores = self._minimise(self.all_runs)
-            expected = self._extrapolate(scores)
-            if self._is_small_move(expected):
+            if self._is_small_move(self._list_shifts(scores)):
+                self.times = self._extrapolate(scores)
                 self.scores = scores
-                self.times = expected
                 return
             cost = self._compute_cost(self.scores)
             for halvings in range(MAX_HALVINGS + 1):
@@ -511,9 +513,11 @@ class _Fit:
                 demands[:, k] = _to_demand(prior, value)
         return demands
 
+    def _list_shifts(self, scores: Floats) -> Floats:
+        return self.slopes * (self._list_demands(scores) - self._list_demands(self.scores))
+
     def _extrapolate(self, scores: Floats) -> Floats:
-        change = self._list_demands(scores) - self._list_demands(self.scores)
-        return np.maximum(self.times + (self.slopes * change).sum(axis=1), 1e-3 * self.times)
+        return np.maximum(self.times + self._list_shifts(scores).sum(axis=1), 1e-3 * self.times)
 
     def _list_residuals(self, scores: Floats, weights: Floats) -> Floats:
         errors = np.log(self._extrapolate(scores) / self.measured)

@@ -225,7 +225,9 @@ def _describe_others(
         if job and find_contention(job) is not None:
             share = values["contention"], empirical.CONTENTION_DEVIATION
         yield describe_share("contention", 1, *share)
-    if inputs.settings.spread != 0:  # That describes an ideal job, to be checked by hand.
+    # A job without spread is an ideal one, to be checked by hand. With a server, a fitted loss would
+    # hide the first sign of saturation, as in the runs of CM-DARE with 4 workers.
+    if inputs.settings.spread != 0 and not _has_untraced_server(inputs, runs):
         yield describe_share("scaling_loss", 1, *empirical.SCALING_LOSS)
     if any(run.work != 1 for run in runs):
         yield describe_share("fixed_share", 1, *empirical.FIXED_SHARE)
@@ -240,6 +242,12 @@ def _describe_others(
         yield from _describe_update(inputs, parameters["update"], values, runs, is_stated)
 
 
+def _has_untraced_server(inputs: Inputs, runs: Sequence[Run]) -> bool:
+    if not runs or (inputs.job and Trait.SERVER in inputs.job.traits):
+        return False
+    return not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
+
+
 def _describe_update(
     inputs: Inputs, p: Parameter, values: Mapping[str, float], runs: Sequence[Run], is_stated: bool
 ) -> Iterator[Prior]:
@@ -249,18 +257,14 @@ def _describe_update(
     work = values.get("compute", 0.0)  # of one pass, since more of them do not lengthen an update
     if job is None and runs and "compute" not in inputs.params:
         work = min(run.step_time for run in runs) / values.get("accumulation", 1)
-    # A worker's optimizer says little about that of a server.
-    has_new_server = not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
-    if runs and has_new_server and not (job and Trait.SERVER in job.traits):
+    if _has_untraced_server(inputs, runs):  # A worker's optimizer says little about a server's.
         guess = update or empirical.OVERHEAD[0] * work
         yield Prior("update", update, "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
     elif job is None and work and not is_stated:
-        median, deviation = empirical.OVERHEAD
-        longest = max((min(run.work * work, run.step_time) for run in runs), default=0.0)
-        if longest > work and "compute" in inputs.params:
+        median, deviation = empirical.FIXED_SHARE if runs else empirical.OVERHEAD
+        if "compute" in inputs.params:
             # A time that the user has scaled down from a larger batch lacks its fixed part.
-            work = longest
-            median, deviation = empirical.FIXED_SHARE
+            work = max([work, *(min(run.work * work, run.step_time) for run in runs)])
         yield Prior("update", update, "share", work, logit(median), deviation, p)
 
 

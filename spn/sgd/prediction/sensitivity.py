@@ -11,7 +11,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.formatting import count
 from spn.experiments.runner import Context
-from spn.sgd.empirical import RATE_DRIFT
+from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import Plan
 from spn.sgd.prediction.fitting import NARROW, Tuning, Values, compare_variants
@@ -133,8 +133,14 @@ def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
 
 
 def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) -> float:
-    """Return the error of the log step time from using a rate beyond its measured size."""
+    """Return the error of the log step time from using inputs beyond the `observed` workers.
+
+    Each further doubling changes the scaling loss independently by about its own size, and the
+    rate of a fast link by RATE_DRIFT.
+    """
     inputs = tuning.inputs
+    loss = max(tuning.values.get("scaling_loss", 0.0), SCALING_LOSS[0])
+    error = loss * outcome.efficiency * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
     if inputs.cluster.network and "bandwidth" not in tuning.fitted:
         observed = max(observed, inputs.cluster.network.size, 2 * inputs.per_node)
     drift = RATE_DRIFT * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
@@ -142,10 +148,9 @@ def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) 
         is_measured = prior.shape == "measured" or prior.name in tuning.fitted
         rate = prior.stated if prior.shape == "share" else tuning.values[prior.name]
         if is_measured and prior.name == "bandwidth" and prior.affects(plan):
-            return interpolate_links(rate, 0.0, drift) * min(
-                1 - outcome.efficiency, outcome.load or 1
-            )
-    return 0.0
+            exposed = min(1 - outcome.efficiency, outcome.load or 1)
+            return math.hypot(error, interpolate_links(rate, 0.0, drift) * exposed)
+    return error
 
 
 def find_dominant(effects: Effects) -> Prior | None:
