@@ -56,6 +56,11 @@ def test_a_run_replaces_the_estimate(predict):
     assert predict({}, measured={1: "20 s"})["step_time"] == pytest.approx([20], rel=0.01)
 
 
+def test_a_peak_of_memory_does_not_replace_the_estimate(predict):
+    table = predict({"peak_memory": "50 GB", "peak_workers": 8}, mechanism="fsdp")
+    assert table["step_time"] == pytest.approx([3 * FORWARD / A100], rel=1e-3)
+
+
 def test_only_active_experts_compute(predict):
     """GLM-4.5 activates 32B parameters (arXiv:2508.06471)."""
     table = predict({"sequence": 128}, GLM)

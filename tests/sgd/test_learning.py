@@ -147,6 +147,88 @@ def test_runs_far_from_saturation_do_not_determine_the_update():
     assert steps.low < 0.7 * steps.value
 
 
+# Without transfers and variation, only the inputs under test can explain a run.
+LOCAL = {"size": "1 kB", "spread": 1e-6, "layers": 1, "exact": "bandwidth"}
+
+
+def test_a_given_scaling_loss(tmp_path):
+    params = JOB | {"scaling_loss": 0.1, "batch": 1, "samples": 1000}
+    options = {"params": params, "workers": 8, "mechanism": "ddp", "seed": 1, "n_jobs": 1}
+    for table in (spn.predict(**options), spn.plan(deadline="1 h", **options)):
+        assert table["step_time"][0] == pytest.approx(time_step(8, 10e9) + 3 * 0.03)
+        parts = {"compute": 0.3, "scaling loss": 0.09, "waiting": 0, "network": 0.175}
+        assert table.breakdowns[0].parts == pytest.approx(parts, abs=1e-6)
+
+
+def test_without_runs_the_scaling_loss_only_widens_the_interval():
+    """The 95 % quantile of the prior is 0.194 for each doubling."""
+    table = spn.predict(params=LOCAL | {"compute": 1, "update": 0}, workers=8, **QUICK)
+    step = table.rows[0].measures["step_time"]
+    assert step.value == pytest.approx(1, rel=1e-4)
+    assert step.high == pytest.approx(1 + 3 * 0.194, rel=0.01)
+    assert "on 4 workers" in table.next_measurement
+
+
+@pytest.mark.parametrize("given", [{"compute": 1}, {}])
+def test_runs_show_a_scaling_loss(given):
+    runs = {2: 1.1, 4: 1.2, 8: 1.3}
+    table = spn.predict(params=LOCAL | given, measured=runs, workers=64, **QUICK)
+    assert table["step_time"][0] == pytest.approx(1.6, rel=0.03)
+
+
+@pytest.mark.parametrize(
+    ("batch", "measured", "given"),
+    [
+        (8, [256, 128, 64], {}),
+        (256, [8, 16, 32], {}),
+        (8, [256], {"fixed_share": 0.04 / 0.552}),
+        (8, [128, 64], {"compute": 0.056, "update": 0}),
+        (256, [128, 64], {"compute": 0.552, "update": 0}),
+    ],
+)
+def test_part_of_a_pass_does_not_shrink(batch, measured, given):
+    """A pass takes 40 ms, and 2 ms for each sample."""
+    runs = pd.DataFrame({"workers": 1, "batch": b, "step_ms": 40 + 2 * b} for b in measured)
+    table = spn.predict(params=LOCAL | given | {"batch": batch}, measured=runs, workers=1, **QUICK)
+    assert table["step_time"][0] == pytest.approx(0.04 + 0.002 * batch, rel=0.05)
+    assert "W0809" not in str(table)
+
+
+def test_one_batch_leaves_the_fixed_share_open():
+    run = pd.DataFrame([{"workers": 1, "batch": 256, "step_time": 0.552}])
+    table = spn.predict(params=LOCAL | {"batch": 8}, measured=run, workers=1, **QUICK)
+    step = table.rows[0].measures["step_time"]
+    assert step.low < 0.056 < step.high
+    assert "fixed_share may be" in table.next_measurement
+    with pytest.raises(spn.ModelError, match="another batch"):
+        predict(fixed_share=0.1)
+
+
+def test_runs_show_that_no_transfer_is_hidden():
+    params = JOB | {"compute": 1, "layers": 12, "spread": 1e-6, "exact": "bandwidth"}
+    runs = {n: 0.7 + time_step(n, 10e9) for n in (2, 4, 16)}
+    table = spn.predict(params=params, measured=runs, workers=16, **QUICK)
+    assert get_input(table, "contention").value > 0.8
+
+
+def predict_other_link(rate):
+    """The run delivers 80 % of 10 Gbit/s."""
+    run = pd.DataFrame([{"workers": 4, "bandwidth": 1.25e9, "step_time": time_step(4, 1e9)}])
+    return predict(run, workers=16, bandwidth=rate).rows[0].measures["step_time"]
+
+
+@pytest.mark.parametrize("rate", [1e9, 2.5e8, 1e8])
+def test_a_run_bounds_a_slower_link(rate):
+    step = predict_other_link(rate)
+    assert time_step(16, rate) < step.value < time_step(16, 0.8 * rate)
+    assert step.high < 2 * step.value
+
+
+def test_no_jump_at_one_gigabit():
+    below, above = map(predict_other_link, (1.249e8, 1.251e8))
+    assert (above.value, *above.interval) == pytest.approx((below.value, *below.interval), rel=0.01)
+
+
 def test_runs_of_another_tensor_degree_are_rejected(tmp_path):
     (runs := tmp_path / "runs.csv").write_text("workers,tensor,step_time\n8,1,0.5\n8,2,0.4")
     with pytest.raises(spn.DataError, match="has tensor 2"):

@@ -9,7 +9,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.sgd.mechanism import find_mechanism, list_mechanisms
-from spn.sgd.model.settings import SETTINGS
+from spn.sgd.model.settings import CORRECTIONS, SETTINGS
 from tests.sgd.copies import JOB, QUICK, check_copies, describe, read_job, write_copies
 from tests.sgd.synthetic import write_job
 
@@ -77,7 +77,8 @@ def test_layers_are_listed_for_each_mechanism(capsys):
 def test_library_declares_every_setting():
     models = [spn.load(f"sgd/{name}.spn") for name in ("ring", "fsdp", "gpipe", "local_sgd")]
     declared = {(p.name, p.kind) for model in models for p in model.parameters}
-    assert {(name, kind.split()[0]) for name, kind in SETTINGS.items()} <= declared
+    names = SETTINGS.keys() - CORRECTIONS.keys()
+    assert {(name, SETTINGS[name].split()[0]) for name in names} <= declared
 
 
 def test_models_keep_their_values(tmp_path):
@@ -150,7 +151,8 @@ def test_width_of_the_interval(mechanism, contention):
     params = CONSTANT | {"layers": 1, "exact": "all"}
     (row,) = predict(mechanism=mechanism, params=params, precision=0.01).rows
     exposed, load = 1 - row.result["efficiency"], row.result["link_load"]
-    deviation = math.hypot(0.01, 0.07 * exposed, 0.01 * 3, contention * load**2)
+    drift = 0.02 * (1 - exposed) * math.sqrt(3)
+    deviation = math.hypot(0.01, 0.07 * exposed, drift, contention * load**2)
     steps = row.measures["steps"]
     assert math.log(steps.value / steps.low) == pytest.approx(1.645 * deviation, rel=0.01)
     to_capacity = 1.645 * 0.025 - math.log(load) if contention else math.inf

@@ -92,6 +92,7 @@ class Configuration:
     period: int = 1  # recorded steps between two exchanges
     saved_update: float = 0.0  # seconds by which sharding shortens the optimizer
     omissions: tuple[str, ...] = ()  # measured properties for which the model has no parameter
+    has_scaling_loss: bool = False  # which a prediction adds to the steps of the net
 
     @property
     def mechanism(self) -> str:
@@ -206,6 +207,8 @@ class Configuration:
         ]
         if self.tensor > 1:
             lines.insert(1, f"/// Each worker is a tensor-parallel group of {self.tensor} devices.")
+        if self.has_scaling_loss:
+            lines.insert(1, "/// The prediction is slower than this net by its scaling_loss.")
         return lines, files
 
 
@@ -409,6 +412,7 @@ def configure(
         period=max(1, int(period)),
         saved_update=saved_update,
         omissions=omissions,
+        has_scaling_loss=bool(inputs.settings.scaling_loss),
     )
 
 

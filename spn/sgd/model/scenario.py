@@ -143,7 +143,8 @@ def add_scaling_loss(inputs: Inputs, plan: Plan, result: Result) -> Result:
 
     With a ``scaling_loss`` of 0.02, eight times the timed workers add 6 % of the computing time.
     """
-    loss = inputs.with_params(dict(plan.params)).settings.scaling_loss
+    own = {name: value for name, value in plan.params if name == "scaling_loss"}
+    loss = inputs.settings.with_params(own).scaling_loss
     if not loss:
         return result
     lost_share = loss * inputs.count_doublings(plan.workers) * find_efficiency(inputs, plan, result)

@@ -517,7 +517,8 @@ class _Fit:
         return self.slopes * (self._list_demands(scores) - self._list_demands(self.scores))
 
     def _extrapolate(self, scores: Floats) -> Floats:
-        return np.maximum(self.times + self._list_shifts(scores).sum(axis=1), 1e-3 * self.times)
+        shifts: Floats = self._list_shifts(scores).sum(axis=1)
+        return np.maximum(self.times + shifts, 1e-3 * self.times)
 
     def _list_residuals(self, scores: Floats, weights: Floats) -> Floats:
         errors = np.log(self._extrapolate(scores) / self.measured)

@@ -141,7 +141,15 @@ def list_priors(
     fewest["scaling_loss"] = inputs.timed_workers + 1
     if per_node <= inputs.tensor and "local_bandwidth" not in unknown:
         priors.pop("local_bandwidth", None)
-    return [replace(prior, fewest=fewest.get(name, 1)) for name, prior in priors.items()]
+    priors = {name: replace(prior, fewest=fewest.get(name, 1)) for name, prior in priors.items()}
+    # If the runs have to reveal a network or a server of unknown speed, a fitted loss would take
+    # the blame instead, as it did for our link of 100 Mbit/s and for the servers of CM-DARE.
+    guessed = [
+        p for n, p in priors.items() if n in ("bandwidth", "update") and p.shape == "guessed"
+    ]
+    if "scaling_loss" not in unknown and any(p.affects(r.plan) for p in guessed for r in runs):
+        priors.pop("scaling_loss", None)
+    return list(priors.values())
 
 
 def _list_common(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
@@ -225,9 +233,7 @@ def _describe_others(
         if job and find_contention(job) is not None:
             share = values["contention"], empirical.CONTENTION_DEVIATION
         yield describe_share("contention", 1, *share)
-    # A job without spread is an ideal one, to be checked by hand. With a server, a fitted loss would
-    # hide the first sign of saturation, as in the runs of CM-DARE with 4 workers.
-    if inputs.settings.spread != 0 and not _has_untraced_server(inputs, runs):
+    if inputs.settings.spread != 0:  # That describes an ideal job, to be checked by hand.
         yield describe_share("scaling_loss", 1, *empirical.SCALING_LOSS)
     if any(run.work != 1 for run in runs):
         yield describe_share("fixed_share", 1, *empirical.FIXED_SHARE)
@@ -242,12 +248,6 @@ def _describe_others(
         yield from _describe_update(inputs, parameters["update"], values, runs, is_stated)
 
 
-def _has_untraced_server(inputs: Inputs, runs: Sequence[Run]) -> bool:
-    if not runs or (inputs.job and Trait.SERVER in inputs.job.traits):
-        return False
-    return not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
-
-
 def _describe_update(
     inputs: Inputs, p: Parameter, values: Mapping[str, float], runs: Sequence[Run], is_stated: bool
 ) -> Iterator[Prior]:
@@ -257,14 +257,18 @@ def _describe_update(
     work = values.get("compute", 0.0)  # of one pass, since more of them do not lengthen an update
     if job is None and runs and "compute" not in inputs.params:
         work = min(run.step_time for run in runs) / values.get("accumulation", 1)
-    if _has_untraced_server(inputs, runs):  # A worker's optimizer says little about a server's.
+    # A worker's optimizer says little about that of a server.
+    has_new_server = not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
+    if runs and has_new_server and not (job and Trait.SERVER in job.traits):
         guess = update or empirical.OVERHEAD[0] * work
         yield Prior("update", update, "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
     elif job is None and work and not is_stated:
-        median, deviation = empirical.FIXED_SHARE if runs else empirical.OVERHEAD
-        if "compute" in inputs.params:
-            # A time that the user has scaled down from a larger batch lacks its fixed part.
-            work = max([work, *(min(run.work * work, run.step_time) for run in runs)])
+        median, deviation = empirical.OVERHEAD
+        if runs and "compute" in inputs.params:
+            # The runs cannot move a given time, so this has to hold any fixed part that it lacks,
+            # as when the user has scaled it down from a larger batch.
+            median, deviation = empirical.FIXED_SHARE
+            work = max(work, *(min(run.work * work, run.step_time) for run in runs))
         yield Prior("update", update, "share", work, logit(median), deviation, p)
 
 

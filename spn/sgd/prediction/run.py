@@ -365,6 +365,9 @@ def fit_basis(
     """Replay the trace, and update the uncertain inputs with the runs."""
     unknown = [name for name in params if name not in inputs.params]
     require(bool(runs) or not unknown, "measured runs", "given to fit a parameter", "none")
+    if "fixed_share" in params and all(run.work == 1 for run in runs):
+        message = "fixed_share needs a measured run with another batch"
+        raise make_error(ModelError, "E0212", message, help="add a column batch to --measured")
     logged = None
     if "size" in params or inputs.recording.sizes:
         compared = () if "compute" in unknown else runs

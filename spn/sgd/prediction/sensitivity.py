@@ -14,6 +14,7 @@ from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import Plan
+from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.prediction.fitting import NARROW, Tuning, Values, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
@@ -178,10 +179,12 @@ def suggest_measurement(
         advice = f"time any run and add --mechanism {plan.mechanism} --measured WORKERS=TIME"
         return f"The interval is wide because mfu is assumed: {advice}."
     has_server = Trait.SERVER in plan.mechanism.traits
-    if prior.name in {*tuning.fitted, QUEUE, "scaling_loss"} or has_server:
+    if prior.name in tuning.fitted or prior.name == QUEUE or has_server:
         # Smaller runs have not settled it, so it takes one on which it has a large effect.
         plan = min((other for other, cause in wide if cause == prior), key=lambda p: p.workers)
         workers = plan.workers
+    elif prior.name == "scaling_loss":
+        workers = max(2 * inputs.per_node, 4 * inputs.timed_workers)
     elif prior.name == "bandwidth":
         workers = 2 * max(prior.fewest - 1, inputs.tensor)
     else:
@@ -197,12 +200,18 @@ def suggest_measurement(
     timed = {(r.plan.mechanism, r.workers) for r in runs if r.is_comparable}
     if (plan.mechanism, workers) in timed:
         return ""
-    cause = f"{prior.name} may be {describe_range(tuning, prior)}"
-    if prior.name == "bandwidth" and prior.name in tuning.fitted:
-        cause += ", and may change with the number of nodes"
-    if prior.name == QUEUE:
-        cause = "the workers may take turns on the server's link or collide on it"
     advice = f"time {run} and give it as --measured {plan.mechanism}:{workers}=TIME"
     if prior.name.endswith("bandwidth"):
         advice += f", or add the output of {'iperf3' if has_server else 'nccl-tests'}"
-    return f"The interval is wide because {cause}: {advice}."
+    return f"The interval is wide because {_describe_cause(tuning, prior)}: {advice}."
+
+
+def _describe_cause(tuning: Tuning, prior: Prior) -> str:
+    if prior.name == QUEUE:
+        return "the workers may take turns on the server's link or collide on it"
+    cause = f"{prior.name} may be {describe_range(tuning, prior)}"
+    if prior.name == "bandwidth" and prior.name in tuning.fitted:
+        cause += ", and may change with the number of nodes"
+    if prior.name in CORRECTIONS:
+        cause += f" (the {CORRECTIONS[prior.name]})"
+    return cause
