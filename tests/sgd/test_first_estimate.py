@@ -61,6 +61,13 @@ def test_a_peak_of_memory_does_not_replace_the_estimate(predict):
     assert table["step_time"] == pytest.approx([3 * FORWARD / A100], rel=1e-3)
 
 
+@pytest.mark.parametrize("share", [0.9, 1.1])
+def test_a_run_cannot_beat_the_peak_rate(predict, share):
+    table = predict({}, measured={1: 3 * FORWARD / (share * 312e12)})
+    assert ("is impossible" in str(table)) == (share > 1)
+    assert "if it was sharded" in str(table)
+
+
 def test_only_active_experts_compute(predict):
     """GLM-4.5 activates 32B parameters (arXiv:2508.06471)."""
     table = predict({"sequence": 128}, GLM)

@@ -192,6 +192,7 @@ def test_part_of_a_pass_does_not_shrink(batch, measured, given):
     table = spn.predict(params=LOCAL | given | {"batch": batch}, measured=runs, workers=1, **QUICK)
     assert table["step_time"][0] == pytest.approx(0.04 + 0.002 * batch, rel=0.05)
     assert "W0809" not in str(table)
+    assert not any(run.is_comparable for run, _ in table.runs)
 
 
 def test_one_batch_leaves_the_fixed_share_open():
@@ -227,6 +228,13 @@ def test_a_run_bounds_a_slower_link(rate):
 def test_no_jump_at_one_gigabit():
     below, above = map(predict_other_link, (1.249e8, 1.251e8))
     assert (above.value, *above.interval) == pytest.approx((below.value, *below.interval), rel=0.01)
+
+
+def test_a_measured_setup_with_many_passes_has_a_narrow_interval():
+    """Only the errors of the run and of the model remain, at 1.645 % each."""
+    params = {"size": "1 MB", "bandwidth": 1e11, "accumulation": 32}
+    (row,) = spn.predict(params=params, measured={8: 12.8}, workers=8, **QUICK).rows
+    assert row.measures["step_time"].interval == pytest.approx((12.8, 12.8), rel=2 * 0.01645)
 
 
 def test_runs_of_another_tensor_degree_are_rejected(tmp_path):

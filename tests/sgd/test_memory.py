@@ -184,6 +184,12 @@ def test_a_peak_of_a_sharded_run():
         estimate(LARGE | {"peak_memory": 50e9})
 
 
+def test_stating_a_default_changes_nothing(tmp_path):
+    stated = estimate(PASS | {"layers": 92}, write_config(tmp_path, GLM))
+    trimmed = {key: value for key, value in GLM.items() if key != "hidden_act"}
+    assert estimate(PASS, write_config(tmp_path, trimmed))["memory"] == stated["memory"]
+
+
 def test_routed_experts(tmp_path):
     """GLM-4.5 has 355B parameters (arXiv:2508.06471)."""
     row = estimate(PASS | {"memory": "80 GiB"}, write_config(tmp_path, GLM))

@@ -22,6 +22,10 @@ CHECKED_TYPES = (
     "phi", "phi3", "phimoe", "qwen2", "qwen2_moe", "qwen3", "qwen3_moe", "roberta", "smollm3",
     "stablelm", "starcoder2", "vit", "xlm-roberta",
 )  # fmt: skip
+_UNGATED_TYPES = (
+    "bert", "bloom", "distilbert", "falcon", "gpt2", "gpt_bigcode", "gpt_neox", "gptj", "opt", "phi",
+    "roberta", "starcoder2", "vit", "xlm-roberta",
+)  # fmt: skip
 # Keys of architectures that are not one stack of attention and feed-forward layers.
 _OTHER_ARCHITECTURES = ("is_encoder_decoder", "vision_config", "kv_lora_rank", "state_size")
 _LEARNED_POSITIONS = ("bert", "distilbert", "gpt2", "gpt_bigcode", "opt", "roberta", "xlm-roberta")
@@ -192,7 +196,7 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
         or (mentions_experts and not (experts and routes))
     )
     is_gated = config.get("hidden_act") in ("silu", "swiglu") or "rms_norm_eps" in config
-    is_gated |= kind in ("llama", "mistral", "mixtral", "qwen2", "qwen3")  # by their defaults
+    is_gated |= kind in CHECKED_TYPES and kind not in _UNGATED_TYPES  # A file may omit both keys.
     tensors = 4 if is_gated else 2
     if "gelu_new" in (config.get("activation_function"), config.get("hidden_act")):
         tensors += 3  # transformers composes this activation of several operators.

@@ -308,11 +308,11 @@ def _frees_parameters(mechanism: Mechanism, values: Mapping[str, float]) -> bool
 
 def _find_layer_shares(inputs: Inputs, weights: float) -> tuple[float, float]:
     """Return the share of the parameters in a unit that is gathered, and that outside all units."""
-    if inputs.settings.layers:
-        return 1 / inputs.settings.layers, 0.0
     if shape := inputs.terms.shape:
         outside = shape.embeddings / shape.parameters
-        return (1 - outside) / shape.layers, outside
+        return (1 - outside) / (inputs.settings.layers or shape.layers), outside
+    if inputs.settings.layers:
+        return 1 / inputs.settings.layers, 0.0
     parameters = inputs.tensor * weights / (2 if inputs.has_half_precision else 4)
     layers = (parameters / 12 / WIDTH_PER_LAYER**2) ** (1 / 3)  # A layer has 12 width² parameters.
     return 1 / max(COARSE_LAYERS, layers), 0.0

@@ -26,8 +26,7 @@ from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
-from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import Plan, list_parameters, read_values, try_plans
+from spn.sgd.model.scenario import Plan, list_parameters, try_plans
 from spn.sgd.model.settings import is_sequence, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
@@ -369,7 +368,6 @@ def _fit_profile(
             requested = inputs.with_terms(global_batch=None)
             runs, warnings = read_runs(measured, [default], declared, requested)
             runs = [_keep_recorded_passes(run, inputs) for run in runs]
-        warnings += _warn_impossible_runs(inputs, runs)
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
     warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
     plans = [Plan(m, n) for m in unstaged for n in counts]
@@ -383,17 +381,6 @@ def _keep_recorded_passes(run: Run, inputs: Inputs) -> Run:
         return run
     recorded = {"accumulation": inputs.get_count("accumulation")}
     return replace(run, plan=run.plan.with_params(recorded))
-
-
-def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
-    for run in runs if inputs.capacity < math.inf else ():
-        values = read_values(inputs, run.plan)
-        if (peak := estimate_memory(inputs, run.plan.mechanism, values).peak) > inputs.capacity:
-            yield (
-                f"the run with {count(run.workers, 'worker')} is taken for {run.mechanism}, which "
-                f"would need {format_memory(peak)}: if it was sharded, say so, as in --measured "
-                f"fsdp:{run.workers}=TIME"
-            )
 
 
 def _find_finalists(

@@ -13,6 +13,7 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_variation
 from spn.sgd.job.workload import build_workload, has_other_traffic, time_other_collectives
 from spn.sgd.mechanism import Trait
+from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.configuration import Configuration, needs_schedule
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.prediction.assumptions import ONE_LAYER
@@ -33,6 +34,7 @@ def find_caveats(
     for a in assumptions:
         if a.origin == "given" and a.note == ONE_LAYER:
             yield Caveat(f"{a.name} has no effect: {a.note}", "W0202")
+    yield from _check_peak_rate(inputs)
     if job is None and "size" in assumed:
         yield Caveat("without a trace, the model's default is used for size", "W0802")
     if job and "activation" in assumed:
@@ -58,6 +60,19 @@ def find_caveats(
         yield from _check_stalls(job, outcome)
         if Trait.PIPELINE not in job.traits:
             yield from _check_ranks(job, outcome)
+
+
+def _check_peak_rate(inputs: Inputs) -> Iterator[Caveat]:
+    """Notice an impossible time, as when a run of one pass is taken for a whole global batch."""
+    seconds = inputs.settings.compute
+    shortest = estimate_compute(inputs.with_terms(mfu=1)).settings.compute
+    if seconds and shortest and seconds < shortest:
+        message = (
+            f"a pass of {format_time(seconds)} is impossible, since it needs {format_time(shortest)} "
+            "at the device's peak rate: check the batch, the accumulation and the device of the run "
+            "that was timed"
+        )
+        yield Caveat(message, "W0809", 1.0)
 
 
 def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:

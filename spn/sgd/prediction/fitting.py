@@ -272,13 +272,15 @@ class _Fit:
         """Return the score from which the search begins. A good one saves a round of slopes.
 
         The prior of an unknown ``compute`` lies near the time of a step. But the 3 stages of a
-        pipeline share that work, so it is three times as large.
+        pipeline share that work, so it is three times as large, and with 32 passes it is a 32nd.
+        Slopes from a start that far away would also distort the intervals.
         """
         if prior.name != "compute" or prior.deviation != UNKNOWN:
             return 0.0
         shortest = min(self.runs, key=lambda run: run.step_time)
-        stages = read_values(self.inputs, shortest.plan).get("stages", 1)
-        return math.log(stages) / prior.deviation
+        values = read_values(self.inputs, shortest.plan)
+        passes = shortest.work * values.get("accumulation", 1) / values.get("stages", 1)
+        return -math.log(passes) / prior.deviation
 
     def label_scores(self, scores: Floats) -> dict[Prior, float]:
         """Return the scores of the inputs that do not have their stated values."""
@@ -637,4 +639,4 @@ def _has_same_values(inputs: Inputs, run: Run) -> bool:
         return True
     predicted = Plan(run.plan.mechanism, run.workers)
     measured = predicted.with_params(dict(run.params))
-    return read_values(inputs, predicted) == read_values(inputs, measured)
+    return run.work == 1 and read_values(inputs, predicted) == read_values(inputs, measured)

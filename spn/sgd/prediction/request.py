@@ -78,9 +78,10 @@ def complete_inputs(
     """Add the set-up of a given peak of memory and, if nothing was timed, the time of a pass."""
     terms = inputs.given_terms
     if terms.peak_workers:
-        if terms.peak_memory is None or not (terms.peak_mechanism or len(mechanisms) == 1):
-            message = "peak_workers needs the peak and the mechanism of that run"
-            help = "give -p peak_memory=SIZE and, for example, -p peak_mechanism=fsdp"
+        require(terms.peak_memory is not None, "peak_memory", "given with peak_workers", "none")
+        if not (terms.peak_mechanism or len(mechanisms) == 1):
+            message = "the mechanism of the run with peak_memory is unknown"
+            help = "give it, as in -p peak_mechanism=fsdp"
             raise make_error(ModelError, "E0212", message, help=help)
         mechanism = find_mechanism(terms.peak_mechanism) if terms.peak_mechanism else mechanisms[0]
         at_peak = inputs.with_terms(batch=terms.peak_batch or terms.batch)

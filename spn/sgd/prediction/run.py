@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -29,7 +29,7 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import LINK_LOADS, align_means
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import Plan, add_scaling_loss, evaluate, parameter_values
+from spn.sgd.model.scenario import Plan, add_scaling_loss, evaluate, parameter_values, read_values
 from spn.sgd.model.settings import SETTINGS, split_values
 from spn.sgd.model.terms import (
     check_terms,
@@ -368,6 +368,7 @@ def fit_basis(
     if "fixed_share" in params and all(run.work == 1 for run in runs):
         message = "fixed_share needs a measured run with another batch"
         raise make_error(ModelError, "E0212", message, help="add a column batch to --measured")
+    warnings += _warn_impossible_runs(inputs, runs)
     logged = None
     if "size" in params or inputs.recording.sizes:
         compared = () if "compute" in unknown else runs
@@ -393,6 +394,17 @@ def fit_basis(
     if inputs.job:
         warnings += check_passes(runs, inputs.job, are_explained=not posterior.warnings)
     return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings, check)
+
+
+def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
+    for run in runs if inputs.capacity < math.inf else ():
+        values = read_values(inputs, run.plan)
+        if (peak := estimate_memory(inputs, run.plan.mechanism, values).peak) > inputs.capacity:
+            yield (
+                f"the run with {count(run.workers, 'worker')} is taken for {run.mechanism}, which "
+                f"would need {format_memory(peak)}: if it was sharded, say so, as in --measured "
+                f"fsdp:{run.workers}=TIME"
+            )
 
 
 def _add_bandwidths(
