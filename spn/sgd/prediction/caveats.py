@@ -69,10 +69,10 @@ def _check_peak_rate(inputs: Inputs) -> Iterator[Caveat]:
     if seconds and shortest and seconds < shortest:
         message = (
             f"a pass of {format_time(seconds)} is impossible, since it needs {format_time(shortest)} "
-            "at the device's peak rate: check the batch, the accumulation and the device of the run "
-            "that was timed"
+            f"at the peak rate of {inputs.cluster.name}: check that it was timed on that device with "
+            "this batch. With a global_batch, a measured step must include all its passes"
         )
-        yield Caveat(message, "W0809", 1.0)
+        yield Caveat(message, "W0809", shortest / seconds - 1)
 
 
 def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:

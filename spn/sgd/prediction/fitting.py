@@ -34,7 +34,7 @@ from spn.sgd.model.scenario import (
 )
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.priors import MAX_SCORE, QUEUE, UNKNOWN, Prior
+from spn.sgd.prediction.priors import MAX_SCORE, UNKNOWN, Prior
 from spn.sgd.prediction.result import format_quantity, format_time
 
 MAX_ROUNDS = 8
@@ -109,9 +109,9 @@ class Posterior:
     def tune(self, inputs: Inputs) -> Tuning:
         """Apply the results to a request, which may be for another network than the runs."""
         priors = self.list_priors(inputs)
-        # A server's queue on another link is expected to be alike, but stays as uncertain.
-        queues = {p.name: z for p, z in self.scores.items() if p.name == QUEUE}
-        scores = {p: queues[p.name] for p in priors if p.name in queues} | dict(self.scores)
+        # A share of another whole, such as the queue of another link, is expected to be the same.
+        shares = {p.name: z for p, z in self.scores.items() if p.shape == "share" and not p.is_rate}
+        scores = {p: shares[p.name] for p in priors if p.name in shares} | dict(self.scores)
         ranges = {}
         extremes = {}
         for prior in priors:
