@@ -237,6 +237,14 @@ def test_a_measured_setup_with_many_passes_has_a_narrow_interval():
     assert row.measures["step_time"].interval == pytest.approx((12.8, 12.8), rel=2 * 0.01645)
 
 
+@pytest.mark.heavy
+@pytest.mark.parametrize("seconds", [0.78, 0.91, 1.09, 1.64])
+def test_a_run_is_reproduced_when_transfers_take_about_as_long_as_computation(seconds):
+    options = {"mechanism": "fsdp", "params": {"size": 2.36e9, "per_node": 4}, "workers": 8}
+    table = spn.predict(measured={4: 0.683, 8: seconds}, **options, **QUICK)
+    assert table["step_time"][0] == pytest.approx(seconds, rel=0.03)
+
+
 def test_runs_of_another_tensor_degree_are_rejected(tmp_path):
     (runs := tmp_path / "runs.csv").write_text("workers,tensor,step_time\n8,1,0.5\n8,2,0.4")
     with pytest.raises(spn.DataError, match="has tensor 2"):

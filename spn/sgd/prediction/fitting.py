@@ -48,7 +48,8 @@ MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the m
 MIN_RATE_SHARE = 0.01  # of a nominal rate; less suggests that the runs have the wrong unit
 STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
 MAX_STEP = 4.0
-SMALL_CHANGE = 0.1  # of a step time, up to which the linear model is trusted for one input or run
+CONTENTION_STEP = 0.05
+SMALL_CHANGE = 0.1  # of a step time, for which the linear model predicts a run that is left out
 SMALL_MOVE = 0.05  # of a step time, for which a move of the fit is accepted without a simulation
 NARROW = 0.15  # relative change of an input whose effect is estimated without a simulation
 
@@ -334,7 +335,7 @@ class _Fit:
         the linear model's times unchanged, but can saturate the link.
         """
         shares = shifts / self.times[:, None]
-        return bool(abs(shares.sum(axis=1)).max() < SMALL_MOVE and abs(shares).max() < SMALL_CHANGE)
+        return bool(abs(shares.sum(axis=1)).max() < SMALL_MOVE and abs(shares).max() < SMALL_MOVE)
 
     def _converge(self, has_slopes: bool = False) -> None:
         for attempt in range(MAX_ROUNDS if self.free.any() else 0):
@@ -592,6 +593,9 @@ def _choose_step(prior: Prior, value: float, plan: Plan, outcome: Outcome) -> fl
 def _choose_neighbour(prior: Prior, score: float, step: float) -> float:
     """Return the second value for a slope. Shares have small effects, and so take long steps."""
     value = prior.compute_value(score)
+    if prior.name == "contention":
+        # It has no effect while a link limits the step, and a long step would cross that point.
+        return value + CONTENTION_STEP if value < 0.5 else value - CONTENTION_STEP
     if prior.shape == "share" and not prior.is_rate:
         return prior.compute_value(score + 1 if value <= prior.scale / 2 else score - 1)
     factor = 1 / step if prior.is_rate else step
