@@ -263,6 +263,8 @@ class _Fit:
         self.priors = list(dict.fromkeys(prior for own in self.own for prior in own))
         self.measured = np.array([run.step_time for run in runs])
         self.batches = np.array([run.work for run in runs])
+        # Where a link becomes the bottleneck, slopes jump, and even small moves need a simulation.
+        self.has_overshot = False
         self.all_runs = np.ones(len(runs))
         self.scores = np.array([self._choose_start(prior) for prior in self.priors])
         self.free = np.ones(len(self.priors), dtype=bool)
@@ -342,7 +344,8 @@ class _Fit:
             if attempt or not has_slopes:
                 self._measure_slopes()
             scores = self._minimise(self.all_runs)
-            if self._is_small_move(self._list_shifts(scores)):
+            is_small = self._is_small_move(self._list_shifts(scores))
+            if is_small and not self.has_overshot:
                 self.times = self._extrapolate(scores)
                 self.scores = scores
                 return
@@ -352,6 +355,7 @@ class _Fit:
                 errors = np.log(times / self.measured) / self.noise
                 if errors @ errors + scores @ scores < cost + INSIGNIFICANT:
                     break
+                self.has_overshot = True
                 if halvings == MAX_HALVINGS:
                     return
                 scores = (scores + self.scores) / 2
@@ -361,7 +365,7 @@ class _Fit:
             self.times = times
             self.noise = noise
             self.outcomes = outcomes
-            if is_confirmed and is_weighed and not halvings:
+            if is_small or (is_confirmed and is_weighed and not halvings):
                 return
 
     def estimate_covariance(self) -> Floats:
