@@ -155,7 +155,7 @@ def test_width_of_the_interval(mechanism, contention):
     deviation = math.hypot(0.01, 0.07 * exposed, drift, contention * load**2)
     steps = row.measures["steps"]
     assert math.log(steps.value / steps.low) == pytest.approx(1.645 * deviation, rel=0.01)
-    to_capacity = 1.645 * 0.025 - math.log(load) if contention else math.inf
+    to_capacity = 1.645 * math.hypot(0.025, drift) - math.log(load) if contention else math.inf
     upwards = min(1.645 * deviation, to_capacity)
     assert math.log(steps.high / steps.value) == pytest.approx(upwards, abs=0.002)
 
