@@ -27,7 +27,7 @@ PRESET_ERROR = 0.25
 GUESS_ERROR = 1.5
 
 # The mean and the standard deviation of the logit of the share of its nominal rate that a link
-# delivers, between nodes and within one. These and the next two priors were learnt from the
+# delivers, between nodes and within one. These, SPREAD and OVERHEAD were learnt from the
 # "scaling series" of docs/validation.md, which also scores them on other sources.
 LINK_SHARE = (0.2, 1.9)
 LOCAL_SHARE = (0.35, 1.4)
@@ -40,7 +40,8 @@ RATE_DRIFT = 0.2
 SPREAD = 0.018
 SPREAD_DEVIATION = 1.0
 
-# What a distributed step adds to the computation of one device, as a share of that; likewise.
+# What a distributed step adds to the computation of one device, as a share of that computation:
+# the median, and the deviation of its logit.
 OVERHEAD = (0.013, 1.0)
 
 # The median and the deviation of the logit of three shares, learnt from the "more series" of
@@ -61,7 +62,8 @@ QUEUE_DEVIATION = 2.5
 # Seconds of computation that a GPU loses per second of a concurrent collective. This is the mean
 # of four traces on V100, A800 and H100 (docs/how-to/clusters.md).
 CONTENTION = 0.175
-CONTENTION_DEVIATION = 0.53  # of the logit of a traced value
+# The deviation of the logit of a traced value, judged to be a third of the 1.6 between jobs.
+CONTENTION_DEVIATION = 0.53
 MIN_CONTENTION = 0.03  # A job below it hardly uses its device.
 
 # The layers of a job whose own are unknown, as many as BERT-base and the smallest GPT-2 have.
@@ -80,6 +82,7 @@ MEMORY_MARGIN = 0.1
 
 # The factors on the estimated bytes of the layers and of the loss, at the ends of a range. Fused
 # kernels keep less. Autocast and PEFT's adapters keep more (tests/sgd/test_memory.py).
+# These factors and MEMORY_MARGIN were chosen with the peaks of docs/validation.md in view.
 LEAST_ACTIVATIONS = (0.6, 0.3)
 MOST_ACTIVATIONS = (1.4, 1.0)
 MOST_WITH_ADAPTERS = (2.2, 1.0)

@@ -151,13 +151,14 @@ def test_runs_far_from_saturation_do_not_determine_the_update():
 LOCAL = {"size": "1 kB", "spread": 1e-6, "layers": 1, "exact": "bandwidth"}
 
 
-def test_a_given_scaling_loss(tmp_path):
+def test_a_given_scaling_loss():
     params = JOB | {"scaling_loss": 0.1, "batch": 1, "samples": 1000}
     options = {"params": params, "workers": 8, "mechanism": "ddp", "seed": 1, "n_jobs": 1}
     for table in (spn.predict(**options), spn.plan(deadline="1 h", **options)):
         assert table["step_time"][0] == pytest.approx(time_step(8, 10e9) + 3 * 0.03)
         parts = {"compute": 0.3, "scaling loss": 0.09, "waiting": 0, "network": 0.175}
         assert table.breakdowns[0].parts == pytest.approx(parts, abs=1e-6)
+        assert table.breakdowns[0].median == pytest.approx(sum(parts.values()))
 
 
 def test_without_runs_the_scaling_loss_only_widens_the_interval():

@@ -31,7 +31,7 @@ from spn.sgd.model.scenario import (
     try_plans,
 )
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
-from spn.sgd.prediction.intervals import list_own_times
+from spn.sgd.prediction.intervals import list_own_times, summarise_result
 from spn.sgd.prediction.result import Breakdown, Prediction
 from spn.simulation.timeline import record_activities, step_transitions
 
@@ -116,7 +116,8 @@ def break_down(
     apply = context.executor.map if isinstance(context.executor, LocalPool) else map
     deadline = time.time() + budget.remaining()
     sample = partial(_sample_until, seed=context.seed or 0, deadline=deadline)
-    samples = apply(sample, sampled, [result["step_time"] for result in cases.values()])
+    means = [x["step_time"] - _find_lost_time(inputs, plan, x) for plan, x in cases.items()]
+    samples = apply(sample, sampled, means)
     breakdowns = []
     for plan, rate, times in zip(cases, list_throughputs(simulate(instant)), samples, strict=True):
         parts, bottleneck = _split_step(inputs, plan, cases[plan], plan.workers / rate, simulate)
@@ -132,6 +133,13 @@ def break_down(
             )
         )
     return tuple(breakdowns)
+
+
+def _find_lost_time(inputs: Inputs, plan: Plan, result: Result) -> float:
+    """Return the seconds that the scaling loss has added to a predicted step."""
+    if not (loss := inputs.settings.scaling_loss):
+        return 0.0
+    return loss * summarise_result(inputs, plan, result).derivatives["scaling_loss"]
 
 
 def _split_step(
@@ -158,7 +166,7 @@ def _split_step(
         idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
         if idle > 1e-6:
             parts = {"compute": local * (1 - idle), "host and input": local * idle}
-    if lost := (inputs.settings.scaling_loss or 0) * inputs.count_doublings(plan.workers) * local:
+    if lost := _find_lost_time(inputs, plan, result):
         parts["scaling loss"] = lost
         step_time -= lost
     if values.get("loading"):
