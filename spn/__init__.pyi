@@ -48,8 +48,8 @@ from .simulation.history import History as History
 from .simulation.history import path as path
 from .solvers import Simulation as Simulation
 from .solvers import solve as solve
-from .solvers.prove import Proofs as Proofs
-from .solvers.prove import prove as prove
+from .solvers.verification.prove import Proofs as Proofs
+from .solvers.verification.prove import prove as prove
 from .statespace.states import States as States
 from .structural.analysis import Structure as Structure
 from .traces.fitting import fit as fit

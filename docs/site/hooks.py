@@ -20,7 +20,7 @@ from mkdocs.structure.pages import Page
 import spn
 from spn.cli.app import COMMANDS, build_app
 from spn.sgd.comparison.guarantees import derive_guarantees
-from spn.solvers.methods import METHODS, load_method
+from spn.solvers.auto.methods import METHODS, load_method
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"

@@ -30,7 +30,7 @@ from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.files import writable, write
-from spn.solvers.methods import METHODS
+from spn.solvers.auto.methods import METHODS
 
 if TYPE_CHECKING:
     from spn.core.model import Model

@@ -37,7 +37,7 @@ class Prove(ModelCommand):
     lossy: Lossy = False
 
     def run(self) -> int:
-        from spn.solvers.prove import prove
+        from spn.solvers.verification.prove import prove
 
         if self.json:
             self.reject("with --json", "verbose")

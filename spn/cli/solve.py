@@ -132,7 +132,7 @@ class Solve(AnalysisCommand):
         return self.present(table, [model])
 
     def _solve_point(self, model: Model, options: dict[str, Any]) -> int:
-        from spn.solvers.selection import add_properties, solve_measures
+        from spn.solvers.auto.selection import add_properties, solve_measures
 
         self.check_formats(plottable=False)
         if "horizon" in options:
@@ -154,7 +154,7 @@ class Solve(AnalysisCommand):
         blocks = [*result.closing_blocks(self.verbose), *self.describe_inputs(model)]
         if not self.verify:
             return self.present(result, [model], data, blocks)
-        from spn.solvers.survey import verify
+        from spn.solvers.auto.survey import verify
 
         with status.stage("verifying"):
             check = verify(model, result, seed=self.seed)
@@ -194,7 +194,7 @@ class Solve(AnalysisCommand):
         return self.present(table, [model], {"sweeps": [part.to_dict() for part in parts]}, blocks)
 
     def _explain(self, model: Model) -> int:
-        from spn.solvers.survey import methods, predict_method
+        from spn.solvers.auto.survey import methods, predict_method
 
         survey = methods(model)
         name, measures = predict_method(model, survey)

@@ -28,7 +28,7 @@ from spn.core.model import Model
 from spn.core.result import Verdict, record_to_json, value_to_json
 from spn.core.table import Align, Column, Table
 from spn.experiments.expectations import ExpectationResult, Outcome, check_expectations
-from spn.solvers.selection import MEASURES_SHARE, solve
+from spn.solvers.auto.selection import MEASURES_SHARE, solve
 
 OUTCOMES = {True: Outcome.PASS, False: Outcome.FAIL, None: Outcome.UNDECIDED}
 

@@ -23,7 +23,7 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.options import require
 from spn.solvers import Simulation, solve
-from spn.solvers.methods import AUTO
+from spn.solvers.auto.methods import AUTO
 
 END_PERCENTILES = (99, 75, 25, 5)  # the first finite one ends the default range
 

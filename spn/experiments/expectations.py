@@ -23,7 +23,7 @@ from spn.core.net.folding import attach_folded
 from spn.core.result import Estimate, Result
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.solvers import simulation
-from spn.solvers.selection import solve, solve_exactly, without_replicas
+from spn.solvers.auto.selection import solve, solve_exactly, without_replicas
 
 CONFIDENCE = 0.999
 ROUNDING = 1e-9  # relative tolerance where none is stated

@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Operators, exact
 from spn.core.expr.text import to_text
@@ -23,7 +24,6 @@ from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.staleness import list_staleness_measures, sample_staleness
@@ -31,7 +31,7 @@ from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.run import resolve_seed, simulate
 from spn.solvers import Simulation, solve
-from spn.solvers.methods import AUTO
+from spn.solvers.auto.methods import AUTO
 
 DEFAULT_BINS = 40
 PRECISION = 0.002  # target half-width of the confidence interval of each probability

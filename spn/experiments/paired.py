@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic
 from spn.core.model import Model
 from spn.core.result import NOT_CONVERGED, Estimate, Result

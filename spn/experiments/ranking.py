@@ -15,7 +15,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.formatting import number, percent, with_unit
 from spn.core.result_table import ResultTable, Row

@@ -50,8 +50,8 @@ from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
 from spn.simulation.streams import fresh_seed
 from spn.solvers import Simulation, Solver, solve
-from spn.solvers.methods import AUTO
-from spn.solvers.selection import resolve_method
+from spn.solvers.auto.methods import AUTO
+from spn.solvers.auto.selection import resolve_method
 from spn.structural.gradient_flow import explain_missing_staleness
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline

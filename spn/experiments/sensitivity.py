@@ -24,8 +24,8 @@ from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.io.loading import ModelSource
 from spn.solvers import Solver
-from spn.solvers.methods import AUTO, METHODS, load_method
-from spn.solvers.selection import without_replicas
+from spn.solvers.auto.methods import AUTO, METHODS, load_method
+from spn.solvers.auto.selection import without_replicas
 
 # relative to the parameter
 EXACT_STEP = Fraction(1, 1024)

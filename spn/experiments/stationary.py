@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import LimitExceededError, NotApplicableError
 from spn.core.expr.nodes import ONE, as_node, equal, tokens
 from spn.core.formatting import DIGITS, count, marking_text, number
@@ -31,13 +32,12 @@ from spn.simulation.history import path
 from spn.simulation.options import require
 from spn.simulation.timeline import FURTHEST
 from spn.solvers import Simulation
+from spn.solvers.auto.methods import AUTO
+from spn.solvers.auto.options import CHAIN_OPTIONS, check_targets
+from spn.solvers.auto.selection import resolve_method
+from spn.solvers.auto.state_limit import limit_chain_solver
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.methods import AUTO
-from spn.solvers.options import CHAIN_OPTIONS, check_targets
-from spn.solvers.selection import resolve_method
-from spn.solvers.state_limit import limit_chain_solver
 from spn.statespace.packing import Markings, pack_markings
-from spn.statespace.space import Floats, Ints
 from spn.statespace.states import states
 
 PRECISION = 0.005

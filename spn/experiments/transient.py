@@ -43,7 +43,7 @@ from spn.lang.arithmetic import chain
 from spn.simulation.estimators.assessment import NEAR_ZERO
 from spn.simulation.options import require
 from spn.solvers import CTMCSolver, Simulation, solve
-from spn.solvers.methods import AUTO
+from spn.solvers.auto.methods import AUTO
 
 PRECISION = 0.02  # of the largest value of a curve
 MAX_POINTS = 2_000

@@ -20,7 +20,8 @@ from typing import Any, TextIO, TypeVar, cast
 import numpy as np
 
 from spn.core import resources
-from spn.core.distributions.base import Floats, unwrap_fit
+from spn.core.arrays import Floats
+from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import (
     DataError,
     Diagnostic,
@@ -45,9 +46,9 @@ from spn.core.model import (
 )
 from spn.core.net.model import Net, Roles
 from spn.core.source import Source
-from spn.io import TARGETS, Format, as_bytes, format_of, target_of
-from spn.io.choice import Choice
-from spn.io.plain import ExportedModel, export_warning, omission_warnings
+from spn.io.formats import TARGETS, Format, as_bytes, format_of, target_of
+from spn.io.formats.choice import Choice
+from spn.io.formats.plain import ExportedModel, export_warning, omission_warnings
 from spn.lang.build import Instantiation
 from spn.lang.dependencies import has_effect
 from spn.lang.distributions import Fitted, Resolver

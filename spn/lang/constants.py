@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.expr.nodes import exact
 from spn.core.model import Parameter
 from spn.lang.arithmetic import Scalar, to_scalar

@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Protocol, TypeVar
 
+from spn.core.arrays import Floats
 from spn.core.distributions import arithmetic
-from spn.core.distributions.base import ZERO, Distribution, Floats
+from spn.core.distributions.base import ZERO, Distribution
 from spn.core.distributions.capped import cap_distribution
 from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (

@@ -33,7 +33,7 @@ from spn.core.expr.nodes import (
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, collect, expand, find_places
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import FLUSH, Transition, place_index
-from spn.lang.symbolic import ParametricNet
+from spn.lang.parametric.symbolic import ParametricNet
 from spn.proofs.flows import MIXED_SUM, Peer, list_effects
 from spn.proofs.smt import RECORD, TERM_WORK, Solver, Term, Translator
 

@@ -41,7 +41,7 @@ from spn.core.expr.symbols import (
 )
 from spn.core.model import Model, Property
 from spn.core.net.model import INPUT, OUTPUT, ArcKind
-from spn.lang.indexed import OPPOSITE, WRAPS, Copies, IndexedArc, IndexedNet, Reference
+from spn.lang.parametric.indexed import OPPOSITE, WRAPS, Copies, IndexedArc, IndexedNet, Reference
 from spn.lang.scope import Kind
 from spn.proofs.prover import MARKED_GRAPH
 from spn.proofs.smt import (

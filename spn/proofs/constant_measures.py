@@ -25,7 +25,7 @@ from spn.proofs.replicas import has_many_replicas
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import evaluate_at_firings
 from spn.structural.proof import is_conserved, prove
-from spn.structural.symmetry.tokens import is_large, reduce_replicas
+from spn.structural.replicas.tokens import is_large, reduce_replicas
 
 WORK = 5_000_000  # for one attempt at a proof
 

@@ -41,7 +41,7 @@ from spn.core.expr.symbols import (
 from spn.core.immutable import immutable
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Transition
-from spn.lang.symbolic import ParametricNet
+from spn.lang.parametric.symbolic import ParametricNet
 from spn.structural.algebra import (
     STEPS_PER_SECOND,
     Row,

@@ -32,7 +32,7 @@ from spn.core.model import Model, Property
 from spn.core.net.enabling import folded_enabling_condition
 from spn.core.net.folding import Aggregate
 from spn.core.net.model import ArcKind, Immediate, Net, Roles, Transition, immediate_transitions
-from spn.lang.symbolic import ParametricNet, list_cases
+from spn.lang.parametric.symbolic import ParametricNet, list_cases
 from spn.proofs.abstraction import (
     ACTOR,
     Formula,

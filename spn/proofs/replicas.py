@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from spn.core.net.model import Net
-from spn.structural.symmetry.tokens import is_large
+from spn.structural.replicas.tokens import is_large
 
 FEW_REPLICAS = 6  # Their markings are usually explored before Z3 has been imported.
 

@@ -22,7 +22,7 @@ from spn.core.expr.nodes import ONE, Node, conditional, constant, equal
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, add_all, conjoin, substitute
 from spn.core.model import Model, Property
 from spn.core.net.model import INPUT, OUTPUT, ArcKind
-from spn.lang.indexed import OPPOSITE, IndexedArc, Reference
+from spn.lang.parametric.indexed import OPPOSITE, IndexedArc, Reference
 from spn.lang.scope import Kind
 from spn.proofs.circuits import MAX_EXAMPLES, MAX_STEPS, IndexedProver, Values, select_ends
 from spn.proofs.smt import explain

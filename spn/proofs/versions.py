@@ -16,7 +16,7 @@ from itertools import islice
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, equal
 from spn.core.expr.symbols import ZERO, find_places, simplify, walk_all
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, Place, timed_transitions
-from spn.lang.symbolic import ParametricNet
+from spn.lang.parametric.symbolic import ParametricNet
 from spn.proofs.flows import find_invariants
 from spn.proofs.prover import MAX_PAIRS, Prover
 from spn.structural.gradients import Gradients, Route

@@ -18,6 +18,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
@@ -25,7 +26,7 @@ from spn.core.measure import atoms
 from spn.core.model import Model
 from spn.core.net.model import timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Counter, Engine, Floats
+from spn.simulation.engines.protocol import Counter, Engine
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import AnalysisError, DataError, make_error
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
@@ -25,12 +25,11 @@ from spn.core.net.model import Marking, Net
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.options import check_engine
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 
-Ints = NDArray[np.int64]
 LOT = 4096  # firings
 ROWS = 65_536  # of a row group of a Parquet file
 MAX_CACHED_MARKINGS = 100_000  # markings cached by the Python engine

@@ -13,9 +13,10 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.core.net.model import Marking
-from spn.simulation.engines.protocol import Engine, Floats
+from spn.simulation.engines.protocol import Engine
 from spn.simulation.engines.snapshot import Snapshot, kind
 
 EVERY = 5.0  # seconds

@@ -16,9 +16,10 @@ from functools import lru_cache
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
-from spn.simulation.engines.protocol import Engine, Floats
+from spn.simulation.engines.protocol import Engine
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import FinalState, Replication, RunLog
 from spn.simulation.streams import Simulator, Stream

@@ -20,7 +20,7 @@ from spn.core.model import Model
 from spn.core.net.folding import Aggregate, attach_folded
 from spn.core.net.model import ROLES, Arc, Net, Timed, Transfer, Transition, count_nodes
 from spn.lang.evaluate import MAX_STATEMENTS
-from spn.structural.symmetry.counts import combine
+from spn.structural.replicas.counts import combine
 
 
 def copy_replicas(folded: Model) -> Model | None:

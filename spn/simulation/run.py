@@ -63,8 +63,8 @@ from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.cyclic_counters import wrap_cyclic_counters
 from spn.structural.lint import lint_built_model
-from spn.structural.symmetry.counts import NotFoldableError
-from spn.structural.symmetry.tokens import average_over_replicas, is_marked_graph
+from spn.structural.replicas.counts import NotFoldableError
+from spn.structural.replicas.tokens import average_over_replicas, is_marked_graph
 from spn.structural.token_delay import expand_mean_delays, is_mean
 
 

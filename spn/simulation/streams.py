@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Literal, TypeVar
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.compiled import compile_net
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Reward
@@ -16,7 +17,7 @@ from spn.core.net.model import Marking, Net, with_marking
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle, slower
-from spn.simulation.engines.protocol import Engine, Floats, StopReason
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.stamps import StampRewards
 from spn.simulation.estimators.activity import ActivityLog

@@ -1,10 +1,10 @@
+from .auto.selection import may_solve as may_solve
+from .auto.selection import solve as solve
 from .base import Solver as Solver
 from .ctmc.solver import CTMCSolver as CTMCSolver
 from .deterministic.solver import DeterministicSolver as DeterministicSolver
 from .fork_join.solver import ForkJoinSolver as ForkJoinSolver
 from .mrp.solver import MRPSolver as MRPSolver
 from .product_form.solver import ProductFormSolver as ProductFormSolver
-from .selection import may_solve as may_solve
-from .selection import solve as solve
 from .simulation import Simulation as Simulation
 from .state_classes.solver import StateClassSolver as StateClassSolver

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.result import RecurrentClass
-from spn.statespace.space import Ints
 
 ROUNDING = 1e-9  # relative tolerance between the measures of equivalent classes
 MAX_LISTED = 3  # absorbing markings of each kind that the notes list

@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.compiled import compile_net
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net
 from spn.kernels import Explorer
 from spn.statespace.packing import Markings
-from spn.statespace.space import Floats, Ints
 
 MAX_KEY = 2**62
 

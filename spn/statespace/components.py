@@ -7,7 +7,8 @@ from itertools import pairwise
 import numpy as np
 
 from spn import kernels
-from spn.statespace.space import Bools, Halves, Ints, Whole
+from spn.core.arrays import Flags, Ints
+from spn.statespace.space import Halves, Whole
 
 SWEEPS = 30
 
@@ -37,7 +38,7 @@ def _sweeps_connect(indptr: Ints, columns: Halves) -> bool:
     return bool(marked.all())
 
 
-def reaching(sources: Whole, targets: Whole, goal: Bools, through: Bools) -> Bools:
+def reaching(sources: Whole, targets: Whole, goal: Flags, through: Flags) -> Flags:
     """Return a mask of the vertices in ``goal`` or with a path to it within ``through``."""
     indptr = np.concatenate([[0], np.cumsum(np.bincount(targets, minlength=len(goal)))])
     predecessors = np.empty(len(sources), np.int32)

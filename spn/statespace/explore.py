@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
+from spn.core.arrays import Floats, Ints
 from spn.core.compiled import compile_net
 from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, Reward, TimeAverage
@@ -17,7 +18,7 @@ from spn.statespace.graph import distribution_array, graph_of
 from spn.statespace.packing import Markings, pack_markings
 from spn.statespace.rewards import Rewards, reward_value
 from spn.statespace.search import Canonical, Search
-from spn.statespace.space import LARGE, Floats, Graph, Ints, Limits, Rates, StateSpace, compressed
+from spn.statespace.space import LARGE, Graph, Limits, Rates, StateSpace, compressed
 from spn.statespace.vanishing import Passages, passages
 
 # Up to this size the whole graph is kept, which also gives the number of vanishing markings.

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.compiled import compile_net
 from spn.core.net.model import Net, Timed
 from spn.statespace.search import Canonical, Search
-from spn.statespace.space import Floats, Graph, Limits
+from spn.statespace.space import Graph, Limits
 
 
 def distribution_rates(net: Net) -> dict[int, float]:

@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Ints
 from spn.core.immutable import immutable
 
-Ints = NDArray[np.int64]
 Halves = NDArray[np.int32]
 Whole = Ints | Halves
 

@@ -13,6 +13,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Flags, Ints
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Node, Tokens, places_of
@@ -32,7 +33,7 @@ from spn.core.net.model import (
     Transition,
 )
 from spn.statespace.components import closed, strong_components
-from spn.statespace.space import Bools, Graph, Ints
+from spn.statespace.space import Graph
 
 PROGRESS = ("progress", "survives")
 MAX_NAMED = 3  # transitions in a reason
@@ -98,17 +99,17 @@ def add_stops(net: Net, workers: int) -> Net:
 # --- on the graph
 
 
-def _select_arcs(net: Net, graph: Graph, names: Collection[str]) -> Bools:
+def _select_arcs(net: Net, graph: Graph, names: Collection[str]) -> Flags:
     return np.isin(graph.transition, [i for i, t in enumerate(net.transitions) if t.name in names])
 
 
-def _find_components(graph: Graph, arcs: Bools) -> tuple[int, Ints]:
+def _find_components(graph: Graph, arcs: Flags) -> tuple[int, Ints]:
     budget.spend(100 + len(arcs) // 20)
     indptr = np.searchsorted(graph.source[arcs], np.arange(len(graph.vanishing) + 1))
     return strong_components(indptr, graph.target[arcs])
 
 
-def find_stalls(net: Net, graph: Graph) -> dict[str, Bools]:
+def find_stalls(net: Net, graph: Graph) -> dict[str, Flags]:
     """Return, for each goal, the states of the components without it that only a fault can leave.
 
     If a state cannot reach the goal, it reaches one of these, which shows who waits for whom.

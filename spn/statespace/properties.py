@@ -3,7 +3,7 @@
 The untimed graph lets every running clock expire next, so it contains every run of the timed net,
 vanishing markings included. A safety property that holds there holds for all delays. Any other
 verdict carries over only if timing excludes no firing order (:func:`time_limited`). Otherwise it
-is undecided here. :mod:`spn.solvers.verdicts` applies these checks and others in turn.
+is undecided here. :mod:`spn.solvers.verification.verdicts` applies these checks and others in turn.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from functools import cached_property
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
@@ -60,7 +61,7 @@ from spn.statespace.progress import (
 )
 from spn.statespace.rewards import Rewards
 from spn.statespace.search import TIGHT_FROM, Search
-from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
+from spn.statespace.space import Graph, Limits
 from spn.statespace.unboundedness import SHOWN, path_to
 from spn.statespace.witness import FULL_SUPPORT, is_schedulable
 from spn.structural.bounds import place_bounds
@@ -659,7 +660,7 @@ class GraphChecker:
                     )
         return outcome
 
-    def traps(self, p: Property) -> Bools:
+    def traps(self, p: Property) -> Flags:
         """Return the states from which the goal of a liveness property cannot be reached."""
         if p.claim == "progress":
             return np.asarray(np.any(list(find_stalls(self.net, self.graph).values()), axis=0))
@@ -675,7 +676,7 @@ class GraphChecker:
         goal = self._initial() if p.claim == "reversible" else self._where(p.conditions[-1])
         return ~self._reaching(goal, np.ones(self.n, dtype=bool))
 
-    def _initial(self) -> Bools:
+    def _initial(self) -> Flags:
         return np.concatenate(
             [
                 (rows == self.graph.markings[0]).all(axis=1)
@@ -693,7 +694,7 @@ class GraphChecker:
         marking = name_tokens(self.net, self.graph.markings[state].tolist())
         return Verdict(holds=False, reason=reason, firings=self._firings_to(state), marking=marking)
 
-    def _where(self, condition: Node) -> Bools:
+    def _where(self, condition: Node) -> Flags:
         return np.asarray(expression_values(self.rules, condition, self.graph.markings) != 0)
 
     def _components(self) -> tuple[int, Ints, list[bool]]:
@@ -778,7 +779,7 @@ class GraphChecker:
         detail = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
         return self._counterexample(state, f"from some marking on {detail} can never fire again")
 
-    def _cannot_reach(self, arcs: Bools) -> Bools:
+    def _cannot_reach(self, arcs: Flags) -> Flags:
         """Return a mask of the states that cannot reach any of the arcs."""
         sources = np.zeros(self.n, dtype=bool)
         sources[self.graph.source[arcs]] = True
@@ -814,7 +815,7 @@ class GraphChecker:
             f"the first may hold, and the second need never hold from then on: not after {detail}",
         )
 
-    def _shortest_path(self, state: int, goal: Bools, through: Bools) -> list[str]:
+    def _shortest_path(self, state: int, goal: Flags, through: Flags) -> list[str]:
         """Return a shortest firing sequence to ``goal`` that stays within ``through``."""
         parents: dict[int, tuple[int, int]] = {}
         waiting = deque([state])
@@ -833,13 +834,13 @@ class GraphChecker:
                 names.append(self.net.transitions[int(self.graph.transition[arc])].name)
         return names[::-1]
 
-    def _reaching(self, goal: Bools, through: Bools) -> Bools:
+    def _reaching(self, goal: Flags, through: Flags) -> Flags:
         """Return a mask of the states in ``goal`` or with a path to it within ``through``."""
         budget.spend(20 + len(self.graph.source) // 20)
         return reaching(self.graph.source, self.graph.target, goal, through)
 
 
-def firing_in(final: Ints, label: Ints, graph: Graph, transitions: int) -> Bools:
+def firing_in(final: Ints, label: Ints, graph: Graph, transitions: int) -> Flags:
     """Return which transitions fire in each terminal component.
 
     The shape is (len(final), transitions). ``label`` holds the component of each state.

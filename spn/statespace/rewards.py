@@ -10,6 +10,7 @@ from functools import cached_property
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.compiled import CompiledNet
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.expr.evaluate import UndefinedError, evaluate
@@ -18,7 +19,6 @@ from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.model import Immediate, place_index
 from spn.kernels import Explorer
 from spn.statespace.packing import Markings
-from spn.statespace.space import Floats, Ints
 
 BLOCK = 4096  # states
 

@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import LimitExceededError, NotApplicableError, SpnError, make_error
@@ -25,7 +26,7 @@ from spn.core.net.model import Marking, initial_marking, timed_transitions
 from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields
-from spn.statespace.space import TINY_SPEED, Floats, Ints, Limits, Whole
+from spn.statespace.space import TINY_SPEED, Limits, Whole
 from spn.statespace.unboundedness import LONGEST, DisconnectedPathError, fullest, path_to
 
 Canonical = Callable[[Ints], Ints]

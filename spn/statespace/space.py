@@ -10,17 +10,15 @@ from dataclasses import field
 from pathlib import Path
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net.model import Net
-from spn.statespace.packing import Halves, Ints, Markings, Whole
+from spn.statespace.packing import Halves, Markings, Whole
 
-Floats = NDArray[np.float64]
-Bools = NDArray[np.bool_]
 __all__ = [
-    "Bools",
+    "Flags",
     "Floats",
     "Graph",
     "Halves",
@@ -102,7 +100,7 @@ class Graph:
     """
 
     markings: Markings
-    vanishing: Bools
+    vanishing: Flags
     parent: Whole
     via: Whole
     source: Whole

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Flags, Ints
 from spn.core.display import Tabular
 from spn.core.formatting import count
 from spn.core.immutable import immutable
@@ -20,7 +21,7 @@ from spn.statespace.batch import ClockCounter
 from spn.statespace.components import closed, strong_components
 from spn.statespace.graph import explore_graph
 from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed_net
-from spn.statespace.space import Bools, Graph, Ints, Limits
+from spn.statespace.space import Graph, Limits
 from spn.statespace.unboundedness import path_to
 
 LISTED = 20  # recurrent classes and dead markings that are named
@@ -226,7 +227,7 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
     )
 
 
-def _absorbing_masks(r: Rules, graph: Graph, firings: Ints) -> tuple[Bools, Bools]:
+def _absorbing_masks(r: Rules, graph: Graph, firings: Ints) -> tuple[Flags, Flags]:
     """Return masks of the dead states and the stuck states."""
     dead = np.zeros(len(firings), dtype=bool)
     stuck = np.zeros(len(firings), dtype=bool)
@@ -250,9 +251,9 @@ def _classes(
     graph: Graph,
     label: Ints,
     final: Ints,
-    fired: Bools,
-    dead: Bools,
-    stuck: Bools,
+    fired: Flags,
+    dead: Flags,
+    stuck: Flags,
 ) -> Iterator[Recurrent]:
     """Yield the first terminal components, in search order."""
     sizes = np.bincount(label)

@@ -18,6 +18,7 @@ from typing import Protocol
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Ints
 from spn.core.errors import NotApplicableError, SemanticsError, SpnError, make_error
 from spn.core.expr.nodes import places_of
 from spn.core.immutable import immutable
@@ -25,7 +26,7 @@ from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Transition
 from spn.core.net.semantics import Rules
-from spn.statespace.packing import Ints, Whole
+from spn.statespace.packing import Whole
 
 PLENTY = 10**12  # tokens that no ordinary input arc of a real net exhausts
 LONGEST = 2_000  # length of the path suffix that is searched for growth

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
@@ -25,7 +26,7 @@ from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
-from spn.statespace.space import Bools, Floats, Graph, Ints, Whole, compressed
+from spn.statespace.space import Graph, Whole, compressed
 from spn.statespace.unboundedness import path_to, sequence
 
 ENTRY = 32  # bytes per passage entry, including spare capacity
@@ -123,7 +124,7 @@ class _PassageBuilder:
         self.rewards[states] = gain
         self._store(states, rows, targets, probabilities)
 
-    def _outside(self, states: Ints, inside: Bools) -> tuple[Ints, Ints, Floats, Floats]:
+    def _outside(self, states: Ints, inside: Flags) -> tuple[Ints, Ints, Floats, Floats]:
         """Follow firings from ``states`` to tangible states without entering ``inside``.
 
         Returns (position in ``states``, target, probability) per exit, and each state's expected

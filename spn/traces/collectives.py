@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import numpy as np
 
+from spn.core.arrays import Flags, Ints
 from spn.core.immutable import immutable
-from spn.traces.records import Collective, Flags, Ints, Kind, Layer, Problem, Trace
+from spn.traces.records import Collective, Kind, Layer, Problem, Trace
 
 
 @immutable(kw_only=True, eq=False)

@@ -8,7 +8,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.traces.records import ENTRIES_PER_PART, Ints, Origin, Problem, Trace
+from spn.core.arrays import Ints
+from spn.traces.records import ENTRIES_PER_PART, Origin, Problem, Trace
 
 _COLUMNS = (
     "kind",

@@ -9,8 +9,9 @@ from typing import Any, Final
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
-from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Trace
+from spn.traces.records import NO_TIME, Collective, Kind, Layer, Trace
 
 COLUMNS: Final = (
     "record", "operation", "type", "kind", "layer", "node", "thread", "rank", "step", "start_ns", "duration_ns", "bytes", "collective",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.traces.records import Flags, Ints
+from spn.core.arrays import Flags, Ints
 from spn.traces.table import NO_DEPENDENCIES, Columns
 
 _BLOCK = 1 << 16

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from spn.traces.records import Flags, Ints
+from spn.core.arrays import Flags, Ints
 
 
 class Intervals(NamedTuple):

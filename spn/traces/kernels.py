@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
+from spn.core.arrays import Flags, Ints
 from spn.traces.intervals import union
-from spn.traces.records import Flags, Ints, Kind, Layer, Trace
+from spn.traces.records import Kind, Layer, Trace
 
 LAUNCH = "^(cu|hip).*Launch(?!HostFunc)"  # host calls that start a kernel
 MAX_LOST_KERNELS = 0.05  # of those that a step launches

@@ -11,7 +11,8 @@ from collections import Counter
 
 import numpy as np
 
-from spn.traces.records import Ints, Layer, Trace
+from spn.core.arrays import Ints
+from spn.traces.records import Layer, Trace
 
 MIN_REGULARITY = 0.9  # fraction of gaps that must equal the median gap
 MIN_OCCURRENCES = 3

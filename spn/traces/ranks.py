@@ -6,7 +6,8 @@ import re
 
 import numpy as np
 
-from spn.traces.records import Collective, Ints
+from spn.core.arrays import Ints
+from spn.traces.records import Collective
 from spn.traces.table import Columns, Table, by_label
 
 Position = dict[str, int]  # such as {"pipeline": 3, "data": 0}

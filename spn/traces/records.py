@@ -9,15 +9,13 @@ from enum import IntEnum
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.arrays import Flags, Ints
 from spn.core.display import Tabular
 from spn.core.immutable import immutable
 from spn.core.table import Table
 from spn.traces.statistics import duration_statistics, statistics_table
 
-Ints = NDArray[Any]  # 8, 32 or 64 bits, to keep large tables small
-Flags = NDArray[np.bool_]
 NO_TIME = -(2**63)  # unknown start time
 ENTRIES_PER_PART = 2**31  # entries are 32-bit integers
 INCOMPLETE = "trace that is not complete"

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations, table_columns
@@ -18,7 +19,7 @@ from spn.traces.readers.csv_rows import Report, Row, is_index, is_number, number
 from spn.traces.readers.registry import READERS, read
 from spn.traces.readers.table_meaning import report_groups
 from spn.traces.readers.table_roles import WEIGHT
-from spn.traces.records import Ints, Trace
+from spn.traces.records import Trace
 from spn.traces.statistics import is_running_total
 from spn.traces.steps import PHASES, members, steps
 

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import number, quantity
 from spn.core.table import Align, Column, Table

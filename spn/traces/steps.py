@@ -9,23 +9,14 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core import formatting
+from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.immutable import immutable
 from spn.traces.classify import GRADIENT, TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
 from spn.traces.kernels import find_incomplete_steps, launch_times
 from spn.traces.periodicity import first_of_period
-from spn.traces.records import (
-    NO_TIME,
-    WARMUP_STEP,
-    Collective,
-    Flags,
-    Ints,
-    Kind,
-    Layer,
-    Problem,
-    Trace,
-)
+from spn.traces.records import NO_TIME, WARMUP_STEP, Collective, Kind, Layer, Problem, Trace
 
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
 MARKS = "marks"

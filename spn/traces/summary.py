@@ -6,10 +6,11 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError
 from spn.traces.collectives import collectives
 from spn.traces.intervals import union
-from spn.traces.records import NO_TIME, WARMUP_STEP, Flags, Ints, Kind, Layer, Trace
+from spn.traces.records import NO_TIME, WARMUP_STEP, Kind, Layer, Trace
 from spn.traces.steps import PHASES, Steps, busy, steps, transferred_bytes
 from spn.traces.table_steps import TableSteps, read_table_steps
 from spn.traces.transfers import Phases, phases, receptions

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.immutable import immutable
 from spn.traces.records import (
     MIXED_CLOCKS,
     NO_TIME,
     Collective,
-    Ints,
     Kind,
     Layer,
     Origin,

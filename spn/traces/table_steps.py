@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 import numpy as np
 
+from spn.core.arrays import Flags, Ints
 from spn.core.formatting import duration, join_names
 from spn.traces.classify import by_name
 from spn.traces.labels import is_step_time
-from spn.traces.records import Flags, Ints, Kind, Trace
+from spn.traces.records import Kind, Trace
 from spn.traces.statistics import CLOCK_TOLERANCE
 from spn.traces.steps import count_warmup
 

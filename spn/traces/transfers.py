@@ -11,8 +11,9 @@ from dataclasses import fields
 
 import numpy as np
 
+from spn.core.arrays import Flags, Ints
 from spn.core.immutable import immutable
-from spn.traces.records import Collective, Flags, Ints, Kind, Trace
+from spn.traces.records import Collective, Kind, Trace
 from spn.traces.steps import MARKS, Steps, retained_marks
 
 

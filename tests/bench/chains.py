@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.statespace.space import Floats, Ints, Rates
+from spn.core.arrays import Floats, Ints
+from spn.statespace.space import Rates
 
 
 def ring(tokens: int, rates: tuple[float, ...]) -> tuple[Rates, Ints]:

@@ -12,7 +12,7 @@ import typer
 from spn.cli.app import COMMANDS, build_app
 from spn.cli.command import Command
 from spn.cli.inputs import OPTION_TYPES
-from spn.solvers.methods import METHODS, load_method
+from spn.solvers.auto.methods import METHODS, load_method
 from tests.cli.conftest import Run
 
 PACKAGE = Path(__file__).parents[2] / "spn"
@@ -34,8 +34,8 @@ PRINTED_BY = {
     "simulation/history": "simulate",
     "simulation/timeline": "simulate",
     "solvers": f"{SOLVING} draw",
-    "solvers/options": "solve simulate",
-    "solvers/verdicts": SOLVING,
+    "solvers/auto/options": "solve simulate",
+    "solvers/verification/verdicts": SOLVING,
     "structural/summary_format": "structure",
     "traces": "trace fit calibrate predict",
     "traces/readers/registry": "trace calibrate",

@@ -191,7 +191,7 @@ def test_failed_and_undecided_properties_do_not_pass(
     Path("open.spn").write_text(
         "place q timed t : -> q ~ exp(mean = 1 s) property r : reversible\n"
     )
-    monkeypatch.setattr("spn.solvers.verdicts.WORK", 50_000)
+    monkeypatch.setattr("spn.solvers.verification.verdicts.WORK", 50_000)
     done = machine("test", "open.spn")
     assert done.code == 3 and "1 undecided" in done.out
 

@@ -4,7 +4,7 @@ import pytest
 
 from spn.core.errors import ModelError
 from spn.core.expr.nodes import Number
-from spn.io.arithmetic import Names, number
+from spn.io.formats.arithmetic import Names, number
 
 NAMES = Names(terms={"n": Number(3)})
 

@@ -15,12 +15,12 @@ from spn.cli.main import main
 from spn.core.errors import ModelError
 from spn.core.model import with_default_measures
 from spn.core.net.model import Immediate
-from spn.io.chain import write_drn, write_matrix, write_prism
-from spn.io.jani import write as write_jani
+from spn.io.formats.chain import write_drn, write_matrix, write_prism
+from spn.io.formats.jani import write as write_jani
+from spn.io.formats.plain import identifiers
+from spn.io.formats.pnml_out import write as write_pnml
+from spn.io.formats.prism import write as write_language
 from spn.io.loading import load, parse
-from spn.io.plain import identifiers
-from spn.io.pnml_out import write as write_pnml
-from spn.io.prism import write as write_language
 from spn.solvers import solve
 
 QUEUE = """units none

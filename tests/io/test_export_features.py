@@ -9,7 +9,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.net.model import Arc, Immediate, Place, Timed
-from spn.io import TARGETS
+from spn.io.formats import TARGETS
 from spn.io.loading import serialize_model
 
 NET = """units none

@@ -15,7 +15,7 @@ from spn.core.expr.nodes import Node, tokens
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Timed
-from spn.io.greatspn import write
+from spn.io.formats.greatspn import write
 from spn.io.loading import load, overridable_names, parse, serialize_model
 from spn.solvers import solve
 from tests.datasets import DATA, THIRD_PARTY, needs_third_party

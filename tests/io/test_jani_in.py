@@ -12,7 +12,7 @@ import pytest
 from spn.core.errors import DataError, ModelError
 from spn.core.model import with_default_measures
 from spn.core.net.model import Immediate
-from spn.io.jani import write
+from spn.io.formats.jani import write
 from spn.io.loading import load, overridable_names, parse
 from spn.solvers import solve
 from tests.io.test_export import RICH

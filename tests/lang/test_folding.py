@@ -13,7 +13,7 @@ import pytest
 import spn
 from spn.core.model import get_folded
 from spn.core.net.model import count_nodes
-from spn.solvers.selection import without_replicas
+from spn.solvers.auto.selection import without_replicas
 
 MACHINES = """units none
 param n : count = 4
@@ -219,7 +219,7 @@ def test_changed_import_is_checked_again(tmp_path) -> None:
 @pytest.mark.heavy
 @pytest.mark.parametrize("params", [{"bound": 0}, {"bound": 1, "slowest": 1.5}, {"bound": 2}])
 def test_bounded_lead_is_counted(params: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("spn.structural.symmetry.tokens.LARGE_NET", 0)
+    monkeypatch.setattr("spn.structural.replicas.tokens.LARGE_NET", 0)
     model = spn.load("sgd/ssp.spn", workers=6, spread=1, bandwidth=1e10, **params)
     assert without_replicas(model) is not model
     compare_with_unfolded(model)

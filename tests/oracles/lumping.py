@@ -19,7 +19,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core import budget
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.core.arrays import Floats, Ints
+from spn.statespace.space import Rates, compressed
 
 SAME = 1e-12  # relative difference below which two rates or rewards are one
 SEED = 20031130

@@ -19,7 +19,7 @@ from spn.core.net.model import Marking, Net, initial_marking, transition_index
 from spn.core.result import Verdict
 from spn.io.loading import parse
 from spn.simulation.engines.reference import Trajectory
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.space import Limits
 
 CLAIMS = (

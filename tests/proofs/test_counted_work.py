@@ -49,7 +49,7 @@ def test_only_the_time_limit_reads_the_clock(fast_clock):
 
 
 def test_a_longer_time_limit_grants_more_work(monkeypatch):
-    monkeypatch.setattr("spn.solvers.verdicts.WORK", 10_000)
+    monkeypatch.setattr("spn.solvers.verification.verdicts.WORK", 10_000)
     model = spn.parse(CYCLE)
     proofs = spn.prove(model)
     assert proofs["sum"] and (proofs["back"].holds, proofs["back"].limit) == (None, "work")
@@ -58,7 +58,7 @@ def test_a_longer_time_limit_grants_more_work(monkeypatch):
 
 
 def test_a_question_that_z3_cannot_answer_ends(monkeypatch):
-    monkeypatch.setattr("spn.solvers.verdicts.WORK", 200_000)
+    monkeypatch.setattr("spn.solvers.verification.verdicts.WORK", 200_000)
     model = spn.parse("""units none  place x = 1, y = 1
         timed t : -> x ~ exp(rate = 1)  timed u : -> y ~ exp(rate = 1)
         property irrational : always #x == 0 or #x * #x != 2 * #y * #y""")

@@ -15,7 +15,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.io.loading import load, parse
 from spn.proofs.prover import Prover
-from spn.solvers.prove import NO_DEADLOCK, prove
+from spn.solvers.verification.prove import NO_DEADLOCK, prove
 from tests.structural.nets import reachable, wild
 
 SGD = Path(__file__).resolve().parents[2] / "models" / "sgd"

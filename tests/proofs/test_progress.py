@@ -13,8 +13,8 @@ from spn.core import budget
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking
 from spn.proofs.progress import needs_every_worker
-from spn.solvers.properties import check_schedule
-from spn.solvers.verdicts import SMT_CHECKS, ProofSearch
+from spn.solvers.verification.properties import check_schedule
+from spn.solvers.verification.verdicts import SMT_CHECKS, ProofSearch
 from tests.proofs.exhaustive import explore
 from tests.proofs.test_random_nets import generate
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import spn
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from tests.oracles.training import Training
 
 OWN = Path(__file__).parents[1] / "data/mechanisms"

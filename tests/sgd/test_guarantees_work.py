@@ -7,7 +7,7 @@ import pytest
 import spn
 from spn.core import budget
 from spn.sgd.comparison import guarantees
-from spn.solvers import verdicts
+from spn.solvers.verification import verdicts
 from spn.statespace.space import Limits
 
 # The server takes the gradients in a fixed order, so each sees one update of every other worker.

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import spn
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from tests.sgd.synthetic import BANDWIDTH, write_job
 
 WORKERS, STEPS = 32, 200

@@ -28,7 +28,7 @@ from spn.simulation.common_random_numbers import choice_words, synchronised_traj
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
 from spn.solvers import solve
-from spn.solvers.selection import may_solve
+from spn.solvers.auto.selection import may_solve
 from spn.structural.analysis import bounds
 from tests.simulation.nets import gives, takes
 

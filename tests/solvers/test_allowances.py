@@ -13,10 +13,10 @@ from scipy.linalg import expm
 import spn
 from spn.core import budget
 from spn.proofs.constant_measures import reduce_to_tokens
+from spn.solvers.auto.selection import solve_exactly
 from spn.solvers.markov import reduction
 from spn.solvers.markov.jumps import build_jump_chain
 from spn.solvers.markov.sor import solve_gauss_seidel
-from spn.solvers.selection import solve_exactly
 from spn.statespace import explore
 from spn.statespace.space import compressed
 

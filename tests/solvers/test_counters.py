@@ -7,7 +7,7 @@ import math
 import pytest
 
 import spn
-from spn.solvers.counters import find_counters
+from spn.solvers.auto.counters import find_counters
 
 CYCLE = """
 place idle = 1, busy, made = 2

@@ -12,9 +12,9 @@ from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.model import Model
 from spn.simulation.run import trajectory
 from spn.solvers import CTMCSolver, ForkJoinSolver
+from spn.solvers.auto.state_limit import state_limit
 from spn.solvers.deterministic.steps import Steps
-from spn.solvers.state_limit import state_limit
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace import space
 from spn.statespace.space import Limits
 

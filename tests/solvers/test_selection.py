@@ -23,8 +23,8 @@ from spn.core.provenance import canonical, digest
 from spn.core.result import Result
 from spn.io.loading import load, parse
 from spn.solvers import may_solve, simulation, solve
-from spn.solvers.methods import METHODS, load_method
-from spn.solvers.options import SIMULATION_OPTIONS
+from spn.solvers.auto.methods import METHODS, load_method
+from spn.solvers.auto.options import SIMULATION_OPTIONS
 from tests.solvers.nets import E, X, model
 
 

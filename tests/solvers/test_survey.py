@@ -8,8 +8,8 @@ import pytest
 
 from spn.io.loading import load, parse
 from spn.solvers import solve
-from spn.solvers.methods import METHODS, load_method
-from spn.solvers.survey import methods, predict_method, verify
+from spn.solvers.auto.methods import METHODS, load_method
+from spn.solvers.auto.survey import methods, predict_method, verify
 
 MD1 = "models/basics/md1k.spn"
 

@@ -17,7 +17,8 @@ from spn.core import budget
 from spn.core.errors import AnalysisError
 from spn.experiments.sweep import sweep
 from spn.io.loading import parse
-from spn.solvers import CTMCSolver, selection, solve
+from spn.solvers import CTMCSolver, solve
+from spn.solvers.auto import selection
 from spn.solvers.product_form.convolution import Convolution
 
 MODEL = """param n : count = 1 place a = n, b
@@ -90,7 +91,7 @@ def test_measures_are_printed_first(
         printed.append(capsys.readouterr().out)
         return {}
 
-    monkeypatch.setattr("spn.solvers.verdicts.property_results", record)
+    monkeypatch.setattr("spn.solvers.verification.verdicts.property_results", record)
     assert main(["solve", str(path), "--method", "ctmc", "--max-seconds", "1000"]) == 0
     assert "steps" in printed[0]
 

@@ -8,7 +8,7 @@ import spn
 from spn.core.errors import AnalysisError
 from spn.io.loading import parse
 from spn.solvers import solve
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.statespace.states import states
 from tests.oracles.verdicts import cross_check, replay_witness
@@ -19,8 +19,8 @@ EXP = "exp(mean = 1 s)"
 @pytest.fixture(autouse=True)
 def short_searches(monkeypatch: pytest.MonkeyPatch) -> None:
     """Searches that find nothing run to their limits, which suit far larger nets than these."""
-    monkeypatch.setattr("spn.solvers.properties.LONGEST_RUN", 150_000)
-    monkeypatch.setattr("spn.solvers.properties.SHORT_RUNS_WORK", 50_000)
+    monkeypatch.setattr("spn.solvers.verification.properties.LONGEST_RUN", 150_000)
+    monkeypatch.setattr("spn.solvers.verification.properties.SHORT_RUNS_WORK", 50_000)
 
 
 def queue(arrival: str, service: str) -> str:
@@ -175,7 +175,7 @@ DEEP = """place w = 1, x, n
 )
 def test_deep_counterexamples_are_found(claim: str, firings: int, monkeypatch) -> None:
     """Every run fires t for the kth time in firing 2 k - 1. The run spans several segments."""
-    monkeypatch.setattr("spn.solvers.properties.SEGMENT", 100_000)
+    monkeypatch.setattr("spn.solvers.verification.properties.SEGMENT", 100_000)
     monkeypatch.setattr("spn.statespace.properties.SEARCHED", 10)
     model = parse(f"{DEEP} property p : {claim}")
     (verdict,) = ProofSearch(model, limits=Limits(states=30_000)).decide(model.properties)

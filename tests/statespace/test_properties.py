@@ -14,7 +14,7 @@ from spn.core.net import semantics
 from spn.core.net.model import initial_marking, timed_transitions
 from spn.core.result import Verdict
 from spn.io.loading import load, parse
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.properties import takes_any_time, untimed_net
 from spn.statespace.space import Limits
 

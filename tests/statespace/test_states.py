@@ -12,7 +12,7 @@ import spn
 from spn.core.errors import AnalysisError
 from spn.core.net.builder import NetBuilder
 from spn.io.loading import parse
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.statespace.states import states
 from tests.statespace.test_properties import brute, nets

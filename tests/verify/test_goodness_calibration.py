@@ -8,7 +8,8 @@ import numpy as np
 import pytest
 import scipy.stats
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import (
     Erlang,
     Gamma,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.structural.symmetry.random_models import text
-from tests.structural.symmetry.test_lumped import assert_same, solve_model
+from tests.structural.replicas.random_models import text
+from tests.structural.replicas.test_lumped import assert_same, solve_model
 
 
 @pytest.mark.parametrize("seed", range(10_000, 10_150))

@@ -25,8 +25,8 @@ from spn.lang.scope import Kind
 from spn.lang.source.outline import Outline
 from spn.sgd.comparison.guarantees import derive_guarantees
 from spn.sgd.comparison.run import compare, is_mechanism
-from spn.solvers.methods import AUTO
-from spn.solvers.selection import add_properties, solve, solve_measures
+from spn.solvers.auto.methods import AUTO
+from spn.solvers.auto.selection import add_properties, solve, solve_measures
 from spn.structural.gradient_flow import describe_missing_roles
 from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.diagram.schedule import align_schedules

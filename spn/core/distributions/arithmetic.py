@@ -16,7 +16,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, Style
 from spn.core.distributions.convolution import CUTOFF, convolve
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.families import Deterministic, Erlang, Exponential, Gamma, Shifted

@@ -15,15 +15,13 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 
 if TYPE_CHECKING:
     from spn.core.expr.nodes import Exact
-
-Floats = NDArray[np.float64]
 
 
 @immutable(kw_only=True, enforced=True)

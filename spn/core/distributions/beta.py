@@ -6,7 +6,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import ZERO, Distribution, Floats, Style, to_floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import ZERO, Distribution, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,

@@ -12,8 +12,9 @@ from typing import ClassVar
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.distributions.arithmetic import SAMPLING_TOLERANCE, constant_value, is_truncated
-from spn.core.distributions.base import Distribution, Floats, Style, to_floats
+from spn.core.distributions.base import Distribution, Style, to_floats
 from spn.core.distributions.families import (
     Deterministic,
     Empirical,

@@ -16,7 +16,8 @@ from functools import reduce
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.histogram import (
     LEAST_PROBABILITY,
     LOWER_TAIL,

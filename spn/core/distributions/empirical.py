@@ -12,7 +12,8 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import FULL, Distribution, Floats, Style, to_floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import FULL, Distribution, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,

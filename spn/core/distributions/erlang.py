@@ -6,14 +6,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import (
-    Distribution,
-    Floats,
-    PhaseType,
-    Style,
-    phases_in_series,
-    to_floats,
-)
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, PhaseType, Style, phases_in_series, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,

@@ -9,7 +9,8 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, Style
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.family import assign
 from spn.core.distributions.leaves import leaves

@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 from typing import ClassVar
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, phases_in_series
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, PhaseType, Style, phases_in_series
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import (
     Arguments,

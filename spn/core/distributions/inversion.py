@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 
 
 def invert(

@@ -9,7 +9,8 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats, PhaseType, to_floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, PhaseType, to_floats
 from spn.core.distributions.inversion import invert_unbounded
 from spn.core.immutable import immutable
 

@@ -8,7 +8,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, PhaseType, Style
 from spn.core.distributions.family import Role, assign, format_argument, probabilities
 from spn.core.distributions.inversion import invert
 from spn.core.distributions.leaves import ONE, ZERO, Leaf, draw, leaves

@@ -16,7 +16,8 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.leaves import leaves
 

@@ -12,7 +12,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import ZERO, Distribution, Floats, Style
+from spn.core.arrays import Floats
+from spn.core.distributions.base import ZERO, Distribution, Style
 from spn.core.distributions.families import Deterministic, Mixture, Scaled
 from spn.core.distributions.family import assign
 from spn.core.distributions.histogram import Histogram

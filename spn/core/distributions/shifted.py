@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import field
 from typing import ClassVar
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
 from spn.core.distributions.family import Role, assign, finite, format_argument
 from spn.core.distributions.leaves import ONE, Leaf, draw, leaves
 from spn.core.distributions.random import Source

@@ -18,7 +18,7 @@ from spn.core.formatting import number
 from spn.core.model import Model, get_folded
 from spn.core.net.model import place_index
 from spn.core.result import Estimate
-from spn.lang.formulas import Formulas, Origins
+from spn.lang.parametric.formulas import Formulas, Origins
 from spn.sgd.comparison.limit_formulas import express_limit, split_rate
 from spn.sgd.comparison.resource_limits import TOLERANCE, Limit, find_limits
 

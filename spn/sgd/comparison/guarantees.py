@@ -36,7 +36,7 @@ from spn.proofs.smt import list_values
 from spn.proofs.staleness import guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
 from spn.sgd.mechanism import is_from_library
-from spn.solvers.verdicts import (
+from spn.solvers.verification.verdicts import (
     NO_TIME,
     SMT_CHECKS,
     TIMED_CHECKS,

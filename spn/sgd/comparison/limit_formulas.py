@@ -15,7 +15,7 @@ from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, collect, expan
 from spn.core.immutable import immutable
 from spn.core.measure import Throughput
 from spn.core.net.model import INPUT, OUTPUT, Net, Transition
-from spn.lang.formulas import Formulas
+from spn.lang.parametric.formulas import Formulas
 from spn.sgd.comparison.resource_limits import Limit
 
 # A sum with a coefficient for the price of each place, for TIME and for CONSTANT.

@@ -22,11 +22,11 @@ from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable
 from spn.experiments.paired import PairedSimulation, linear_combination, significant_difference
 from spn.experiments.runner import Point
-from spn.lang.formulas import Formulas, Origins, find_symbols
+from spn.lang.parametric.formulas import Formulas, Origins, find_symbols
 from spn.sgd.comparison.bottlenecks import find_origins, find_weights, get_body, get_size
 from spn.solvers import solve
 from spn.structural.dominance import dominates
-from spn.structural.symmetry.tokens import is_large
+from spn.structural.replicas.tokens import is_large
 
 MAX_SENTENCES = 8
 PAIRED_STEPS = 1000  # per replication, after a fifth as many for the warm-up

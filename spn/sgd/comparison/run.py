@@ -20,7 +20,7 @@ from spn.sgd.comparison.bottlenecks import describe_bound
 from spn.sgd.comparison.ordering import Alternative, add_ordering
 from spn.simulation.options import require
 from spn.solvers import Solver
-from spn.solvers.verdicts import describe_work_limit, scale_work
+from spn.solvers.verification.verdicts import describe_work_limit, scale_work
 
 MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined
 WORK = 30_000_000  # for the theorems and the bounds

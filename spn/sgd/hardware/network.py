@@ -12,7 +12,7 @@ from typing import Literal
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.immutable import immutable
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats, Ints
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import format_memory, quantity
 from spn.core.immutable import immutable
@@ -21,7 +21,7 @@ from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import Schedule, is_gradient
 from spn.sgd.job.steps import Step
 from spn.sgd.mechanism import Trait, find_mechanism
-from spn.traces.records import Ints, Problem
+from spn.traces.records import Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_UNEXPLAINED = 0.1  # of a step; any Python program spends some time between its operators

@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats
 from spn.core.immutable import immutable
 from spn.sgd.hardware.network import Level, collective_cost, fit_link, weighted_rate
 from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, Step, Transfer
-from spn.traces.records import Collective, Flags
+from spn.traces.records import Collective
 
 REDUCTIONS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER, Collective.REDUCE)
 MAX_SCALAR_BYTES = 256  # smaller reductions are of losses and norms

@@ -8,9 +8,8 @@ from itertools import combinations
 import numpy as np
 from scipy import special
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.sgd.job.steps import Step
-from spn.traces.records import Flags, Ints
 
 # A change of level must be significant, large, and explain a part of the variance. The last
 # condition keeps the mild serial correlation of most long runs from counting as one.

@@ -17,13 +17,13 @@ from itertools import pairwise
 import numpy as np
 from numpy.typing import ArrayLike
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.recorder import SKIPPED_PASSES
 from spn.traces.classify import GRADIENT
 from spn.traces.intervals import Intervals, clip, covers, length_before, overlap, union, without
 from spn.traces.kernels import launch_times
-from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Trace
+from spn.traces.records import NO_TIME, Collective, Kind, Layer, Trace
 from spn.traces.steps import Steps, members
 
 NS = 1e-9

@@ -15,14 +15,14 @@ from typing import NamedTuple
 import numpy as np
 from scipy import ndimage, special
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Flags, Floats, Ints
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
 from spn.sgd.job.steps import NS, Step
 from spn.traces.fitting.independence import independence
-from spn.traces.records import Flags, Ints
 
 SIGNIFICANCE = 0.01  # of each test that adds structure to the model
 WARM_UP_SIGNIFICANCE = 0.05

@@ -8,7 +8,7 @@ from dataclasses import field
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
 from spn.sgd.empirical import CONTENTION, SLOW_LINK
@@ -17,7 +17,7 @@ from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, Step, Transfer
 from spn.sgd.job.variation import add_to_operation, expected_wait, sample_steps, separate_workers
 from spn.sgd.mechanism import Trait
-from spn.traces.records import Collective, Flags, Ints
+from spn.traces.records import Collective
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step

@@ -13,7 +13,8 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Scaled
 from spn.core.distributions.phases import Phases
 from spn.core.errors import ModelError, make_error

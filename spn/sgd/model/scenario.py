@@ -15,7 +15,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import ModelError, RunInterruptedError, make_error
 from spn.core.immutable import immutable
 from spn.core.model import Model, Parameter

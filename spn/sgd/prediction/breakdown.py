@@ -11,7 +11,7 @@ from functools import partial
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.net.model import count_nodes
 from spn.core.result import Result
 from spn.experiments.pool import LocalPool

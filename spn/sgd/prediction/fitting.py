@@ -15,7 +15,7 @@ from itertools import compress
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.core.immutable import immutable

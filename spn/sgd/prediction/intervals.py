@@ -8,7 +8,8 @@ from functools import lru_cache
 import numpy as np
 from scipy import special
 
-from spn.core.distributions.base import Floats, largest_supported_group
+from spn.core.arrays import Floats
+from spn.core.distributions.base import largest_supported_group
 from spn.core.immutable import immutable
 from spn.core.result import Result
 from spn.sgd.empirical import (

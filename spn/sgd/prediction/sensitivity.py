@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.formatting import count
 from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS

@@ -15,7 +15,7 @@ from spn.sgd.caveat import Caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, build_model
-from spn.solvers.verdicts import property_results, scale_work
+from spn.solvers.verification.verdicts import property_results, scale_work
 from spn.statespace.space import Limits
 
 WORK = 5_000_000  # for all plans

@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.sgd.job.steps import NS, Step, describe_transfer
-from spn.traces.records import Ints, Kind, Layer, Trace
+from spn.traces.records import Kind, Layer, Trace
 
 
 def read_graph_steps(trace: Trace) -> list[Step]:

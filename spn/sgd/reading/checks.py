@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.profile import Profile, select_training, select_typical
@@ -13,7 +14,7 @@ from spn.sgd.job.steps import Step, merge_gradients
 from spn.sgd.mechanism import Trait
 from spn.traces.classify import GRADIENT
 from spn.traces.kernels import LAUNCH, find_incomplete_steps
-from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Ints, Layer, Trace
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Layer, Trace
 
 _GPU_OPERATORS = "^nccl:|^aten::(cudnn_(?!is_acceptable)|_(flash|efficient|cudnn)_attention_)"
 NO_OPTIMIZER = (

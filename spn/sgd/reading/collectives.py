@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass

@@ -18,13 +18,13 @@ from operator import and_, or_
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.sgd.job.profile import OperationGraph
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES
 from spn.sgd.job.steps import NS, Step
 from spn.traces.intervals import union
-from spn.traces.records import Collective, Flags, Ints, Kind, Trace
+from spn.traces.records import Collective, Kind, Trace
 
 MAX_TENSORS = 8  # in each direction; neighbours are merged beyond this number
 MIN_SHARE = 0.05  # of the computation, for a thread to count

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import DataError, make_error
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.profile import Profile, select_typical
@@ -15,7 +15,7 @@ from spn.sgd.job.schedule import is_gradient
 from spn.sgd.job.steps import NS, POINT_TO_POINT, Step, describe_transfer
 from spn.sgd.reading.groups import Groups
 from spn.traces.intervals import Intervals, length_before, union, without
-from spn.traces.records import Collective, Ints, Kind, Layer, Trace
+from spn.traces.records import Collective, Kind, Layer, Trace
 from spn.traces.steps import count_warmup
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, quantity
@@ -24,7 +24,6 @@ from spn.sgd.job.steps import NS, Step
 from spn.sgd.job.variation import FEW_STEPS
 from spn.sgd.mechanism import ZERO_STAGES, Trait
 from spn.traces import Layer, Trace
-from spn.traces.records import Flags, Ints
 
 MIN_PAUSE_RATIO = 3  # relative to the 95th percentile, which still includes regular waits for data
 # Rough seconds that the profiler adds to an operator. They only decide whether to warn.

@@ -6,13 +6,14 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, Step
 from spn.traces.readers.table_roles import GROUP_RATIO
-from spn.traces.records import Ints, Trace
+from spn.traces.records import Trace
 from spn.traces.table_steps import Run, TableSteps
 
 MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks

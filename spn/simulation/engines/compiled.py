@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import Words, seeds_of
 from spn.core.net.model import Marking
@@ -16,7 +17,7 @@ from spn.core.net.zero_time import zero_time_loop
 from spn.kernels import Status
 from spn.simulation.engines.errors import explain
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
-from spn.simulation.engines.protocol import FIRING, Counter, Floats, StopReason, zero_time_limit
+from spn.simulation.engines.protocol import FIRING, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.stamps import GradientObserver, StampRewards
 

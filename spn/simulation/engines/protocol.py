@@ -8,12 +8,12 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.expr.nodes import Binary, BinaryOp, Conditional, Node, constant
 from spn.core.net.model import Marking, Net, Timed, cached_by_net
 from spn.simulation.engines.snapshot import Snapshot
 
-Floats = NDArray[np.float64]
 UNLIKELY = 0.1  # a branch is unlikely if its weight is below this fraction of the largest weight
 MIN_LOOP_FIRINGS = 100_000  # fewer firings at one instant never count as a zero-time loop
 BURST = 1000  # times as many are allowed if only the rounding of delays could cause a loop

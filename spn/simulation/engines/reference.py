@@ -28,6 +28,7 @@ from typing import Any, TypeVar, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.clocks import TIE_TOLERANCE, LeafRow, components, latency
 from spn.core.distributions.joint import Column, SharedDraw
@@ -53,7 +54,7 @@ from spn.simulation.engines.instants import (
     snap,
 )
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
-from spn.simulation.engines.protocol import FIRING, Counter, Floats, StopReason, zero_time_limit
+from spn.simulation.engines.protocol import FIRING, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import SemanticsError, make_error
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Node
@@ -15,7 +16,7 @@ from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAv
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.core.net.semantics import Rules
-from spn.simulation.engines.protocol import UNLIKELY, Counter, Floats
+from spn.simulation.engines.protocol import UNLIKELY, Counter
 
 
 def evaluate_reward(r: Rules, node: Node, m: Marking) -> float:

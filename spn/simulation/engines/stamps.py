@@ -9,11 +9,11 @@ from typing import Any
 import numpy as np
 
 from spn import kernels
+from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.expr.nodes import Node, constant
 from spn.core.measure import GradientRate, ReadRate, Reward, StampReward, evaluate_measure
 from spn.core.net.model import Order, Timed, Transition, place_index
-from spn.simulation.engines.protocol import Floats
 from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import get_worker
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import math
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.distributions.families import Exponential
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
@@ -20,7 +20,6 @@ from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.core.net.semantics import Rules
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
-Floats = NDArray[np.float64]
 ACCURATE = 1e-9  # tolerance on the sum of the probabilities
 
 

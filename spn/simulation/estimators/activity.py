@@ -5,9 +5,10 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.core.net.model import Net, initial_marking
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.intervals import regroup
 
 SPACING = 1.25  # ratio of the lengths of the run at two consecutive stored observations

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
@@ -36,7 +37,7 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.proofs.constant_measures import prove_value_at_firings
 from spn.simulation.control import Control, Progress
-from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.engines.protocol import Counter, StopReason
 from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.batch_means import (
     REPLICATIONS,

@@ -20,13 +20,14 @@ from typing import Protocol
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.immutable import immutable
 from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
-from spn.simulation.engines.protocol import Engine, Floats, StopReason
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.barriers import (
     WaveStream,

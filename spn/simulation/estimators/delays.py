@@ -16,13 +16,14 @@ from typing import ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE
 from spn.core.measure import Delay, FiringRate, Reward, measure_rewards
 from spn.core.model import Model
 from spn.core.net.model import place_index, transition_index
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import Estimates, Estimation
 from spn.simulation.estimators.batch_means import (
     BATCHES,

@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.expr.nodes import ONE, Atom, Binary, BinaryOp, Node, walk
 from spn.core.immutable import immutable
 from spn.core.measure import (
@@ -31,7 +31,6 @@ from spn.core.measure import (
 )
 from spn.core.net.model import Net
 
-Floats = NDArray[np.float64]
 ROUNDING = 1e-12  # rounding error relative to the magnitude of the terms
 # A value near zero is judged against this fraction of the magnitude of its terms.
 NEARBY = 0.1

@@ -14,11 +14,12 @@ from functools import partial
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net
-from spn.simulation.engines.protocol import Engine, Floats, StopReason
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.absorption import absorption_probabilities, entry_markings
 from spn.simulation.estimators.activity import Activity

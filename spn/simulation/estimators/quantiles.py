@@ -17,6 +17,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     COMPARISONS,
@@ -32,7 +33,6 @@ from spn.core.expr.nodes import (
     Unary,
 )
 from spn.core.immutable import immutable
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
 from spn.simulation.options import SimulationOptions
 

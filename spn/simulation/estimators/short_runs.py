@@ -20,8 +20,8 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.assessment import MARGIN
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimates

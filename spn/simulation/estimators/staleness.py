@@ -17,6 +17,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Node
 from spn.core.expr.symbols import ZERO
@@ -35,7 +36,6 @@ from spn.core.net.model import Net
 from spn.core.result import Result
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,

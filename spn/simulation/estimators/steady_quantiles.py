@@ -14,6 +14,7 @@ from dataclasses import replace
 from fractions import Fraction
 from functools import cache, cached_property, partial
 
+from spn.core.arrays import Floats
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, balanced_tree, exact
 from spn.core.immutable import immutable
@@ -31,7 +32,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.model import Net, transition_index
 from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import PRECISION, collect_rewards
 from spn.simulation.estimators.batch_means import Outcome

@@ -7,13 +7,14 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import MarkingGraph

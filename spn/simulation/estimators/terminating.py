@@ -9,6 +9,7 @@ from functools import cached_property, partial
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.expr.nodes import ONE, constant
 from spn.core.measure import (
     INFINITE_TOTAL,
@@ -24,7 +25,7 @@ from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import initial_marking, timed_transitions
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
 from spn.simulation.estimators.convergence.facts import Problem

@@ -14,6 +14,7 @@ from functools import lru_cache
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators, as_node
 from spn.core.measure import (
@@ -34,7 +35,7 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Engine, Floats, StopReason
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.record import FinalState
 from spn.simulation.streams import Simulator

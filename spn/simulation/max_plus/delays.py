@@ -16,7 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn import kernels
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import Column, ColumnValues, SharedDraw, columns_of
 from spn.core.distributions.leaves import leaves

@@ -9,13 +9,14 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import transition_index
 from spn.simulation.common_random_numbers import describe_replications
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.base import PRECISION, Estimation
 from spn.simulation.estimators.batch_means import BIAS_PER_DRIFT, Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem, Severity

@@ -10,9 +10,9 @@ from functools import lru_cache
 import numpy as np
 
 from spn import kernels
+from spn.core.arrays import Floats
 from spn.core.net.model import Net
 from spn.simulation.control import Control, SimulationStoppedError
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.executors import WorkUnit, run_units
 from spn.simulation.max_plus.delays import DelaySampler, Streams
 from spn.simulation.max_plus.graph import NoRecursionError, PrecedenceGraph

@@ -11,8 +11,9 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,
     RARE,

@@ -19,9 +19,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.splitting.path import Path, SavedState
 from spn.simulation.splitting.restart import Levels
 from spn.simulation.splitting.simulator import SplittingSimulator

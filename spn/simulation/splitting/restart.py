@@ -19,10 +19,11 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.core.net.model import Marking
 from spn.kernels import Splitter, Status
-from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.engines.protocol import Counter, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting.path import Path
 

@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators
 from spn.core.failures import drop_measures, find_unsupported, with_failures
@@ -34,7 +35,7 @@ from spn.core.model import Model, validate_model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
-from spn.simulation.engines.protocol import Engine, Floats
+from spn.simulation.engines.protocol import Engine
 from spn.simulation.estimators.base import Estimation, get_mean_activity
 from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Outcome, Replications
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity

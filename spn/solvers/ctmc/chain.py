@@ -9,6 +9,7 @@ from itertools import chain
 
 import numpy as np
 
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import LimitExceededError, SpnError
 from spn.core.expr.nodes import Atom, Binary, BinaryOp, Node, Unary, UnaryOp, walk
 from spn.core.immutable import immutable
@@ -21,10 +22,9 @@ from spn.statespace.explore import state_rewards
 from spn.statespace.graph import explore_graph
 from spn.statespace.rewards import Sums
 from spn.statespace.search import CoveredError
-from spn.statespace.space import Floats, Ints
-from spn.structural.symmetry.groups import Group
-from spn.structural.symmetry.images import TooManyImagesError
-from spn.structural.symmetry.reduce import (
+from spn.structural.replicas.groups import Group
+from spn.structural.replicas.images import TooManyImagesError
+from spn.structural.replicas.reduce import (
     Reduction,
     describe_reduction,
     marking_keys,

@@ -9,6 +9,7 @@ from itertools import islice
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import (
     COMPARISONS,
@@ -48,7 +49,6 @@ from spn.solvers.markov.longrun import long_run
 from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
-from spn.statespace.space import Floats
 from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose

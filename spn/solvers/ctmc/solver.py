@@ -9,6 +9,7 @@ from itertools import chain, islice
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import MAX_REASONS, AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import ONE, Node, Number
 from spn.core.formatting import DIGITS, count
@@ -35,9 +36,9 @@ from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
 from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE
 from spn.statespace import Limits
 from spn.statespace.packing import Markings
-from spn.statespace.space import LARGE, Floats
+from spn.statespace.space import LARGE
 from spn.statespace.states import states
-from spn.structural.symmetry.groups import reasons, symmetry
+from spn.structural.replicas.groups import reasons, symmetry
 
 NAME = "ctmc"
 TOLERANCE = 1e-10

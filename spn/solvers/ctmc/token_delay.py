@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic
 from spn.core.measure import Delay, Special
 from spn.core.net.absorbing import make_absorbing
@@ -21,7 +22,7 @@ from spn.solvers.ctmc.queries import QueryResults
 from spn.solvers.markov import long_run
 from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
-from spn.statespace.space import Floats, compressed
+from spn.statespace.space import compressed
 from spn.structural.token_delay import is_mean
 from spn.structural.token_path import find_token_path
 

@@ -19,7 +19,8 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
 from spn.core.immutable import immutable

@@ -15,7 +15,7 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.distributions.order_statistics import integrate
 from spn.core.immutable import immutable
 

@@ -16,11 +16,12 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.solvers.markov.balance import NEGLIGIBLE
 from spn.solvers.markov.direct import SUPERLU_SPEEDUP
 from spn.solvers.markov.jumps import Solution
 from spn.solvers.markov.reduction import plan_affordable_elimination
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 MAX_ROUNDS = 60
 MAX_WORK = 2e11  # multiplications of the factorisation of all groups

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 
+from spn.core.arrays import Floats, Ints
 from spn.solvers.markov.jumps import JumpChain, unbalance
 from spn.statespace.components import strong_components
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 DECADES = 3  # between the rate thresholds at which aggregates are formed
 NEGLIGIBLE = 1e-12  # aggregates of lower probability are ignored

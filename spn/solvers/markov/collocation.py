@@ -7,8 +7,8 @@ from functools import cache
 import numpy as np
 from numpy.polynomial import legendre
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
-from spn.statespace.space import Floats
 
 FINER = 6  # extra points of the fine rule
 

@@ -7,8 +7,9 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.solvers.markov.jumps import Solution
-from spn.statespace.space import Floats, Rates
+from spn.statespace.space import Rates
 
 REFINEMENTS = 4
 SUPERLU_SPEEDUP = 4  # of a multiplication in a large factorisation, over one in a sparse kernel

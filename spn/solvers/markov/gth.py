@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.statespace.space import Floats, Rates
+from spn.core.arrays import Floats
+from spn.statespace.space import Rates
 
 
 def gth(rates: Rates) -> Floats:

@@ -6,8 +6,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn import kernels
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
-from spn.statespace.space import Floats, Ints, Rates
+from spn.statespace.space import Rates
 
 Int32s = NDArray[np.int32]
 

@@ -17,10 +17,10 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
 from spn.solvers.markov.sor import symmetric_sweeps
-from spn.statespace.space import Floats, Ints
 
 SWEEPS = 5  # initial symmetric Gauss-Seidel sweeps
 STAGES = 8

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
@@ -20,7 +21,7 @@ from spn.solvers.markov.stationary import (
     stationary,
 )
 from spn.statespace.components import closed, members, strong_components
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 
 @immutable(kw_only=True)

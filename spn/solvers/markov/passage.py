@@ -7,11 +7,12 @@ import math
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Flags, Floats
 from spn.core.expr.nodes import Exact
 from spn.solvers.markov.longrun import long_run, solve_with_restart
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import Propagator
-from spn.statespace.space import Bools, Floats, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 ALMOST_ONE = math.nextafter(1.0, 0.0)  # however improbable, a miss makes the mean infinite
 ROUNDING = 1e-15  # relative error of a probability
@@ -27,7 +28,7 @@ class Passage:
     """
 
     def __init__(
-        self, rates: Rates, initial: Floats, target: Bools, tolerance: float = TOLERANCE
+        self, rates: Rates, initial: Floats, target: Flags, tolerance: float = TOLERANCE
     ) -> None:
         inside = np.flatnonzero(~target)
         self.hub = len(inside)

@@ -17,9 +17,10 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
 from spn.solvers.markov.reduction import EliminationPlan, plan_affordable_elimination
-from spn.statespace.space import Floats, Ints, Rates
+from spn.statespace.space import Rates
 
 POLES = (1.0 / 7.0, 1.0 / 11.0)  # g as fractions of h
 MAX_DIMENSION = 70

@@ -13,8 +13,9 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 MAX_FILL = 1.5e8  # stored entries, 24 bytes each
 TRIAL_DIVISORS = (64, 16, 4, 2)  # The first n / 64 states are planned first, and so on.

@@ -13,8 +13,9 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
-from spn.statespace.space import Floats, Rates
+from spn.statespace.space import Rates
 
 BLOCK = 20  # sweeps between convergence checks
 MAX_SWEEPS = 30_000

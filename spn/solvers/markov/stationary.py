@@ -16,6 +16,7 @@ from functools import partial
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import LimitExceededError, make_error
 from spn.core.immutable import immutable
 from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
@@ -30,7 +31,7 @@ from spn.solvers.markov.reduction import (
     solve_sparse_gth,
 )
 from spn.solvers.markov.sor import solve_gauss_seidel, solve_power, solve_sor
-from spn.statespace.space import Floats, Ints, Rates, available_memory
+from spn.statespace.space import Rates, available_memory
 
 TOLERANCE = 1e-10
 DENSE = 500  # states up to which dense elimination without subtraction is used

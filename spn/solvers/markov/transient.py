@@ -23,11 +23,12 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import Int32s
 from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
 from spn.solvers.markov.reduction import EliminationPlan
-from spn.statespace.space import Floats, Ints, Rates
+from spn.statespace.space import Rates
 
 TAIL = 1e-100  # Poisson mass truncated on each side; larger probabilities stay accurate
 # relative change of every transition probability below which squaring has converged

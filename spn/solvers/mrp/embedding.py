@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
 from spn.solvers.markov.direct import SUPERLU_SPEEDUP, flow_matrix, is_singular
@@ -28,7 +29,7 @@ from spn.solvers.markov.reduction import plan_affordable_elimination
 from spn.solvers.markov.sor import solve_gauss_seidel
 from spn.solvers.markov.stationary import ITERATION_SHARE, QUICK
 from spn.solvers.mrp.renewal import Renewal
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 MAX_VECTORS = 120  # of the Krylov space
 STAGES = 4

@@ -8,13 +8,13 @@ from fractions import Fraction
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.triangular import Triangular
 from spn.core.expr.nodes import exact
 from spn.core.immutable import immutable
 from spn.solvers.state_classes.race import Runner
-from spn.statespace.space import Floats
 
 HALVINGS = 50  # of panels towards a place where a density is unbounded, or its derivatives are
 

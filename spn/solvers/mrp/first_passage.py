@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Flags
 from spn.core.immutable import immutable
 from spn.solvers.markov.passage import ALMOST_ONE
 from spn.solvers.markov.stationary import TOLERANCE
@@ -14,7 +15,6 @@ from spn.solvers.markov.transient import TAIL, UNDERFLOW
 from spn.solvers.mrp.renewal import Clock, Renewal, concatenate_moves
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.solvers.mrp.steady_state import SteadyState, solve_steady_state
-from spn.statespace.space import Bools
 
 
 @immutable(kw_only=True)
@@ -28,7 +28,7 @@ class MeanPassage:
 
 
 def mean_passage(
-    process: Regenerative, clocks: list[Clock], target: Bools, tolerance: float = TOLERANCE
+    process: Regenerative, clocks: list[Clock], target: Flags, tolerance: float = TOLERANCE
 ) -> MeanPassage:
     """Compute the mean time to reach the absorbing `target` states.
 
@@ -64,7 +64,7 @@ def mean_passage(
     )
 
 
-def _with_restart(process: Regenerative, target: Bools, rate: float) -> Regenerative:
+def _with_restart(process: Regenerative, target: Flags, rate: float) -> Regenerative:
     initial = np.where(target, 0.0, process.initial)
     initial /= initial.sum()
     starts = np.flatnonzero(initial)

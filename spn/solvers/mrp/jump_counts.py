@@ -22,13 +22,13 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.triangular import Triangular
 from spn.core.immutable import immutable
 from spn.solvers.markov.transient import poisson
-from spn.statespace.space import Floats
 
 NODES = 16
 TAIL = 1e-15  # probability beyond the last panel

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import numpy as np
 
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import LimitExceededError, make_error
 from spn.core.immutable import immutable
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.statespace.components import closed, members, strong_components
-from spn.statespace.space import Bools, Floats, compressed
+from spn.statespace.space import compressed
 
 MAX_STATES = 600  # their matrices are dense
 ROUNDING = 1e-13
@@ -86,7 +87,7 @@ class RepeatingClock:
         ) @ self._idle.spent + worked @ self._pauses
 
     def _attempt_rates(
-        self, held: Triplets, out: Floats, stopped: Bools
+        self, held: Triplets, out: Floats, stopped: Flags
     ) -> tuple[Floats, Floats, Floats, Floats]:
         """Return preemption rates, frozen times, internal rates and exit rates per unit work."""
         straight = _block(held, self.running, self.running)

@@ -9,8 +9,9 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.distributions.arithmetic import Combination
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.capped import Truncated
 from spn.core.distributions.families import (
     Beta,

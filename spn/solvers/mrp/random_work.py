@@ -18,8 +18,8 @@ from collections.abc import Callable
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
-from spn.statespace.space import Floats
 
 TERMS = 24  # of an exponential series at arguments up to 1
 BATCH_ENTRIES = 4_000_000  # entries of the matrices that are treated at once

@@ -26,6 +26,7 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
@@ -35,7 +36,7 @@ from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
 from spn.statespace.components import reaching, strong_components
-from spn.statespace.space import Bools, Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 from spn.statespace.vanishing import reduce_loop
 
 _Entries = tuple[Ints, Ints, Floats]  # rows, columns, values
@@ -88,7 +89,7 @@ def drop_dead_clocks(m: Regenerative) -> Regenerative:
     )
 
 
-def reachable(chain: Rates, start: Bools) -> Bools:
+def reachable(chain: Rates, start: Flags) -> Flags:
     """Mark the states reachable from `start`, including those states."""
     return reaching(chain.columns, chain.sources(), start, np.ones(len(start), dtype=bool))
 

@@ -14,6 +14,7 @@ from itertools import chain
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
 from spn.core.expr.nodes import Node, constant, exact
 from spn.core.formatting import count
@@ -55,7 +56,7 @@ from spn.solvers.mrp.state_space import Regenerative, build_process
 from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_steady_state
 from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
 from spn.statespace.graph import explore_graph
-from spn.statespace.space import Floats, Limits
+from spn.statespace.space import Limits
 from spn.structural.token_delay import is_mean
 
 NAME = "mrp"

@@ -12,6 +12,7 @@ from typing import TypedDict
 
 import numpy as np
 
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
@@ -22,7 +23,7 @@ from spn.statespace.batch import ClockCounter
 from spn.statespace.bounded_search import visit_markings
 from spn.statespace.explore import absorbing, firing_values, initial_distribution, state_rewards
 from spn.statespace.graph import explore_graph
-from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
+from spn.statespace.space import Graph, Limits
 from spn.statespace.vanishing import Passages, passages
 
 NO_CLOCK = -1
@@ -49,7 +50,7 @@ class Triplets:
         """Return the row sums."""
         return np.bincount(self.rows, self.values, self.n).astype(np.float64)
 
-    def where(self, selected: Bools | Ints) -> Triplets:
+    def where(self, selected: Flags | Ints) -> Triplets:
         """Select entries by mask or index."""
         return Triplets(
             rows=self.rows[selected],
@@ -81,7 +82,7 @@ class Regenerative:
 
     owner: Ints
     speed: Floats
-    suspended: Bools
+    suspended: Flags
     initial: Floats
     kept: Triplets
     events: Triplets
@@ -156,7 +157,7 @@ class _Steps(TypedDict):
 
     owner: Ints
     speed: Floats
-    suspended: Bools
+    suspended: Flags
     initial: Floats
     kept: Triplets
     events: Triplets
@@ -231,7 +232,7 @@ class _ProcessBuilder:
         number[order] = np.arange(len(order))
         return first[order], number[inverse.ravel()]
 
-    def _fresh(self) -> Bools:
+    def _fresh(self) -> Flags:
         """Mark the markings whose auxiliary places show a newly sampled clock."""
         places = place_index(self.clocked.net)
         fresh = np.zeros(len(self.rows), dtype=bool)
@@ -282,7 +283,7 @@ class _ProcessBuilder:
     def _completions(self, transition: str) -> Sequence[str]:
         return self.clocked.expansion.completions.get(transition, (transition,))
 
-    def _is_general(self) -> Bools:
+    def _is_general(self) -> Flags:
         names = {t.name for t in self.clocked.general}
         return np.array([t.name in names for t in self.clocked.net.transitions], dtype=bool)
 
@@ -302,7 +303,7 @@ class _ProcessBuilder:
         )
         return absorbing(self.rules, self.graph.markings.rows(self.tangible[self.first]), fired)
 
-    def _steps(self, timed: Ints, general: Bools, passing: Passages) -> _Steps:
+    def _steps(self, timed: Ints, general: Flags, passing: Passages) -> _Steps:
         """Classify the transitions by their effect on the clock."""
         graph = self.graph
         n = len(self.first)

@@ -16,6 +16,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
 from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run
 from spn.solvers.markov.stationary import TOLERANCE
@@ -24,7 +25,7 @@ from spn.solvers.mrp.embedding import EmbeddedSolution, solve_matrix_free
 from spn.solvers.mrp.renewal import Renewal, reachable
 from spn.solvers.mrp.state_space import NO_CLOCK
 from spn.statespace.components import closed, members, strong_components
-from spn.statespace.space import Floats, Ints, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 MAX_WORK = 3e8  # multiplications allowed for forming the embedded chain
 MAX_ENTRIES = 2e7  # and its entries

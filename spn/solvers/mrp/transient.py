@@ -32,6 +32,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import exact
 from spn.core.immutable import immutable
@@ -47,7 +48,7 @@ from spn.solvers.markov.transient import (
 from spn.solvers.mrp.firing_time import HALVINGS, FiringTime, firing_time
 from spn.solvers.mrp.renewal import Clock, concatenate_moves
 from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
-from spn.statespace.space import Bools, Floats, compressed
+from spn.statespace.space import compressed
 
 # Gauss points of a panel, and of the same panels solved again for an estimate of the error
 FINE = 12
@@ -387,7 +388,7 @@ class _Integrator:
         self.p = p
         self.grid = grid
         self.rule = rule
-        self.clocks: list[tuple[Bools, FiringTime]] = [
+        self.clocks: list[tuple[Flags, FiringTime]] = [
             (p.owner == k, firing) for k, firing in enumerate(firing_times) if firing is not None
         ]
         self.memory = max((firing.end for _, firing in self.clocks), default=0.0)

@@ -17,9 +17,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 
-Floats = NDArray[np.float64]
 BLOCK = 512  # entries convolved between checks of the time limit
 MIN_SCALE = 1e-150  # of a result, relative to the largest terms
 MAX_WORK = 2e10  # multiplications of the convolutions

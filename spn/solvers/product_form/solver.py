@@ -15,6 +15,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import (
     Binary,
@@ -44,7 +45,7 @@ from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.markov.gth import gth
-from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
+from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Queue, work
 from spn.solvers.product_form.stations import CODE, Chain, Network, Stage, count_markings, stations
 from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits, Rates

@@ -12,7 +12,8 @@ from collections import defaultdict
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
 from spn.core.immutable import immutable

@@ -8,6 +8,7 @@ from itertools import chain
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import Node
 from spn.core.measure import (
@@ -40,7 +41,6 @@ from spn.solvers.state_classes.semi_markov_space import (
     build_process,
     non_exponential,
 )
-from spn.statespace.space import Floats
 
 NAME = "state-classes"
 ACCURACY = 1e-9

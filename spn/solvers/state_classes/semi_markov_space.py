@@ -12,6 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Floats, Ints
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.expr.nodes import as_node, constant
@@ -24,7 +25,7 @@ from spn.statespace.batch import ClockCounter
 from spn.statespace.bounded_search import settle, visit_markings
 from spn.statespace.explore import state_space_of
 from spn.statespace.graph import explore_graph
-from spn.statespace.space import Floats, Ints, Limits, StateSpace
+from spn.statespace.space import Limits, StateSpace
 from spn.statespace.vanishing import passages
 
 CODE = "E0683"

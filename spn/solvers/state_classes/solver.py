@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain
 
+from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, NotApplicableError
@@ -50,7 +51,7 @@ from spn.solvers.state_classes.steady_state import (
     check_ties,
     solve_steady_state,
 )
-from spn.statespace.space import Floats, Limits
+from spn.statespace.space import Limits
 
 NAME = semi_markov.NAME
 # points of a panel

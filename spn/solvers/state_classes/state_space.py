@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import AnalysisError, NotApplicableError, SemanticsError, make_error
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
@@ -29,7 +30,7 @@ from spn.statespace.batch import ClockCounter
 from spn.statespace.explore import absorbing, firing_values, initial_distribution, state_rewards
 from spn.statespace.graph import explore_graph
 from spn.statespace.properties import is_bounded
-from spn.statespace.space import Floats, Graph, Ints, Limits
+from spn.statespace.space import Graph, Limits
 from spn.statespace.vanishing import Passages, passages
 
 CODE = "E0694"

@@ -16,6 +16,7 @@ from itertools import chain, pairwise
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.immutable import immutable
 from spn.solvers.markov.collocation import Rule
@@ -31,7 +32,7 @@ from spn.solvers.state_classes.state_space import (
     AgeClasses,
 )
 from spn.statespace.components import closed, members, reaching, strong_components
-from spn.statespace.space import Bools, Floats, Ints, Whole, compressed
+from spn.statespace.space import Whole, compressed
 
 MAX_POINTS = 6_000  # states of the finite chain
 MAX_PANELS = 100_000  # of one grid of ages or epoch lengths
@@ -677,7 +678,7 @@ class _Chain:
         return ClassSolution(probability=probability, pi=time / total, expiries=expiries), error
 
 
-def _reachable(indptr: Whole, columns: Whole, start: Bools) -> Bools:
+def _reachable(indptr: Whole, columns: Whole, start: Flags) -> Flags:
     seen = start.copy()
     queue = np.flatnonzero(start).tolist()
     while queue:

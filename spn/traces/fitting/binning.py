@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
-from spn.traces.fitting.arrays import Ints
 
 
 @immutable()

@@ -13,7 +13,7 @@ import math
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.distributions.beta import LEAST, Beta
 from spn.core.distributions.normal import TruncatedNormal
 from spn.core.distributions.pareto import Pareto

@@ -13,7 +13,8 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Flags, Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
@@ -22,7 +23,6 @@ from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.weibull import Weibull
 from spn.core.expr.nodes import exact
-from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.traces.fitting.errors import FitError
 

@@ -8,11 +8,11 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, to_floats
+from spn.core.arrays import Flags, Floats, Ints
+from spn.core.distributions.base import to_floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.core.immutable import immutable
-from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.independence import Independence
 from spn.traces.steps import WARMUP_RATIO, count_warmup
 

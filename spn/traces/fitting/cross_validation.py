@@ -7,7 +7,8 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.traces.fitting.density import log_density
 
 FOLDS = 5

@@ -8,7 +8,8 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats, PhaseType
+from spn.core.arrays import Flags, Floats, Ints
+from spn.core.distributions.base import Distribution, PhaseType
 from spn.core.distributions.beta import Beta
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
@@ -25,7 +26,6 @@ from spn.core.distributions.shifted import Shifted
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
 from spn.core.distributions.weibull import Weibull
-from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.errors import FitError
 
 # Higher matrix powers lose too much precision.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 
 CYCLES = 300
 MAX_EXTRAPOLATION = 3.0  # largest change of a log-parameter

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.immutable import immutable
 from spn.traces.fitting import bounded, estimate, hyper_erlang, mixtures, shift

@@ -8,12 +8,11 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
 from spn.core.files import FileVersion, read_version
 from spn.core.immutable import immutable
 from spn.traces.files import open_sources
-from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.goodness_of_fit import SAMPLES
 from spn.traces.fitting.inputs import RESOLUTION, durations
 from spn.traces.fitting.result import Fit

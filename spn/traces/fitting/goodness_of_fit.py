@@ -15,7 +15,8 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats, Ints
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.gamma import Gamma
@@ -23,7 +24,6 @@ from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.shifted import Shifted
 from spn.core.immutable import immutable
-from spn.traces.fitting.arrays import Ints
 from spn.traces.fitting.density import evaluate_cdf, log_survival
 
 SAMPLES = 200  # bootstrap replicates; the smallest p-value is 1/201

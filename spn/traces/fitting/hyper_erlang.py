@@ -18,7 +18,8 @@ from itertools import product
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, bin_durations, full_sample

@@ -6,9 +6,8 @@ import math
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
-from spn.traces.fitting.arrays import Ints
 
 LAGS = 10
 MIN_SAMPLE_SIZE = 20

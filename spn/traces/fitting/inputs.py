@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error, suggest
 from spn.core.immutable import immutable
 from spn.traces.fitting.clean import validate_durations

@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats, largest_supported_group
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution, largest_supported_group
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.order_statistics import expected_maximum

@@ -10,7 +10,8 @@ import math
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, bin_durations, full_sample

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats, Ints
+from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
 from spn.traces.fitting.clean import validate_durations
@@ -18,7 +19,6 @@ from spn.traces.fitting.maxima import match_mean
 from spn.traces.fitting.method_of_moments import by_moments
 from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import NOT_BY_LIKELIHOOD, fit
-from spn.traces.records import Ints
 
 REPLICATES = 200
 MAX_FAILURE_FRACTION = 0.1

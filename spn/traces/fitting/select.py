@@ -10,7 +10,8 @@ from numbers import Integral
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Flags, Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
@@ -20,7 +21,6 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, closest_match, make_error
 from spn.core.expr.nodes import exact
 from spn.core.immutable import immutable
-from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.censored import (
     CENSORED,
     censored_distance,

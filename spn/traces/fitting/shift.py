@@ -18,7 +18,8 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import exact

@@ -11,7 +11,8 @@ import math
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.traces import classify
 from spn.traces.classify import CALLS, DEVICE_COPIES, MAX_INTEGER, STEP_MARK, TIMELINE
 from spn.traces.flows import count_partial_overlaps, dependencies_of_flows
@@ -33,7 +34,6 @@ from spn.traces.records import (
     NO_TIME,
     OVERLAPPING_MARKS,
     Collective,
-    Ints,
     Kind,
     Layer,
     Origin,

@@ -11,6 +11,7 @@ from itertools import chain, islice
 
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.traces.classify import by_name, collective
 from spn.traces.files import UTF16, Source
@@ -28,7 +29,7 @@ from spn.traces.readers.table_columns import (
 )
 from spn.traces.readers.table_meaning import interpret
 from spn.traces.readers.table_roles import is_known_column
-from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import BLOCK, Columns, Marks, Table, finish
 
 # Format detection: lines inspected, and maximum characters and words per column name.

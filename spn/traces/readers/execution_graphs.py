@@ -18,11 +18,12 @@ import numpy as np
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.protobuf import Schema, decode_text, record_bounds
-from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.records import NO_TIME, Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
 
 # NodeType

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number

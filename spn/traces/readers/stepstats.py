@@ -18,11 +18,12 @@ from typing import Any
 import numpy as np
 from google.protobuf.message import DecodeError
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.protobuf import Schema, decode_text
-from spn.traces.records import Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.records import Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish
 
 _LABEL = re.compile(r"^(?:\[[^\]]*\] )*(?P<name>\S+) = (?P<op>\w+)\((?P<inputs>[^)]*)\)")

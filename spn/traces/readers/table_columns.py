@@ -10,7 +10,7 @@ from decimal import Decimal, InvalidOperation
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.immutable import immutable
 from spn.traces.labels import MULTIPLE_OF_UNIT, UNITS, separate_unit

@@ -11,7 +11,7 @@ from itertools import chain, islice
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS, parse_label
 from spn.traces.readers.csv_rows import Report, Row

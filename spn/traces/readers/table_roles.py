@@ -13,6 +13,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.arrays import Flags
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import Role, is_step_time, parse_label, rank_counter, split_words
 from spn.traces.ranks import AXES
@@ -28,7 +29,6 @@ from spn.traces.readers.table_columns import (
     parse_integer,
     unix_time_scale,
 )
-from spn.traces.records import Flags
 from spn.traces.statistics import is_running_total
 
 _START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts)$")

@@ -9,7 +9,7 @@ from datetime import datetime
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.traces.readers.csv_rows import Report
 from spn.traces.statistics import CLOCK_TOLERANCE
 

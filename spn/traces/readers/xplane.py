@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 from google.protobuf.message import DecodeError
 
+from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
 from spn.traces import classify
@@ -32,7 +33,6 @@ from spn.traces.records import (
     NEGATIVE_DURATION,
     ZERO_DURATION,
     Collective,
-    Ints,
     Kind,
     Layer,
     Origin,

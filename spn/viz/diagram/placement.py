@@ -14,8 +14,8 @@ from typing import Final, Literal
 
 import numpy as np
 
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
-from spn.statespace.space import Bools, Floats, Ints
 from spn.viz.diagram.layout import Box, Point, enclose
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
 from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
@@ -362,12 +362,12 @@ def _edges(box: Box) -> tuple[float, float, float, float]:
     return box.left, box.top, box.right, box.bottom
 
 
-def _boxes_overlap(a: Floats, b: Floats) -> Bools:
+def _boxes_overlap(a: Floats, b: Floats) -> Flags:
     """Whether rectangles overlap; a side of length 0 is a line."""
     return np.asarray((a[0] < b[2]) & (b[0] < a[2]) & (a[1] < b[3]) & (b[1] < a[3]))
 
 
-def _intersects_text(pieces: _Pieces, texts: Floats) -> Bools:
+def _intersects_text(pieces: _Pieces, texts: Floats) -> Flags:
     """Test exactly whether pieces intersect the labels whose boxes they overlap.
 
     A segment does unless all corners lie on one side of it; a disc does if it is within its radius.

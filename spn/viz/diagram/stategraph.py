@@ -15,10 +15,10 @@ from typing import Final
 import graphviz
 import numpy as np
 
+from spn.core.arrays import Ints
 from spn.core.formatting import count, marking_text
 from spn.core.immutable import immutable
 from spn.statespace.components import closed, strong_components
-from spn.statespace.space import Ints
 from spn.statespace.states import States
 from spn.viz.diagram.dot import NOTE_SIZE, measure_text, themed_graph
 from spn.viz.diagram.layout import Positions, run_graphviz

@@ -6,13 +6,13 @@ import math
 from collections.abc import Mapping
 from typing import TypedDict
 
+from spn.core.arrays import Floats
 from spn.core.compiled import compile_net
 from spn.core.expr.nodes import Tokens
 from spn.core.measure import FiringRate, TimeAverage, measure_rewards, value
 from spn.core.model import Model, validate_model
 from spn.core.net import semantics
 from spn.core.net.model import Marking
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 
 DIGITS = 6  # of the estimates

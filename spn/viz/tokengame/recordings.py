@@ -20,7 +20,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.history import History
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.viz.tokengame.frames import Frame, View
 from spn.viz.tokengame.games import Game

@@ -17,7 +17,7 @@ from spn.io.loading import load, parse
 from spn.solvers.ctmc.chain import state_space
 from spn.solvers.markov import long_run
 from spn.statespace.space import Limits, compressed
-from spn.structural.symmetry.groups import symmetry
+from spn.structural.replicas.groups import symmetry
 from tests.oracles.lumping import lump
 
 

@@ -12,11 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.linalg import expm
 
+from spn.core.arrays import Floats
 from spn.solvers.markov import stationary
 from spn.solvers.markov.passage import Passage
 from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
 from spn.solvers.markov.transient import Propagator, poisson, transient_solution
-from spn.statespace.space import Floats, Rates, compressed
+from spn.statespace.space import Rates, compressed
 
 
 def chain(n: int, arcs: list[tuple[int, int, float]]) -> Rates:

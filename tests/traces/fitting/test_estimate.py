@@ -15,7 +15,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.integrate import quad
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import (
     Erlang,
     Exponential,

@@ -13,7 +13,8 @@ import pytest
 import scipy.stats
 from scipy.integrate import quad
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import (
     Beta,
     Coxian,

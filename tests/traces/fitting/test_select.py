@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 
 import spn
-from spn.core.distributions.base import Floats, Style
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Style
 from spn.core.distributions.families import Deterministic, Empirical, Erlang, Exponential, Lognormal
 from spn.core.errors import DataError
 from spn.traces.fitting import Fit, fit, match_moments

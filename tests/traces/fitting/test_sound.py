@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from scipy.stats import lognorm
 
 import spn
-from spn.core.distributions.base import Floats
+from spn.core.arrays import Floats
 from spn.core.distributions.families import (
     Deterministic,
     Exponential,

@@ -8,7 +8,8 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.core.arrays import Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     LONG_RUN,

@@ -11,9 +11,10 @@ from collections.abc import Iterator, Sequence, Set
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.formatting import count
 from spn.core.net.model import initial_marking
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,

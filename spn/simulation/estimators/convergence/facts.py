@@ -12,6 +12,7 @@ from functools import cache, cached_property
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.arrays import Floats
 from spn.core.compiled.clocks import is_positive_constant
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
@@ -21,7 +22,7 @@ from spn.core.expr.nodes import ONE
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Measure, Quantile, TimeAverage, measure_rewards
 from spn.core.net.model import Net, Timed
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.convergence.influence import (
     Element,

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.core.arrays import Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.events import EventCheck, check_replicated_events

@@ -10,8 +10,9 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.net.model import ArcKind, Transition, place_index
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.barriers import count_inputs
 from spn.simulation.estimators.convergence.facts import (

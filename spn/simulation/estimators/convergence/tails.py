@@ -8,7 +8,8 @@ from functools import lru_cache
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.scaled import Scaled

@@ -1,0 +1,149 @@
+"""Model import and export, with registries of the readable and writable formats."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from importlib import import_module
+from pathlib import PurePath
+from typing import TYPE_CHECKING
+
+from spn.core.immutable import immutable
+from spn.core.model import Model
+from spn.io.formats.choice import Choice
+
+if TYPE_CHECKING:
+    from spn.io.formats.plain import ExportedModel
+
+
+@immutable(kw_only=True)
+class Format:
+    """A readable format.
+
+    Attributes
+    ----------
+    suffixes : tuple of str
+        Used if no format recognises the content.
+    signature : bytes
+        A regular expression that matches the start of a file, after any BOM and whitespace.
+    module : str
+        The importer, which is loaded on demand. It defines ``read`` and, if the format has
+        parameters, ``settable``, with the signatures of the methods below.
+    """
+
+    name: str
+    suffixes: tuple[str, ...]
+    signature: bytes
+    module: str
+
+    def read(self, data: bytes, name: str, title: str, choice: Choice) -> Model:
+        """Read a model. ``name`` appears in messages, and ``title`` is the default net name."""
+        model: Model = import_module(self.module).read(data, name, title, choice)
+        return model
+
+    def settable(self, data: bytes, name: str, net: str) -> tuple[str, ...]:
+        """Return the names of a net's parameters."""
+        importer = import_module(self.module)
+        return importer.settable(data, name, net) if hasattr(importer, "settable") else ()
+
+
+FORMATS = tuple(
+    Format(name=name, suffixes=suffixes, signature=signature, module=f"spn.io.formats.{module}")
+    for name, suffixes, signature, module in (
+        ("GreatSPN's PNPRO", (".pnpro",), rb"(?=<)(?!.*<pnml).*<(project|gspn)\b", "greatspn"),
+        ("JMT", (".jsimg", ".jsim"), rb"(?=<).*<(archive|sim)\b", "jmt"),
+        ("ORIS", (".xpn",), rb"(?=<).*<([\w-]+:)?tpn-(editor|entities)\b", "oris"),
+        ("TimeNET", (), rb"(?=<).*<net\b[^>]*\bnetclass\b", "timenet"),
+        ("JANI", (".jani",), rb"\{", "jani_in"),
+        ("GreatSPN's .net", (), rb"\|\d*\|\s", "greatspn_net"),
+        ("PNML", (".pnml",), rb"<", "pnml"),
+    )
+)
+
+
+def format_of(data: bytes, name: str) -> Format | None:
+    """Detect the format by content, then by suffix. Return None for the model language."""
+    head = data[:1024].replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xfe\xff \t\r\n")
+    by_content = next((f for f in FORMATS if re.match(f.signature, head, re.DOTALL)), None)
+    return by_content or next(
+        (f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None
+    )
+
+
+def as_bytes(text: str) -> bytes:
+    """Encode text as UTF-8, removing any encoding from its XML declaration."""
+    return re.sub(
+        r"\A(\s*<\?xml[^>]*?)\s+encoding\s*=\s*(\"[^\"]*\"|'[^']*')", r"\1", text
+    ).encode()
+
+
+# --- what is written ------------------------------------------------------------------------------
+
+
+@immutable(kw_only=True)
+class Target:
+    """A writable format, selected by ``key`` or by one of its file ``suffixes``."""
+
+    key: str
+    name: str
+    suffixes: tuple[str, ...]
+    write: Callable[[Model], ExportedModel]
+
+
+def _write_greatspn(model: Model) -> ExportedModel:
+    from spn.io.formats.greatspn import write
+
+    return write(model)
+
+
+def _write_pnml(model: Model) -> ExportedModel:
+    from spn.io.formats.pnml_out import write
+
+    return write(model)
+
+
+def _write_explicit(model: Model) -> ExportedModel:
+    from spn.io.formats.chain import write_prism
+
+    return write_prism(model)
+
+
+def _write_drn(model: Model) -> ExportedModel:
+    from spn.io.formats.chain import write_drn
+
+    return write_drn(model)
+
+
+def _write_matrix(model: Model) -> ExportedModel:
+    from spn.io.formats.chain import write_matrix
+
+    return write_matrix(model)
+
+
+def _write_prism(model: Model) -> ExportedModel:
+    from spn.io.formats.prism import write
+
+    return write(model)
+
+
+def _write_jani(model: Model) -> ExportedModel:
+    from spn.io.formats.jani import write
+
+    return write(model)
+
+
+TARGETS = (
+    Target(key="pnpro", name="GreatSPN (PNPRO)", suffixes=(".pnpro",), write=_write_greatspn),
+    Target(key="pnml", name="PNML", suffixes=(".pnml",), write=_write_pnml),
+    Target(key="tra", name="explicit chain of PRISM", suffixes=(".tra",), write=_write_explicit),
+    Target(key="drn", name="explicit chain of Storm", suffixes=(".drn",), write=_write_drn),
+    Target(key="prism", name="PRISM language", suffixes=(".prism", ".sm"), write=_write_prism),
+    Target(key="jani", name="JANI", suffixes=(".jani",), write=_write_jani),
+    Target(key="mtx", name="MatrixMarket", suffixes=(".mtx",), write=_write_matrix),
+)
+
+
+def target_of(key: str, path: str = "") -> Target | None:
+    """Look up a writable format by key or, if the key is empty, by file suffix."""
+    suffix = PurePath(path).suffix.lower()
+    return next((t for t in TARGETS if t.key == key or (not key and suffix in t.suffixes)), None)

@@ -1,0 +1,1 @@
+"""Elaboration in which parameters stay symbols, so that a proof can cover all their values."""

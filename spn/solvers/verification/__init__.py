@@ -1,0 +1,1 @@
+"""Verdicts on the properties of a model. Start reading at ``verdicts``."""

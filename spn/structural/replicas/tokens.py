@@ -1,0 +1,302 @@
+"""Ordinary nets that have the measures of a folded one, whatever its number of replicas.
+
+Each replica becomes a token in the place of its local state (:mod:`spn.structural.replicas.counts`).
+A token cannot carry a running clock to another place. A delay that is not exponential therefore
+requires that nothing else happens to its replica meanwhile, except that the work is cancelled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+
+from spn.core import budget
+from spn.core.distributions.joint import columns_of
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import (
+    ONE,
+    Atom,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    as_node,
+    constant,
+    rebuild_expression,
+    walk,
+)
+from spn.core.measure import Average, Throughput, Utilisation, atoms
+from spn.core.model import Model
+from spn.core.net.components import list_expressions
+from spn.core.net.enabling import clock_count_expression
+from spn.core.net.folding import Aggregate, ReplicaClass, assume_equal_markings
+from spn.core.net.joint import correlated_rows
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    Timed,
+    Transition,
+    count_nodes,
+    immediate_transitions,
+    timed_transitions,
+)
+from spn.structural.marked_graph import precedence_graph
+from spn.structural.replicas.counts import Folder, NotFoldableError, combine
+from spn.structural.replicas.fusion import (
+    EDIT_WORK,
+    fuse_series,
+    is_persistent,
+    map_measures,
+    simplify_average,
+)
+from spn.structural.replicas.groups import Group, Part
+from spn.structural.replicas.windows import number_rounds
+
+LARGE_NET = 2000  # nodes; the solvers find the symmetries of a smaller Markovian net themselves
+# The allowance for counting replicas is in proportion to its alternative, the written-out net.
+UNFOLDED_NODE_WORK = 300  # to write out, check and compile one node
+MIN_ALLOWANCE = 2 * budget.WORK_PER_SECOND  # Counting may also lead to an exact method.
+COUNTING_WORK = 20  # for each node of the net, whenever one class is counted
+FUSIONS_PER_CLASS = 3  # in the workers of the library
+
+
+def reduce_replicas(folded: Model) -> Model | None:
+    """Return a model without replicas that has the same long-run measures, or None.
+
+    The result is also None if counting the replicas costs more than writing them out.
+    """
+    timed = timed_transitions(folded.net)
+    used = (a for m in folded.measures for a in atoms(m.body))
+    if not all(isinstance(a, Average | Throughput | Utilisation) for a in used):
+        return None
+    if not is_large(folded.net) and all(t.distribution.phase_type() for t in timed):
+        return None
+    model = replace(folded, properties=(), expectations=())
+    is_constant = not any(t.distribution.variance() for t in timed)
+    if is_constant and is_large(folded.net) and is_marked_graph(folded.net):
+        with suppress(NotFoldableError):  # All members of a class fire at the same times.
+            return replace(average_over_replicas(model), net=replace(model.net, folding=None))
+    allowance = max(MIN_ALLOWANCE, UNFOLDED_NODE_WORK * sum(count_nodes(folded.net)))
+    if _estimate_work(folded.net) > allowance:
+        return None
+    try:
+        with budget.allow(allowance):
+            model = fuse_series(count_replicas(model))
+    except (NotFoldableError, budget.WorkLimitError):
+        return None
+    # In a tie, each replica would count once, but a transition with many tokens counts once in all.
+    has_ties = all(t.distribution.atoms() for t in timed) and not is_persistent(model.net)
+    return None if has_ties or correlated_rows(model.net) else model
+
+
+def _estimate_work(folded: Net) -> float:
+    """Estimate the work of counting and fusing, which rewrite the whole net for each class.
+
+    With 128 sites of 2 workers each, that takes ten times as long as writing out all workers.
+    """
+    assert folded.folding is not None
+    nodes = len(folded.places) + len(folded.transitions)
+    return len(folded.folding.classes) * nodes * (COUNTING_WORK + FUSIONS_PER_CLASS * EDIT_WORK)
+
+
+def is_large(net: Net) -> bool:
+    """Return whether it takes noticeable time to write out and analyse all replicas."""
+    return sum(count_nodes(net)) > LARGE_NET
+
+
+def is_marked_graph(folded: Net) -> bool:
+    """Return whether the unfolded net is a marked graph whose delays are independent of it."""
+    assert folded.folding is not None
+    owners = folded.folding.owners
+    for t in folded.transitions:
+        if isinstance(t, Timed) and t.transfer:
+            return False
+        if t.name in owners and any(a.place not in owners for a in t.arcs):
+            return False
+        if t.resets or not all(isinstance(node, Number) for node in list_expressions(t)):
+            return False
+    return bool(precedence_graph(folded))
+
+
+def average_over_replicas(folded: Model) -> Model:
+    """Replace the mean of a sum over n replicas with n times the mean for one of them.
+
+    Raises NotFoldableError if an average is not linear in the marking.
+    """
+
+    def rewrite(atom: Atom) -> Node:
+        if isinstance(atom, Throughput | Utilisation):
+            return atom
+        if isinstance(atom, Average):
+            value = assume_equal_markings(atom.value)
+            ops = {node.op for node in walk(atom.value) if isinstance(node, Aggregate)}
+            is_own = folded.net.folding and atom.given in folded.net.folding.owners
+            if linear_form(value) and ops <= {BinaryOp.ADD} and not (ops and is_own):
+                return replace(atom, value=value)
+        raise NotFoldableError("a measure is not a linear average")
+
+    return map_measures(folded, rewrite)
+
+
+def count_replicas(model: Model) -> Model:
+    """Replace each class of a folded model with tokens, or raise NotFoldableError."""
+    if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
+        model = number_rounds(model)
+    assert model.net.folding is not None
+    for replicas in model.net.folding.classes:
+        counter = _ClassCounter(model.net, replicas)
+        net = counter.result(()).net
+        budget.spend(COUNTING_WORK * (len(net.places) + len(net.transitions)))
+        transitions = tuple(map(counter.finish, net.transitions))
+        properties = tuple(
+            replace(p, conditions=tuple(map(counter.counts, p.conditions)))
+            for p in model.properties
+        )
+        model = map_measures(model, counter.rewrite_atom)
+        model = replace(model, net=replace(net, transitions=transitions), properties=properties)
+    return replace(model, net=replace(model.net, folding=None, instances=()))
+
+
+def _has_memory(t: Timed) -> bool:
+    is_exponential = t.distribution.family == "exp" and t.memory is not Memory.REPEAT
+    return not is_exponential or bool(t.transfer and t.transfer.latency)
+
+
+class _ClassCounter(Folder):
+    """Counts the replicas of a class, of which the net has only the representative."""
+
+    def __init__(self, net: Net, replicas: ReplicaClass) -> None:
+        assert net.folding is not None
+        self.replicas = replicas
+        owners = net.folding.owners
+        places, links, transitions = (
+            tuple(node.name for node in nodes if owners.get(node.name) is replicas)
+            for nodes in (net.places, net.links, net.transitions)
+        )
+        for t in net.transitions:
+            _check_transition(t, owners)
+        timed = [t for t in timed_transitions(net) if t.name in transitions]
+        self.clocks = [t for t in timed if _has_memory(t)]
+        label = f"[{replicas}]"
+        super().__init__(
+            net, Group(label, (Part(label, places, links, transitions),)), replicas.count
+        )
+        for t in self.clocks:
+            self._check_cancellations(t)
+
+    def _max_states(self) -> int:
+        assert self.net.folding is not None  # A small class must not keep the others unfolded.
+        return super()._max_states() * sum(c.count for c in self.net.folding.classes) // self.n
+
+    def _check_state(self, s: int) -> None:
+        for t in (t for t in self.clocks if s in self.moves[t.name]):
+            move = self.moves[t.name][s]
+            is_alone = all(u is t or s not in self.moves[u.name] for u in self.own)
+            if not (is_alone and self._is_local(t, s) and min(float(t.servers), move.degree) == 1):
+                raise NotFoldableError(f"a replica does other things during {t.name}")
+            for u in (u for u in self.touching if s in self.moves[u.name]):
+                after = self.states[self.moves[u.name][s].after]
+                inputs = (self.place[a.place][1] for a in t.arcs if a.kind is INPUT)
+                is_kept = t.name not in u.resets and (
+                    t.memory is not Memory.RESTART or all(after[k] for k in inputs)
+                )
+                if is_kept and after != self.states[s]:
+                    raise NotFoldableError(f"{u.name} changes a replica during {t.name}")
+
+    def _check_cancellations(self, t: Timed) -> None:
+        """Check that cancelled work cannot start again in the same instant and keep its clock."""
+        running = self.moves[t.name].keys()
+        for u in (u for u in self.touching if t.name not in u.resets):
+            immediates = [
+                self.moves[x.name] for x in _list_unblocked(u, self.net) if x.name in self.moves
+            ]
+            own = self.moves[u.name]
+            cancels = any(own[s].after != s for s in running & own.keys())
+            reached = [move.after for move in own.values()] if cancels else []
+            for s in reached:  # grows during the loop
+                reached += {moves[s].after for moves in immediates if s in moves}.difference(
+                    reached
+                )
+            if any(s in self.moves[clock.name] for s in reached for clock in self.clocks):
+                raise NotFoldableError(f"{u.name} interrupts {t.name} for no time")
+
+    def mentions(self, node: Node) -> frozenset[int]:
+        return super().mentions(node.body if isinstance(node, Aggregate) else node)
+
+    def _counts(self, node: Node, own: int | None) -> Node:
+        if isinstance(node, Aggregate) and node.replicas is self.replicas:
+            return combine(node.op, self._over_all(node.op, node.body, 0, None))
+        if isinstance(node, Tokens):
+            return super()._counts(node, own)
+        return rebuild_expression(node, lambda child: self._counts(child, own))
+
+    def finish(self, t: Transition) -> Transition:
+        """Let a transition reset the copies of those that it names, and drop its empty arcs."""
+        names = (copy for name in t.resets for copy, _ in self.copies.get(name, [(name, 0)]))
+        arcs = tuple(a for a in t.arcs if constant(a.multiplicity) != 0)
+        return replace(t, resets=tuple(names), arcs=arcs)
+
+    def rewrite_atom(self, atom: Atom) -> Node:
+        """Express a measure over the counts. That of one replica is the mean over all."""
+        match atom:
+            case Throughput() if atom.transition in self.copies:
+                rates = [Throughput(name) for name, _ in self.copies[atom.transition]]
+                return combine(BinaryOp.ADD, rates) / self.n
+            case Utilisation() if isinstance(t := self.by_name.get(atom.target), Timed):
+                if t.name in self.copies or (t.name in self.moves and t.servers != 1):
+                    return self.rewrite_atom(Average(self._count_clocks(t))) / int(t.servers)
+            case Average() if atom.given and atom.given in self.copies:
+                return self._average_firings(atom.value, atom.given)
+            case Average():
+                try:
+                    return simplify_average(replace(atom, value=self.counts(atom.value)))
+                except NotFoldableError:
+                    return (
+                        simplify_average(replace(atom, value=self._sum_over_replicas(atom.value)))
+                        / self.n
+                    )
+        return atom
+
+    def _count_clocks(self, t: Timed) -> Node:
+        if t.name not in self.copies:
+            raise NotFoldableError(f"the servers of {t.name} are measured")
+        return clock_count_expression(t, self.net)
+
+    def _average_firings(self, value: Node, transition: str) -> Node:
+        values = {name: self.counts(value, s) for name, s in self.copies[transition]}
+        if not values or not all(isinstance(x, Number) for x in values.values()):
+            if len(values) != 1:
+                raise NotFoldableError(f"{transition} is observed in several local states")
+            ((name, only),) = values.items()
+            return Average(only, name)
+        rate = combine(BinaryOp.ADD, [Throughput(name) for name in values])
+        if len(set(values.values())) == 1:  # It remains undefined if nothing fires.
+            return next(iter(values.values())) + as_node(0) / rate
+        return combine(BinaryOp.ADD, [x * Throughput(name) for name, x in values.items()]) / rate
+
+
+def _check_transition(t: Transition, owners: Mapping[str, ReplicaClass]) -> None:
+    """Reject what the counts cannot express."""
+    parts = (part for arc in t.arcs if arc.place in owners for part in walk(arc.multiplicity))
+    if any(isinstance(part, Aggregate) for part in parts) or (t.resets and t.name in owners):
+        raise NotFoldableError(f"{t.name} reads all replicas in an arc, or resets a clock")
+    if isinstance(t, Timed):
+        is_shared = any(c.row not in owners for c in columns_of(t.distribution))
+        if not isinstance(t.scale, Number) or is_shared:
+            raise NotFoldableError(f"the work of {t.name} depends on others")
+
+
+def _list_unblocked(t: Transition, net: Net) -> Iterator[Immediate]:
+    """Yield the immediate transitions that the outputs of `t` do not inhibit until time passes."""
+    immediates = immediate_transitions(net)
+    held = {a.place for a in t.arcs if a.kind is OUTPUT and a.multiplicity == ONE}
+    held -= {a.place for u in immediates for a in u.arcs if a.kind in (INPUT, ArcKind.FLUSH)}
+    for u in immediates:
+        inhibitors = (a for a in u.arcs if a.kind is ArcKind.INHIBITOR and a.multiplicity == ONE)
+        if held.isdisjoint(a.place for a in inhibitors):
+            yield u
