@@ -109,7 +109,7 @@ def load(
     Parameters
     ----------
     path : str or path-like
-        A model, PNML, GreatSPN, ORIS, TimeNET, JMT or JANI file. ``FILE#NAME`` selects one of
+        A model, PNML, GreatSPN, ORIS, TimeNET or JMT file. ``FILE#NAME`` selects one of
         several nets. A path that does not exist is looked up among the bundled models.
     params : mapping, optional
         Parameter overrides. Numbers are in seconds or bytes. Strings use the model language, as in

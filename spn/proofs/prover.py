@@ -71,7 +71,6 @@ MARKED_GRAPH = "the net is a marked graph in which every circuit holds a token"
 MAX_GUESSED = 80  # places of a parametric net for which invariants are guessed
 MAX_PAIRS = 150  # guesses that two places exclude each other
 MAX_TRAPS = 8  # rounds in which traps are added
-CONDITION_WORK = 200_000
 MAX_CORE = 12  # invariants of a proof among which redundant ones are sought
 
 
@@ -80,23 +79,6 @@ def create_provers(model: Model, symbols: Collection[str] = ()) -> list[Prover]:
     if model.instantiate is None or model.has_edited_net:
         raise UnsupportedError("the model was not loaded from a model file")
     return [Prover(family) for family in list_cases(model.instantiate(), symbols, list_values)]
-
-
-def select_possible(conditions: Sequence[Node], upper: Mapping[str, int]) -> set[Node]:
-    """Leave out the conditions that are provably false for all token counts up to `upper`."""
-    marking = Marking(Formula(ParametricNet(Net(name="", places=(), transitions=()))))
-    marking.formula.assume(*(marking.get(place) <= most for place, most in upper.items()))
-    terms = {}
-    for condition in conditions:
-        with suppress(UnsupportedError):
-            terms[condition] = marking.truth(condition)
-    solver = marking.formula.create_solver()
-    possible = set(conditions)
-    for condition, term in terms.items():
-        with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(CONDITION_WORK):
-            if not solver.is_satisfiable(term):
-                possible.remove(condition)
-    return possible
 
 
 def find_property(properties: Sequence[Property], p: Property) -> Property:

@@ -11,6 +11,7 @@ from spn.cli.main import main
 from spn.core.net.model import Arc, Immediate, Place, Timed
 from spn.io.formats import TARGETS
 from spn.io.loading import serialize_model
+from tests.oracles.jani import JumpChain
 
 NET = """units none
 place a = {tokens}, b {capacity}, c, g = 1, h {declarations}
@@ -122,7 +123,10 @@ def test_a_feature_is_preserved_or_rejected(attribute, changes, formats, to):
         assert (again.places, again.transitions) == (model.net.places, model.net.transitions)
     elif to == "tra":  # drn and mtx write the same chain, and prism the same commands as jani
         assert solve_chain(files) == pytest.approx(mean_tokens(model.net), rel=1e-8)
-    elif to in ("pnpro", "pnml", "jani"):
+    elif to == "jani":
+        mean = JumpChain(files[""]).long_run_mean("a")
+        assert mean == pytest.approx(mean_tokens(model.net), rel=1e-8)
+    elif to in ("pnpro", "pnml"):
         again = spn.parse(files[""]).net
         assert mean_tokens(again) == pytest.approx(mean_tokens(model.net), rel=1e-8)
 

@@ -8,7 +8,7 @@ from xml.sax.saxutils import quoteattr
 import pytest
 
 import spn
-from spn.core.errors import ModelError, SpnError
+from spn.core.errors import ModelError
 from spn.core.model import with_default_measures
 
 FIELD = Path(__file__).parents[1] / "data" / "field"
@@ -130,23 +130,12 @@ def test_multisets(marking: str, tokens: list[int]) -> None:
             "E(#key)",
             1 / (1 + 3 * 7 / 8),
         ),
-        ("jani-local-names", '"automaton": "porch"', '"automaton": "hall"', "dark", 1 / 4),
     ],
 )
 def test_variations(case: str, old: str, new: str, measure: str, value: float) -> None:
     assert spn.solve(with_default_measures(spn.parse(edit(case, old, new))))[
         measure
     ] == pytest.approx(value)
-
-
-def test_a_reward_until_a_condition_is_simulated_but_rejected_by_mrp() -> None:
-    """Twice the half-width has a false-alarm probability of 1e-4 per value."""
-    model = spn.load(FIELD / "jani-reward-until" / "model.jani")
-    exact = spn.solve(model, "ctmc")
-    for name, estimate in spn.simulate(model, seed=1, precision=0.05).measures.items():
-        assert estimate.value == pytest.approx(exact[name], abs=2 * (estimate.error or 0))
-    with pytest.raises(SpnError, match="E0623"):
-        spn.solve(model, "mrp").require_all_measures()
 
 
 @pytest.mark.parametrize(("factor", "tokens"), [("5 + (0-7)/2", 2), ("2 * (1e1/4)", 5)])

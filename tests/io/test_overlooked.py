@@ -1,11 +1,10 @@
 """Parts of a file that change its meaning, although few files have them."""
 
-import json
-
 import pytest
 
 import spn
 from spn.io.loading import serialize_model
+from tests.oracles.jani import JumpChain
 
 PNML = """<pnml><net id="n">
 <place id="idle">{marking}</place><place id="busy"/>
@@ -28,14 +27,10 @@ def test_shapes_of_pnml_labels(label):
     assert (net.places[0].initial, arc.kind.name, arc.multiplicity.value) == (3, "INHIBITOR", 2)
 
 
-def test_reward_on_a_jani_edge():
-    model = spn.parse(
-        "place p = 1  timed t : p -> p ~ exp(rate = 2/s)  measure rate = throughput(t)"
-    )
-    document = json.loads(serialize_model(model, "jani").files[""])
-    (edge,) = document["automata"][0]["edges"]
-    edge["assignments"] = edge["destinations"][0].pop("assignments")
-    assert spn.solve(spn.parse(json.dumps(document)))["rate"] == pytest.approx(2)
+def test_jani_is_exported_but_not_imported():
+    model = spn.parse("place p = 1  timed t : p -> p ~ exp(rate = 2/s)")
+    with pytest.raises(spn.DataError, match="solve a JANI model with Storm"):
+        spn.parse(serialize_model(model, "jani").files[""])
 
 
 def test_jani_goal_excludes_vanishing_markings():
@@ -44,9 +39,8 @@ def test_jani_goal_excludes_vanishing_markings():
         timed fail : up -> failed ~ exp(rate = 1/s)
         immediate mask : failed -> up weight 9  immediate crash : failed -> lost
         measure mttf = E(time until #up == 0)""")
-    assert spn.solve(spn.parse(serialize_model(model, "jani").files[""]))["mttf"] == pytest.approx(
-        10
-    )
+    chain = JumpChain(serialize_model(model, "jani").files[""])
+    assert chain.mean_time_to_goal() == pytest.approx(10)
 
 
 def test_greatspn_gets_a_plain_rate_for_several_servers():

@@ -1,20 +1,15 @@
 """Import the files of public_models.tsv from $SPN_PUBLIC_MODELS/OWNER/REPOSITORY/PATH."""
 
 import csv
-import math
 import os
 import re
 from collections import Counter, defaultdict
-from dataclasses import replace
 from pathlib import Path
 
 import spn
 from spn.io.loading import overridable_names
 
 CAUSES = {
-    "nondeterministic": "nondeterminism",
-    "neither int nor bool": "arrays",
-    "no initial value": "several initial states",
     "unfolding": "too large to unfold",
     "fluid": "fluid places",
     "'timed'|<delay>": "time intervals",
@@ -30,50 +25,33 @@ def pairs(text):
 
 
 def import_nets(row):
-    """Import every net of a file, and return the last."""
+    """Import every net of a file."""
     path = Path(os.environ.get("SPN_PUBLIC_MODELS", "../public-models"), row["repository"])
     path = (path / row["path"]).resolve(strict=True)
     for name in [f"{path}#{net}" for net in row["nets"].split("|") if net] or [path]:
         given = pairs(row["parameters"])
         params = {key: given[key] for key in overridable_names(name) if key in given}
-        model = spn.load(name, params=params)
-    return model
-
-
-def compare(model, published):
-    """Count the published values that are reproduced to six digits, missed, or not imported."""
-    measures = tuple(m for m in model.measures if m.name in published)
-    outcomes = Counter(omitted=len(published) - len(measures))
-    result = spn.solve(replace(model, measures=measures), method="ctmc") if measures else {}
-    for m in measures:
-        agrees = math.isclose(result[m.name], float(published[m.name]), rel_tol=1e-6)
-        outcomes["agree" if agrees else "differ"] += 1
-    return outcomes
+        spn.load(name, params=params)
 
 
 def render():
     text = Path(__file__).with_suffix(".tsv").read_text(encoding="utf-8")
-    files, failures, values = Counter(), defaultdict(Counter), Counter()
+    files = Counter()
+    failures = defaultdict(Counter)
     for row in csv.DictReader(text.splitlines(), delimiter="\t"):
         if row["excluded"]:
             continue
         files[row["format"]] += 1
         try:
-            model = import_nets(row)
+            import_nets(row)
         except spn.SpnError as error:
             message = error.diagnostics[0].message
             cause = next((c for key, c in CAUSES.items() if re.search(key, message)), message)
             failures[row["format"]][cause] += 1
-        else:
-            values += compare(model, pairs(row["published"]))
     lines = ["| format | files | open | why the others stop |", "| --- | --- | --- | --- |"]
     for name, n in files.most_common():
         causes = ", ".join(f"{cause} ({k})" for cause, k in failures[name].most_common())
         lines.append(f"| {name} | {n} | {n - failures[name].total()} | {causes} |")
     opened = files.total() - sum(causes.total() for causes in failures.values())
     lines.append(f"| all | {files.total()} | {opened} ({100 * opened / files.total():.0f} %) | |")
-    return "\n".join(lines) + (
-        f"\n\nOf {values.total()} values that the QVBS benchmark set publishes for these models, "
-        f"{values['agree']} are reproduced to\nsix digits, {values['differ']} differ, and "
-        f"{values['omitted']} belong to properties that the import omits with a warning."
-    )
+    return "\n".join(lines)

@@ -8,6 +8,7 @@ from importlib import import_module
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
+from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.io.formats.choice import Choice
@@ -54,7 +55,6 @@ FORMATS = tuple(
         ("JMT", (".jsimg", ".jsim"), rb"(?=<).*<(archive|sim)\b", "jmt"),
         ("ORIS", (".xpn",), rb"(?=<).*<([\w-]+:)?tpn-(editor|entities)\b", "oris"),
         ("TimeNET", (), rb"(?=<).*<net\b[^>]*\bnetclass\b", "timenet"),
-        ("JANI", (".jani",), rb"\{", "jani_in"),
         ("GreatSPN's .net", (), rb"\|\d*\|\s", "greatspn_net"),
         ("PNML", (".pnml",), rb"<", "pnml"),
     )
@@ -62,8 +62,18 @@ FORMATS = tuple(
 
 
 def format_of(data: bytes, name: str) -> Format | None:
-    """Detect the format by content, then by suffix. Return None for the model language."""
+    """Detect the format by content, then by suffix. Return None for the model language.
+
+    Raises DataError for JSON, such as a trace or a JANI model, which no importer reads.
+    """
     head = data[:1024].replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xfe\xff \t\r\n")
+    if head.startswith(b"{"):
+        raise make_error(
+            DataError,
+            "E0822",
+            f"{name or 'the text'} is JSON, not a Petri net",
+            help="read a trace with `spn trace` or `spn predict`; solve a JANI model with Storm",
+        )
     by_content = next((f for f in FORMATS if re.match(f.signature, head, re.DOTALL)), None)
     return by_content or next(
         (f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None
