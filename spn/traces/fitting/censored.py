@@ -2,14 +2,15 @@
 
 Complete observations contribute their density and censored ones their survival probability
 (Kalbfleisch and Prentice, The Statistical Analysis of Failure Time Data, 2nd ed. (2002),
-chapter 3). The exponential rate has a closed form. Other families use Nelder-Mead search on
-log-transformed parameters.
+chapter 3). The exponential rate has a closed form. SciPy fits the other families, except the
+hyperexponential, which SciPy does not have.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import Any
 
 import numpy as np
 
@@ -26,7 +27,7 @@ from spn.core.expr.nodes import exact
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.traces.fitting.errors import FitError
 
-Build = Callable[[Floats], Distribution]
+CENSORED = ("exp", "erlang", "gamma", "lognormal", "weibull", "hyperexp")
 STAGES = 100  # of an Erlang distribution
 TAIL_POINTS = 32
 MAX_WEIGHT = 3.0
@@ -47,27 +48,18 @@ def estimate_censored(family: str, x: Floats, censored: Flags) -> Distribution:
     rate = float((~censored).sum()) / float(x.sum())
     if family == "exp":
         return Exponential(rate=rate)
+    if family == "hyperexp":
+        return _fit_hyperexponential(x, censored, rate)
     if family == "erlang":
-        shape = math.exp(
-            _maximise_likelihood(_gamma, x, censored, np.array([0.0, -math.log(rate)]))[0]
-        )
-        orders = {max(1, math.floor(shape)), math.ceil(shape)}
-        if max(orders) > STAGES:
-            raise FitError(f"it would take {shape:.4g} stages")
-        distributions = [
-            _erlang(k)(_maximise_likelihood(_erlang(k), x, censored, np.array([-math.log(rate)])))
-            for k in orders
-        ]
-        return max(
-            distributions, key=lambda distribution: censored_likelihood(distribution, x, censored)
-        )
-    build, start = {
-        "gamma": (_gamma, [0.0, -math.log(rate)]),
-        "weibull": (_weibull, [0.0, -math.log(rate)]),
-        "lognormal": (_lognormal, [-math.log(rate), 0.0]),
-        "hyperexp": (_two_exponentials, [0.0, math.log(2 * rate), math.log(rate / 2)]),
-    }[family]
-    return build(_maximise_likelihood(build, x, censored, np.array(start)))
+        return _fit_erlang(x, censored)
+    if family == "gamma":
+        shape, scale = _fit_with_scipy("gamma", x, censored)
+        return Gamma(shape=shape, scale=scale)
+    if family == "weibull":
+        shape, scale = _fit_with_scipy("weibull_min", x, censored)
+        return Weibull(shape=shape, scale=scale)
+    sigma, median = _fit_with_scipy("lognorm", x, censored)
+    return Lognormal(mu=math.log(median), sigma=sigma)
 
 
 def kaplan_meier(x: Floats, censored: Flags) -> tuple[Floats, Floats]:
@@ -125,8 +117,40 @@ def censored_distance(distribution: Distribution, x: Floats, censored: Flags) ->
     return float(np.maximum(abs(after - fitted), abs(before - fitted))[is_reliable].max())
 
 
-def _maximise_likelihood(build: Build, x: Floats, censored: Flags, start: Floats) -> Floats:
-    from scipy.optimize import minimize
+def _fit_with_scipy(name: str, x: Floats, censored: Flags, **fixed: float) -> tuple[float, float]:
+    """Return the shape and the scale of a family of ``scipy.stats`` that starts at 0."""
+    from scipy import stats  # The import takes more than a second, so other fits avoid it.
+
+    def minimise_positive(loss: Callable[..., float], start: Floats, args: Any, **_: Any) -> Floats:
+        # On a logarithmic scale, the precision is the same for microseconds as for hours.
+        return np.exp(_minimise(lambda logs: loss(np.exp(logs), *args), np.log(start)))
+
+    data = stats.CensoredData.right_censored(x, censored)
+    family = getattr(stats, name)
+    shape, _, scale = family.fit(
+        data, 1.0, floc=0, scale=x.mean(), optimizer=minimise_positive, **fixed
+    )
+    return float(shape), float(scale)
+
+
+def _fit_erlang(x: Floats, censored: Flags) -> Distribution:
+    """Try the integers on both sides of the best shape of a gamma distribution."""
+    shape, _ = _fit_with_scipy("gamma", x, censored)
+    if shape > STAGES:
+        raise FitError(f"it would take {shape:.4g} stages")
+    candidates = []
+    for k in {max(1, math.floor(shape)), math.ceil(shape)}:
+        _, scale = _fit_with_scipy("gamma", x, censored, fa=k)
+        candidates.append(Erlang(k=k, rate=1 / scale))
+    return max(candidates, key=lambda erlang: censored_likelihood(erlang, x, censored))
+
+
+def _fit_hyperexponential(x: Floats, censored: Flags, rate: float) -> Distribution:
+    """Fit two branches, starting from equally likely ones with twice and half the `rate`."""
+
+    def build(theta: Floats) -> Distribution:
+        p = 1 / (1 + math.exp(-theta[0]))
+        return HyperExponential(probs=(p, 1 - p), rates=(math.exp(theta[1]), math.exp(theta[2])))
 
     def loss(theta: Floats) -> float:
         try:
@@ -134,6 +158,13 @@ def _maximise_likelihood(build: Build, x: Floats, censored: Flags, start: Floats
         except (ValueError, OverflowError):
             return math.inf
         return value if math.isfinite(value) else math.inf
+
+    return build(_minimise(loss, np.array([0.0, math.log(2 * rate), math.log(rate / 2)])))
+
+
+def _minimise(loss: Callable[[Floats], float], start: Floats) -> Floats:
+    """Minimise a negative log-likelihood, to more digits than SciPy's default of four."""
+    from scipy.optimize import minimize
 
     with np.errstate(all="ignore"):  # densities underflow far from the optimum
         optimum = minimize(
@@ -145,29 +176,3 @@ def _maximise_likelihood(build: Build, x: Floats, censored: Flags, start: Floats
     if not math.isfinite(optimum.fun):
         raise FitError("its likelihood of these durations is 0")
     return np.asarray(optimum.x)
-
-
-def _gamma(theta: Floats) -> Distribution:
-    shape, mean = np.exp(theta)
-    return Gamma(shape=float(shape), scale=float(mean / shape))
-
-
-def _erlang(k: int) -> Build:
-    return lambda theta: Erlang(k=k, rate=k * math.exp(-theta[0]))
-
-
-def _weibull(theta: Floats) -> Distribution:
-    shape, scale = np.exp(theta)
-    return Weibull(shape=float(shape), scale=float(scale))
-
-
-def _lognormal(theta: Floats) -> Distribution:
-    return Lognormal(mu=float(theta[0]), sigma=math.exp(theta[1]))
-
-
-def _two_exponentials(theta: Floats) -> Distribution:
-    p = 1 / (1 + math.exp(-theta[0]))
-    return HyperExponential(probs=(p, 1 - p), rates=(math.exp(theta[1]), math.exp(theta[2])))
-
-
-CENSORED = ("exp", "erlang", "gamma", "lognormal", "weibull", "hyperexp")

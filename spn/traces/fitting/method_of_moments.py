@@ -2,6 +2,9 @@
 
 Sample moments use the divisor n. The method is an alternative to maximum likelihood for rounded
 or trimmed data, and for comparison with other tools.
+
+Most families have closed forms. SciPy fits the shifted Weibull distribution, which has none. With a
+location of 0, SciPy's Weibull fit matches the skewness instead of the mean, so it is not used then.
 """
 
 from __future__ import annotations
@@ -30,14 +33,14 @@ from spn.traces.fitting.moments import match_moments
 
 @immutable()
 class Sample:
-    """Moments, range and size of a sample of durations."""
+    """A sample of durations with its moments and range."""
 
     mean: float
     sd: float
     skewness: float
     low: float
     high: float
-    n: int
+    durations: Floats
 
     @property
     def cv(self) -> float:
@@ -52,7 +55,7 @@ def by_moments(family: str, x: Floats) -> Distribution:
         raise FitError("all durations are equal")
     mean = float(x.mean())
     skewness = float((((x - mean) / sd) ** 3).mean())
-    return MOMENTS[family](Sample(mean, sd, skewness, float(x.min()), float(x.max()), len(x)))
+    return MOMENTS[family](Sample(mean, sd, skewness, float(x.min()), float(x.max()), x))
 
 
 def _from_mean_and_cv(family: str) -> Callable[[Sample], Distribution]:
@@ -134,19 +137,13 @@ def _shifted_lognormal(s: Sample) -> Distribution:
 
 
 def _shifted_weibull(s: Sample) -> Distribution:
-    from scipy.optimize import brentq
+    from scipy.stats import weibull_min  # The import takes more than a second.
 
-    def skewness(shape: float) -> float:
-        one, two, three = (math.gamma(1 + k / shape) for k in (1, 2, 3))
-        return float((three - 3 * one * two + 2 * one**3) / (two - one * one) ** 1.5)
-
-    low = 0.1
-    high = 1000.0
-    if not skewness(high) < s.skewness < skewness(low):
-        raise FitError(f"no Weibull distribution has the skewness {s.skewness:.4g}")
-    shape = float(brentq(lambda c: skewness(c) - s.skewness, low, high))
-    unit = Weibull(shape=shape, scale=1.0)
-    return _shift_to_mean(s, Weibull(shape=shape, scale=s.sd / math.sqrt(unit.variance())))
+    try:
+        shape, _, scale = weibull_min.fit(s.durations, method="MM")
+    except ValueError:
+        raise FitError(f"no Weibull distribution has the skewness {s.skewness:.4g}") from None
+    return _shift_to_mean(s, Weibull(shape=float(shape), scale=float(scale)))
 
 
 def _require_right_skew(s: Sample) -> None:
@@ -164,7 +161,7 @@ MOMENTS: dict[str, Callable[[Sample], Distribution]] = {
     "normal": lambda s: truncated_normal_from_moments(s.mean, s.sd),
     "uniform": _uniform,
     "triangular": _triangular,
-    "beta": lambda s: beta_of_moments(s.mean, s.sd, s.low, s.high, s.n),
+    "beta": lambda s: beta_of_moments(s.mean, s.sd, s.low, s.high, len(s.durations)),
     "pareto": _pareto,
     "hyper_erlang": _two_erlangs,
     "shifted_exp": _shifted_exponential,
