@@ -27,8 +27,8 @@ from spn.sgd.model.memory import find_optimizer_ratio
 from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
-from spn.sgd.prediction.fitting import Tuning
-from spn.sgd.prediction.priors import UNKNOWN, Prior
+from spn.sgd.prediction.posterior import Tuning
+from spn.sgd.prediction.priors import Prior
 from spn.sgd.prediction.result import Assumption, format_quantity, format_time
 from spn.sgd.prediction.sensitivity import describe_range
 
@@ -86,7 +86,7 @@ def _add_uncertainty(entry: Assumption, prior: Prior, tuning: Tuning) -> Assumpt
 
 
 def _describe_fit(prior: Prior) -> str:
-    if prior.deviation == UNKNOWN:
+    if prior.is_unknown:
         return "from the measured runs alone"
     return f"{format_quantity(prior.stated, prior.parameter.dimension)} before the measured runs"
 

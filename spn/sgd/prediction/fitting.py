@@ -1,27 +1,45 @@
-"""Learning the uncertain inputs of a prediction from measured runs.
+"""Bayesian calibration: learning the uncertain inputs of a prediction from measured runs.
 
-The most probable values minimise the squared errors of the runs' log step times plus the squared
-scores of the priors. A step time is nearly linear in the *demand* of each input, which is its value,
-or the inverse of a rate. So the net is linearised in the demands, that cheap model is fitted, and
-both steps are repeated until the net confirms the fit. See docs/theory/prediction.md.
+There are n runs and k uncertain inputs. Each input is a function of a *score* z[j], which is standard
+normal before any run (see `priors`); a higher score makes the job slower. For run i, let t[i] be the
+measured step time, T[i](z) that of the net, and noise[i] the standard deviation of the logarithm of
+their ratio. Up to a constant, minus twice the logarithm of the posterior density is then::
+
+    cost(z) = sum_i (log(T[i](z) / t[i]) / noise[i])**2 + sum_j z[j]**2
+
+There are usually more inputs than runs, and the second sum decides among the values that fit equally
+well. `fit_runs` takes four steps:
+
+1. It finds the *posterior mode*, which minimises the cost. Each T needs a simulation, so the search
+   uses successive linearisation, as in the Gauss-Newton method. A step time is nearly linear in the
+   *demand* of an input: its value, or the inverse of a rate, such as the seconds per byte of a link.
+   The cost of this cheap *linear model* is minimised, until a simulation confirms the result.
+2. It resets the inputs about which the runs say nothing to their *stated* values, which a prediction
+   without runs would use. The other inputs are called *free*.
+3. It estimates the covariance of the free scores by the *Laplace approximation*, and finds the ends of
+   90 % intervals by *profile likelihood*: they lie where the cost exceeds its minimum by Z² = 1.645².
+4. It predicts each run from the others (*leave-one-out cross-validation*), so that the error which is
+   printed beside a run is not flattered by the fit.
+
+The thresholds below are judgements. "Scaling series" in docs/validation.md measures their result on
+published runs, and tests/sgd/test_learning.py checks it on jobs with known inputs.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import field, replace
-from itertools import compress
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from itertools import chain, compress
 
 import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
-from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.sgd.caveat import Caveat, Note
-from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR, SLOW_LINK
+from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
@@ -34,130 +52,36 @@ from spn.sgd.model.scenario import (
 )
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.priors import MAX_SCORE, UNKNOWN, Prior
+from spn.sgd.prediction.posterior import Posterior, Scores, Values, convert_scores
+from spn.sgd.prediction.priors import MAX_SCORE, Prior
 from spn.sgd.prediction.result import format_quantity, format_time
 
-MAX_ROUNDS = 8
-MAX_HALVINGS = 2  # of a move that makes the fit worse
-IMPLAUSIBLE = 2.5  # as a score
-RESTART = 4.0  # the score from which a hidden bottleneck is sought
-INSIGNIFICANT = 1.0  # as a difference between sums of squared scores
-NARROWED = 0.9  # Runs bear on an input if they leave less of its deviation than this,
-MOVED = 0.25  # or if they move its score further than this.
-MAX_RESIDUAL = 3.0  # deviations by which an explained run may differ from the model
-MIN_RATE_SHARE = 0.01  # of a nominal rate; less suggests that the runs have the wrong unit
-STEP = 1.25  # factor on a demand for its slope; a smaller one would drown in the noise
-MAX_STEP = 4.0
-CONTENTION_STEP = 0.05
-SMALL_CHANGE = 0.1  # of a step time, for which the linear model predicts a run that is left out
-SMALL_MOVE = 0.05  # of a step time, for which a move of the fit is accepted without a simulation
-NARROW = 0.15  # relative change of an input whose effect is estimated without a simulation
-
-Values = dict[str, float]
-Scores = Mapping[Prior, float]
-
-
-@immutable()
-class Tuning:
-    """Inputs with their fitted values, and what remains uncertain about them.
-
-    Attributes
-    ----------
-    values : dict
-        The value of each uncertain input in the estimate.
-    fitted : frozenset of str
-        Those on which the runs bear.
-    ranges : dict
-        The ends of a 90 % interval for each.
-    extremes : dict
-        For each prior, the changes to `values` at its fast and its slow end. Other inputs move
-        along as far as the runs tie them to it.
-    """
-
-    inputs: Inputs
-    values: Values = field(default_factory=dict)
-    fitted: frozenset[str] = frozenset()
-    ranges: dict[str, list[float]] = field(default_factory=dict)
-    extremes: dict[Prior, list[Values]] = field(default_factory=dict)
-
-
-@immutable()
-class Posterior:
-    """What the runs have shown.
-
-    Attributes
-    ----------
-    list_priors : callable
-        Returns the uncertain inputs of a request.
-    scores, deviations : mapping
-        The most probable score of each input on which the runs bear, and its standard deviation.
-    extremes : mapping
-        The scores of all these inputs at both ends of the 90 % interval along each.
-    runs : tuple of (Run, float)
-        Each run with the throughput that is predicted without it, or NaN if there is none.
-    misfit : float
-        The log error of the worst run, less its expected error if the model explains it.
-    """
-
-    list_priors: Callable[[Inputs], list[Prior]]
-    scores: Scores = field(default_factory=dict)
-    deviations: Scores = field(default_factory=dict)
-    extremes: Mapping[Prior, Sequence[Scores]] = field(default_factory=dict)
-    runs: tuple[tuple[Run, float], ...] = ()
-    misfit: float = 0.0
-    warnings: tuple[Note, ...] = ()
-
-    def tune(self, inputs: Inputs) -> Tuning:
-        """Apply the results to a request, which may be for another network than the runs."""
-        priors = self.list_priors(inputs)
-        # A share of another whole, such as the queue of another link, is expected to be the same.
-        shares = {p.name: z for p, z in self.scores.items() if p.shape == "share" and not p.is_rate}
-        scores = {p: shares[p.name] for p in priors if p.name in shares} | dict(self.scores)
-        ranges = {}
-        extremes = {}
-        for prior in priors:
-            ends = self.extremes.get(prior, [{prior: -Z}, {prior: Z}])
-            if source := self._find_measured_link(prior):
-                ends = self._transfer_link(source, prior, scores)
-            limits = [end[prior] for end in ends]
-            if prior in self.scores:
-                reach = Z * self.deviations.get(prior, 1.0)
-                limits = [self.scores[prior] - reach, self.scores[prior] + reach]
-            ranges[prior.name] = sorted(map(prior.compute_value, limits))
-            extremes[prior] = [_assign(priors, end) for end in ends]
-        fitted = _assign(priors, scores)
-        values = {prior.name: prior.stated for prior in priors} | fitted
-        return Tuning(inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes)
-
-    def _find_measured_link(self, link: Prior) -> Prior | None:
-        """Return the nominal link of the runs that is closest to one on which nothing was run."""
-        if not link.is_nominal or link in self.extremes:
-            return None
-        measured = [p for p in self.extremes if p.is_nominal and p.name == link.name]
-        return min(measured, key=lambda p: abs(math.log(p.scale / link.scale)), default=None)
-
-    def _transfer_link(
-        self, source: Prior, link: Prior, scores: dict[Prior, float]
-    ) -> list[Scores]:
-        """Add the score of a `link` that follows from runs on the `source`, and return its ends.
-
-        A fast link falls short mostly because the hosts need time for each byte. If 100 Gbit/s
-        deliver 20 %, the same hosts reach 71 % of 10 Gbit/s, and at worst 20 %. A faster link is
-        expected to deliver the same share, but stays as uncertain as before the runs.
-        """
-        slower_by = math.log(max(source.scale, SLOW_LINK) / max(link.scale, SLOW_LINK))
-        if source in scores:
-            scores[link] = link.transfer_score(source, scores[source], max(slower_by, 0.0))
-        fast, slow = self.extremes[source]
-        best = min(-Z, link.transfer_score(source, fast[source], max(slower_by, 0.0)))
-        worst = link.transfer_score(source, slow[source], 0.0)
-        if slower_by < 0:
-            worst = max(worst, Z)
-        return [{**fast, link: best}, {**slow, link: worst}]
-
-
-def _assign(priors: Sequence[Prior], scores: Scores) -> Values:
-    return {p.name: float(f"{p.compute_value(scores[p]):.5g}") for p in priors if p in scores}
+# An iteration takes up to n * k simulations, and a halving n, so both are limited.
+MAX_ITERATIONS = 8
+MAX_HALVINGS = 2
+# Simulated costs are noisy. A difference of 1 is that of one run that is off by one deviation.
+COST_TOLERANCE = 1.0
+# A normal score exceeds the first value with a probability of 0.6 %. The second lies well beyond,
+# so that a resource is the bottleneck there if it plausibly can be.
+IMPLAUSIBLE_SCORE = 2.5
+RESTART_SCORE = 4.0
+# The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
+# or if they move the score by more than the second.
+INFORMED_DEVIATION = 0.9
+INFORMED_SCORE = 0.25
+MAX_RESIDUAL = 3.0  # The three-sigma rule: a larger residual or score is a contradiction.
+MIN_RATE_SHARE = 0.01  # of a stated rate; milliseconds that are read as seconds give about 0.001
+# The factors on a demand in a finite difference. A simulation is precise to about 3 %, so a smaller
+# change would drown in its noise. A larger one would leave the range in which the net is linear.
+MIN_DIFFERENCE_FACTOR = 1.25
+MAX_DIFFERENCE_FACTOR = 4.0
+CONTENTION_DIFFERENCE = 0.05  # See `_choose_second_value`.
+# Below these relative changes, a linear estimate replaces a simulation, whose noise would be a large
+# part of the change. They apply to a step time in the search, to a step time in the cross-validation,
+# and to an input.
+SMALL_MOVE = 0.05
+SMALL_HELD_OUT_CHANGE = 0.1
+SMALL_INPUT_CHANGE = 0.15
 
 
 def compare_variants(
@@ -185,26 +109,30 @@ def fit_runs(
         return Posterior(list_priors)
     runs = [replace(run, is_comparable=_has_same_values(inputs, run)) for run in runs]
     fit = _Fit(inputs, runs, list_priors, context)
-    fit.search()
-    fit.release_unaffected()
+    fit.find_mode()
+    fit.reset_uninformed_inputs()
     covariance = fit.estimate_covariance()
-    errors = np.log(fit.times / fit.measured)
+    extremes = fit.find_interval_ends(covariance)
+    held_out_times = fit.cross_validate()
+
+    errors = abs(np.log(fit.times / fit.measured))
+    worst = int(np.argmax(errors / fit.noise))
     warnings: list[Note] = []
-    worst = int(np.argmax(abs(errors) / fit.noise))
-    misfit = max(0.0, abs(errors[worst]) - fit.noise[worst])
-    if abs(errors[worst]) > MAX_RESIDUAL * fit.noise[worst]:
-        misfit = abs(errors[worst])
+    if errors[worst] > MAX_RESIDUAL * fit.noise[worst]:
+        misfit = errors[worst]
         warnings.append(_warn_unexplained(runs[worst], fit.times[worst]))
-    warnings += _warn_contradicted(fit.label_scores(fit.scores))
-    held_out = [run.workers / time for run, time in zip(runs, fit.hold_out(), strict=True)]
+    else:  # The intervals allow for the noise already.
+        misfit = max(0.0, errors[worst] - fit.noise[worst])
+    mode = fit.label_scores(fit.scores)
+    warnings += _warn_contradicted(mode)
     return Posterior(
         list_priors,
-        fit.label_scores(fit.scores),
-        dict(zip(fit.list_free(), np.sqrt(np.diag(covariance)).tolist(), strict=True)),
-        fit.find_extremes(covariance),
-        tuple(zip(runs, held_out, strict=True)),
-        misfit,
-        tuple(warnings),
+        scores=mode,
+        deviations=dict(zip(fit.list_free(), np.sqrt(np.diag(covariance)).tolist(), strict=True)),
+        extremes=extremes,
+        runs=tuple((run, run.workers / t) for run, t in zip(runs, held_out_times, strict=True)),
+        misfit=misfit,
+        warnings=tuple(warnings),
     )
 
 
@@ -219,6 +147,7 @@ def _warn_unexplained(run: Run, modelled: float) -> Caveat:
 
 
 def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
+    """Warn of fitted values that are better explained by a wrong description of the runs."""
     for prior, score in scores.items():
         if abs(score) <= MAX_RESIDUAL:
             continue
@@ -241,11 +170,27 @@ def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
 
 
 class _Fit:
-    """The step times of n runs as a linear function of the demands of k inputs.
+    """The current point of the search, and the linear model of the net around it.
 
-    `times` are those of the net at `scores`, and `outcomes` describe its last simulation of each
-    run. `slopes` has shape (n, k), and `noise` holds the standard deviation of each run's log step
-    time. An input that is not `free` has its stated value at a score of 0.
+    Attributes
+    ----------
+    priors : list of Prior, length k
+        The inputs that affect any run.
+    priors_by_run : list of list of Prior, length n
+        The inputs that affect each run. A run on one node does not use the link between nodes.
+    measured, batches : ndarray, shape (n,)
+        The measured seconds per step, and the batch of each run relative to the predicted one.
+    scores, free : ndarray, shape (k,)
+        The current point, and which of its entries the search may change.
+    times, noise : ndarray, shape (n,)
+        The net's seconds per step at the current point, and the deviations of the log residuals.
+    outcomes : list of Outcome, length n
+        The last simulation of each run.
+    jacobian : ndarray, shape (n, k)
+        The derivatives of the step times with respect to the demands.
+    has_overshot : bool
+        Whether a move has ever raised the cost. That happens where a link becomes the bottleneck
+        and the derivatives jump, so from then on even small moves are simulated.
     """
 
     def __init__(
@@ -258,27 +203,32 @@ class _Fit:
         self.inputs = inputs
         self.runs = runs
         self.context = context
-        listed = {p: list_priors(inputs.with_params(dict(p))) for p in {run.params for run in runs}}
-        self.own = [[p for p in listed[run.params] if p.affects(run.plan)] for run in runs]
-        self.priors = list(dict.fromkeys(prior for own in self.own for prior in own))
+        # A run may have values of its own, such as another bandwidth, and thus other priors.
+        priors_by_params = {
+            params: list_priors(inputs.with_params(dict(params)))
+            for params in {run.params for run in runs}
+        }
+        self.priors_by_run = [
+            [prior for prior in priors_by_params[run.params] if prior.affects(run.plan)]
+            for run in runs
+        ]
+        self.priors = list(dict.fromkeys(chain(*self.priors_by_run)))
         self.measured = np.array([run.step_time for run in runs])
         self.batches = np.array([run.work for run in runs])
-        # Where a link becomes the bottleneck, slopes jump, and even small moves need a simulation.
         self.has_overshot = False
-        self.all_runs = np.ones(len(runs))
-        self.scores = np.array([self._choose_start(prior) for prior in self.priors])
         self.free = np.ones(len(self.priors), dtype=bool)
-        self.slopes = np.zeros((len(runs), len(self.priors)))
+        self.jacobian = np.zeros((len(runs), len(self.priors)))
+        self.scores = np.array([self._choose_start(prior) for prior in self.priors])
         self.times, self.noise, self.outcomes = self._simulate(self.scores)
 
     def _choose_start(self, prior: Prior) -> float:
-        """Return the score from which the search begins. A good one saves a round of slopes.
+        """Return the score from which the search begins. A good start saves an iteration.
 
-        The prior of an unknown ``compute`` lies near the time of a step. But the 3 stages of a
-        pipeline share that work, so it is three times as large, and with 32 passes it is a 32nd.
-        Slopes from a start that far away would also distort the intervals.
+        The prior of an unknown ``compute`` lies near the time of a step. But if the 3 stages of a
+        pipeline share that work, ``compute`` is three times as large, and with 32 passes per step it
+        is a 32nd. Derivatives from a start that far away would also distort the intervals.
         """
-        if prior.name != "compute" or prior.deviation != UNKNOWN:
+        if prior.name != "compute" or not prior.is_unknown:
             return 0.0
         shortest = min(self.runs, key=lambda run: run.step_time)
         values = read_values(self.inputs, shortest.plan)
@@ -286,52 +236,89 @@ class _Fit:
         return -math.log(passes) / prior.deviation
 
     def label_scores(self, scores: Floats) -> dict[Prior, float]:
-        """Return the scores of the inputs that do not have their stated values."""
+        """Return the scores by input, leaving out the inputs that have their stated values.
+
+        For a free input, a score of 0 means the median of its prior. For any other input, it means
+        the stated value. These differ: a link's stated rate is the nominal one, above the median.
+        """
         entries = zip(self.priors, scores.tolist(), self.free, strict=True)
-        return {prior: score for prior, score, is_free in entries if is_free or score}
+        return {prior: score for prior, score, is_free in entries if is_free or score != 0}
 
     def list_free(self) -> list[Prior]:
         return list(compress(self.priors, self.free))
 
-    def search(self) -> None:
-        """Move to the most probable scores.
+    # --- step 1: the posterior mode ---------------------------------------------------------------
 
-        A bottleneck has no slope until it is reached. So if a run is slower than plausible values
-        explain, the search starts again from the slow end of each input that may be one.
+    def find_mode(self) -> None:
+        """Minimise the cost, with restarts that look for a hidden bottleneck.
+
+        While computation hides the transfers, the bandwidth has no effect, so no derivative leads
+        to a link that is slow enough to limit the step. The same holds for the guessed update time
+        of a server. If the runs remain unexplained, each such input is tried from its slow end.
         """
-        self._converge()
-        for k, prior in enumerate(self.priors):
-            is_too_fast = (np.log(self.measured / self.times) > MAX_RESIDUAL * self.noise).any()
-            is_strained = is_too_fast or self.scores.max() > IMPLAUSIBLE
+        self._descend()
+        for j, prior in enumerate(self.priors):
             can_saturate = prior.is_rate or prior.deviation == GUESS_ERROR
-            if is_strained and can_saturate and self.scores[k] < IMPLAUSIBLE:
-                best = self.scores, self.times, self.noise, self.outcomes, self.slopes.copy()
-                cost = self._compute_cost(self.scores)
-                self.scores = np.where(np.arange(len(self.priors)) == k, RESTART, self.scores)
-                self.times, self.noise, self.outcomes = self._simulate(self.scores)
-                self._converge()
-                if self._compute_cost(self.scores) > cost:
-                    self.scores, self.times, self.noise, self.outcomes, self.slopes = best
+            if can_saturate and self.scores[j] < IMPLAUSIBLE_SCORE and self._lacks_bottleneck():
+                self._restart_from_slow_end(j)
 
-    def release_unaffected(self) -> None:
-        """Return the inputs of which the runs say nothing to their stated values, and fit the rest."""
-        deviations = np.sqrt(np.diag(self.estimate_covariance()))
-        is_unknown = np.array([prior.deviation == UNKNOWN for prior in self.priors], dtype=bool)
-        free = is_unknown | (deviations < NARROWED) | (abs(self.scores) > MOVED)
-        if free.all():
+    def _lacks_bottleneck(self) -> bool:
+        """Return whether the net is too fast, or is slow enough only with an implausible input."""
+        is_too_fast = np.log(self.measured / self.times) > MAX_RESIDUAL * self.noise
+        return bool(is_too_fast.any() or self.scores.max() > IMPLAUSIBLE_SCORE)
+
+    def _restart_from_slow_end(self, j: int) -> None:
+        """Descend from a very slow value of input j, and keep the better of the two minima."""
+        previous = self.scores, self.times, self.noise, self.outcomes, self.jacobian.copy()
+        previous_cost = self._compute_cost(self.scores)
+        self.scores = self.scores.copy()
+        self.scores[j] = RESTART_SCORE
+        self.times, self.noise, self.outcomes = self._simulate(self.scores)
+        self._descend()
+        if self._compute_cost(self.scores) > previous_cost:
+            self.scores, self.times, self.noise, self.outcomes, self.jacobian = previous
+
+    def _descend(self, has_jacobian: bool = False) -> None:
+        """Move to a local minimum of the cost by successive linearisation."""
+        if not self.free.any():
             return
-        before = self._list_demands(self.scores)
-        self.free = free
-        self.scores = np.where(free, self.scores, 0.0)
-        shifts = self.slopes * (self._list_demands(self.scores) - before)
-        if self._is_small_move(shifts):
-            self.times = self.times + shifts.sum(axis=1)
-        else:
-            self.times, self.noise, self.outcomes = self._simulate(self.scores)
-        self._converge(has_slopes=True)
+        for iteration in range(MAX_ITERATIONS):
+            if iteration > 0 or not has_jacobian:
+                self._measure_jacobian()
+            proposal = self._minimise(self.scores)
+            is_small = self._is_small_move(self._list_shifts(proposal))
+            if is_small and not self.has_overshot:
+                self.times = self._extrapolate(proposal)
+                self.scores = proposal
+                return
+            is_finished = self._move_towards(proposal)
+            if is_finished or is_small:
+                return
+
+    def _move_towards(self, proposal: Floats) -> bool:
+        """Make a backtracking line search, and return whether another iteration would be useless.
+
+        That is so if no move lowers the cost, or if the simulation confirms the whole move.
+        """
+        cost = self._compute_cost(self.scores)
+        for halvings in range(MAX_HALVINGS + 1):
+            times, noise, outcomes = self._simulate(proposal)
+            residuals = np.log(times / self.measured) / self.noise
+            if residuals @ residuals + proposal @ proposal < cost + COST_TOLERANCE:
+                was_linear = (abs(np.log(times / self._extrapolate(proposal))) < noise / 2).all()
+                # The noise weighs the runs, so a large change of it moves the minimum.
+                has_same_weights = np.allclose(noise, self.noise, rtol=0.5)
+                self.scores = proposal
+                self.times = times
+                self.noise = noise
+                self.outcomes = outcomes
+                return bool(halvings == 0 and was_linear and has_same_weights)
+            self.has_overshot = True
+            proposal = (proposal + self.scores) / 2
+        return True
 
     def _is_small_move(self, shifts: Floats) -> bool:
-        """Return whether the linear model can be trusted for these seconds, by run and input.
+        """Return whether the linear model can be trusted for the result of `_list_shifts`.
 
         Large shifts that cancel are no small move: trading computation for a slower link leaves
         the linear model's times unchanged, but can saturate the link.
@@ -339,105 +326,125 @@ class _Fit:
         shares = shifts / self.times[:, None]
         return bool(abs(shares.sum(axis=1)).max() < SMALL_MOVE and abs(shares).max() < SMALL_MOVE)
 
-    def _converge(self, has_slopes: bool = False) -> None:
-        for attempt in range(MAX_ROUNDS if self.free.any() else 0):
-            if attempt or not has_slopes:
-                self._measure_slopes()
-            scores = self._minimise(self.all_runs)
-            is_small = self._is_small_move(self._list_shifts(scores))
-            if is_small and not self.has_overshot:
-                self.times = self._extrapolate(scores)
-                self.scores = scores
-                return
-            cost = self._compute_cost(self.scores)
-            for halvings in range(MAX_HALVINGS + 1):
-                times, noise, outcomes = self._simulate(scores)
-                errors = np.log(times / self.measured) / self.noise
-                if errors @ errors + scores @ scores < cost + INSIGNIFICANT:
-                    break
-                self.has_overshot = True
-                if halvings == MAX_HALVINGS:
-                    return
-                scores = (scores + self.scores) / 2
-            is_confirmed = (abs(np.log(times / self._extrapolate(scores))) < noise / 2).all()
-            is_weighed = np.allclose(noise, self.noise, rtol=0.5)
-            self.scores = scores
-            self.times = times
-            self.noise = noise
-            self.outcomes = outcomes
-            if is_small or (is_confirmed and is_weighed and not halvings):
-                return
+    # --- step 2: inputs about which the runs say nothing ------------------------------------------
+
+    def reset_uninformed_inputs(self) -> None:
+        """Give the inputs about which the runs say nothing their stated values, and refit the rest.
+
+        Otherwise, a run that hardly uses a link would lower the link's rate from the nominal one to
+        the median of the prior, and the output would call that value fitted.
+        """
+        deviations = np.sqrt(np.diag(self.estimate_covariance()))
+        is_unknown = np.array([prior.is_unknown for prior in self.priors], dtype=bool)
+        free = is_unknown | (deviations < INFORMED_DEVIATION) | (abs(self.scores) > INFORMED_SCORE)
+        if free.all():
+            return
+        previous_demands = self._list_demands(self.scores)
+        self.free = free
+        self.scores = np.where(free, self.scores, 0.0)
+        shifts = self.jacobian * (self._list_demands(self.scores) - previous_demands)
+        if self._is_small_move(shifts):
+            self.times = self.times + shifts.sum(axis=1)
+        else:
+            self.times, self.noise, self.outcomes = self._simulate(self.scores)
+        self._descend(has_jacobian=True)
+
+    # --- step 3: the uncertainty that remains -----------------------------------------------------
 
     def estimate_covariance(self) -> Floats:
-        """Return the covariance matrix of the free scores, by Laplace's approximation."""
-        steps = 1e-3 * np.eye(len(self.scores))[self.free]
-        base = self._list_residuals(self.scores, self.all_runs)
-        changes = [self._list_residuals(self.scores + step, self.all_runs) - base for step in steps]
-        jacobian = 1e3 * np.reshape(changes, (len(steps), len(base)))
-        return np.asarray(np.linalg.inv(jacobian @ jacobian.T), dtype=float)
+        """Return the covariance matrix of the free scores, by the Laplace approximation.
 
-    def find_extremes(self, covariance: Floats) -> dict[Prior, list[Scores]]:
-        """Go along each independent direction, both ways, as far as the runs and priors allow."""
+        This is the inverse of G Gᵀ, where G holds the derivatives of all residuals with respect to
+        the free scores. The linear model is smooth, so a small finite difference gives G.
+        """
+        steps = 1e-3 * np.eye(len(self.scores))[self.free]
+        at_mode = self._list_residuals(self.scores)
+        changes = [self._list_residuals(self.scores + step) - at_mode for step in steps]
+        gradients = 1e3 * np.reshape(changes, (len(steps), len(at_mode)))
+        return np.asarray(np.linalg.inv(gradients @ gradients.T), dtype=float)
+
+    def find_interval_ends(self, covariance: Floats) -> dict[Prior, list[Scores]]:
+        """Return all scores at the fast and at the slow end of each input's 90 % interval.
+
+        The effects of the inputs are later added in quadrature, so they must be uncorrelated. Each
+        free input therefore stands for one row of a square root of the covariance matrix. Of all
+        square roots, the symmetric one keeps each row closest to its own input (ZCA whitening).
+        """
         variances, vectors = np.linalg.eigh(covariance)
-        # Of all square roots, the symmetric one keeps each direction closest to its own input.
         root = vectors * np.sqrt(variances) @ vectors.T
-        directions = root @ np.eye(len(self.priors))[self.free]
+        directions = root @ np.eye(len(self.priors))[self.free]  # shape (free inputs, k)
         ends = {}
         for prior, axis in zip(self.list_free(), np.eye(len(root)), strict=True):
-            ends[prior] = [self._find_end(directions, sign * axis) for sign in (-1, 1)]
-        for k in np.flatnonzero(~self.free).tolist():
-            ends[self.priors[k]] = [self._shift_stated(k, sign * Z) for sign in (-1, 1)]
+            ends[prior] = [self._profile_direction(directions, sign * axis) for sign in (-1, 1)]
+        for j in np.flatnonzero(~self.free).tolist():
+            ends[self.priors[j]] = [self._profile_stated_input(j, end) for end in (-Z, Z)]
         return {prior: list(map(self.label_scores, pair)) for prior, pair in ends.items()}
 
-    def _shift_stated(self, k: int, end: float) -> Floats:
-        """Move input k towards a score as far as the free inputs can make up for it."""
-        limit = self._compute_cost(self.scores) + Z**2 + INSIGNIFICANT
-        start = self.scores.copy()
-        for part in (1, 0.8, 0.6, 0.4):
-            start[k] = part * end
-            scores = self._minimise(self.all_runs, start)
-            if self._compute_cost(scores) <= limit:
-                break
-        return scores
+    def _profile_direction(self, directions: Floats, axis: Floats) -> Floats:
+        """Return the scores at one end of the profile-likelihood interval along a direction.
 
-    def _find_end(self, directions: Floats, axis: Floats) -> Floats:
-        """Return the plausible scores that lie furthest along one of the directions."""
+        A *position* gives a coefficient for each of the `directions`, and the unit vector `axis`
+        selects one coefficient. It is maximised while the cost stays within Z² of its minimum. This
+        allows for a skewed posterior: a run may show that a link is not slow, but not how fast it is.
+        """
         from scipy.optimize import NonlinearConstraint, minimize
 
         def compute_cost(position: Floats) -> list[float]:
             return [self._compute_cost(self.scores + position @ directions)]
 
         limit = NonlinearConstraint(compute_cost, -np.inf, self._compute_cost(self.scores) + Z**2)
-        found = minimize(np.dot, axis, args=(-axis,), method="SLSQP", constraints=limit, tol=0.01)
-        position = found.x if found.success else Z * axis
+        optimum = minimize(np.dot, axis, args=(-axis,), method="SLSQP", constraints=limit, tol=0.01)
+        # If the optimiser fails, the end of a normal posterior is used.
+        position = optimum.x if optimum.success else Z * axis
         return np.asarray(self.scores + position @ directions)
 
-    def hold_out(self) -> list[float]:
-        """Return the step time that the other runs predict for each run."""
+    def _profile_stated_input(self, j: int, end: float) -> Floats:
+        """Return the scores at one end of the profile-likelihood interval of the stated input j.
+
+        Fix its score at the `end` of the prior's interval, and refit the free inputs. If the cost
+        then exceeds its minimum by more than Z², the runs contradict that value, so try a shorter move.
+        """
+        limit = self._compute_cost(self.scores) + Z**2 + COST_TOLERANCE
+        start = self.scores.copy()
+        for fraction in (1, 0.8, 0.6, 0.4):
+            start[j] = fraction * end
+            scores = self._minimise(start)
+            if self._compute_cost(scores) <= limit:
+                break
+        return scores
+
+    # --- step 4: leave-one-out cross-validation ---------------------------------------------------
+
+    def cross_validate(self) -> list[float]:
+        """Return the step time that the other runs predict for each run, or NaN if they cannot."""
         times = []
-        trials = {}
-        for k, weights in enumerate(1 - np.eye(len(self.runs))):
-            learnt = {prior for own in self.own[:k] + self.own[k + 1 :] for prior in own}
-            scores = self._minimise(weights) if learnt else self.scores
-            times.append(float(self._extrapolate(scores)[k]))
-            lacking = set(self.own[k]) - learnt
-            if any(prior.deviation == UNKNOWN for prior in lacking):
-                times[k] = math.nan
-            elif lacking or abs(times[k] / self.times[k] - 1) > SMALL_CHANGE:
-                known = {p: score for p, score in self.label_scores(scores).items() if p in learnt}
-                trials[k] = self._build_plan(k, known)
-        if trials:
-            results = try_plans(self.inputs, list(trials.values()), self.context)
-            for k, rate in zip(trials, list_throughputs(results), strict=True):
-                times[k] = float(self.runs[k].workers / rate)
+        to_simulate = {}
+        for i, priors in enumerate(self.priors_by_run):
+            informed = set(chain(*self.priors_by_run[:i], *self.priors_by_run[i + 1 :]))
+            scores = self._minimise(self.scores, left_out=i) if informed else self.scores
+            times.append(float(self._extrapolate(scores)[i]))
+            # An input that affects only this run goes back to its stated value, if it has one.
+            uninformed = set(priors) - informed
+            if any(prior.is_unknown for prior in uninformed):
+                times[i] = math.nan
+            elif uninformed or abs(times[i] / self.times[i] - 1) > SMALL_HELD_OUT_CHANGE:
+                fitted = {p: z for p, z in self.label_scores(scores).items() if p in informed}
+                to_simulate[i] = self._build_plan(i, fitted)
+        if to_simulate:
+            results = try_plans(self.inputs, list(to_simulate.values()), self.context)
+            for i, rate in zip(to_simulate, list_throughputs(results), strict=True):
+                times[i] = float(self.runs[i].workers / rate)
         return times
 
-    def _build_plan(self, k: int, scores: Scores) -> Plan:
-        run = self.runs[k]
-        plan = run.plan.with_params(_assign(self.own[k], scores))
+    # --- the net ----------------------------------------------------------------------------------
+
+    def _build_plan(self, i: int, scores: Scores) -> Plan:
+        """Return the configuration of run i, with ``compute`` scaled to the batch of that run."""
+        run = self.runs[i]
+        plan = run.plan.with_params(convert_scores(self.priors_by_run[i], scores))
         if run.work != 1:
             compute = list_parameters(self.inputs, [plan])["compute"].value
-            plan = plan.with_params({"compute": self._compare_passes(scores)[k] * float(compute)})
+            plan = plan.with_params({"compute": self._compare_passes(scores)[i] * float(compute)})
         return plan
 
     def _compare_passes(self, scores: Scores) -> Floats:
@@ -450,14 +457,15 @@ class _Fit:
         for prior, score in scores.items():
             if prior.name == "fixed_share":
                 fixed = prior.compute_value(score)
-            elif prior.name == "compute" and prior.deviation == UNKNOWN:
+            elif prior.name == "compute" and prior.is_unknown:
+                # No pass was timed, so the share refers to the largest measured batch.
                 timed_batch = self.batches.max()
         constant = fixed * timed_batch
         return (constant + (1 - fixed) * self.batches) / (constant + 1 - fixed)
 
     def _simulate(self, scores: Floats) -> tuple[Floats, Floats, list[Outcome]]:
         """Return the step time, the noise and the outcome of each run at some scores."""
-        plans = [self._build_plan(k, self.label_scores(scores)) for k in range(len(self.runs))]
+        plans = [self._build_plan(i, self.label_scores(scores)) for i in range(len(self.runs))]
         results = try_plans(self.inputs, plans, self.context)
         outcomes = []
         for plan, result in zip(plans, results, strict=True):
@@ -468,80 +476,99 @@ class _Fit:
             outcomes.append(summarise_result(self.inputs, plan, result))
         times = np.array([outcome.step_time for outcome in outcomes])
         efficiency = np.array([outcome.efficiency for outcome in outcomes])
-        # The noise is that of the run, so the share of its computation refers to its own time.
+        # The noise grows with the share of a step that is not computation. The net may still be far
+        # from the run, so that share is taken of the measured time.
         shares = np.minimum(1, efficiency * times / self.measured)
         actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
         return times, np.array([estimate_run_error(outcome) for outcome in actual]), outcomes
 
-    def _measure_slopes(self) -> None:
+    def _measure_jacobian(self) -> None:
+        """Find each derivative by a formula if there is one, and else by a finite difference."""
         scores = self.label_scores(self.scores)
         passes = self._compare_passes(scores)
-        trials = {}
-        distances = {}
-        for k, own in enumerate(self.own):
-            plan = self._build_plan(k, scores)
-            for prior in (prior for prior in own if prior in scores):
-                value = prior.compute_value(scores[prior])
-                cell = k, self.priors.index(prior)
+        variants = {}
+        demand_changes = {}
+        for i, priors in enumerate(self.priors_by_run):
+            plan = self._build_plan(i, scores)
+            outcome = self.outcomes[i]
+            for prior in priors:
+                if prior not in scores:
+                    continue
+                j = self.priors.index(prior)
                 if prior.name == "fixed_share":
                     # If `compute` is uncertain too, its demand already contains this one.
-                    if all(other.name != "compute" for other in own):
-                        outcome = self.outcomes[k]
-                        self.slopes[cell] = outcome.efficiency * outcome.step_time / passes[k]
+                    if all(other.name != "compute" for other in priors):
+                        self.jacobian[i, j] = outcome.efficiency * outcome.step_time / passes[i]
                     continue
-                work = passes[k] if prior.name == "compute" else 1.0
-                if (slope := _estimate_slope(prior, value, self.outcomes[k])) is not None:
-                    self.slopes[cell] = slope / work
+                value = prior.compute_value(scores[prior])
+                scale = passes[i] if prior.name == "compute" else 1.0
+                derivative = _estimate_derivative(prior, value, outcome)
+                if derivative is not None:
+                    self.jacobian[i, j] = derivative / scale
                     continue
-                step = _choose_step(prior, value, plan, self.outcomes[k])
-                other = _choose_neighbour(prior, scores[prior], step)
-                trials[cell] = plan, {prior.name: work * other}
-                distances[cell] = work * (_to_demand(prior, other) - _to_demand(prior, value))
-        factors = compare_variants(self.inputs, list(trials.values()), self.context)
-        for (cell, distance), factor in zip(distances.items(), factors, strict=True):
-            slope = self.times[cell[0]] * (factor - 1) / distance if distance else 0.0
-            if self.priors[cell[1]].deviation != UNKNOWN:
-                # A little variation staggers transfers, but more only hurts.
-                slope = max(slope, 0.0)
-            self.slopes[cell] = slope
+                factor = _choose_difference_factor(prior, value, plan, outcome)
+                second = _choose_second_value(prior, scores[prior], factor)
+                variants[i, j] = plan, {prior.name: scale * second}
+                demand_changes[i, j] = scale * (
+                    _to_demand(prior, second) - _to_demand(prior, value)
+                )
+        slowdowns = compare_variants(self.inputs, list(variants.values()), self.context)
+        for ((i, j), change), slowdown in zip(demand_changes.items(), slowdowns, strict=True):
+            derivative = self.times[i] * (slowdown - 1) / change if change else 0.0
+            if not self.priors[j].is_unknown:
+                # A little `spread` staggers transfers and can shorten a step, but more only hurts.
+                # An unknown input may be any parameter of the user's, so its sign is left open.
+                derivative = max(derivative, 0.0)
+            self.jacobian[i, j] = derivative
+
+    # --- the linear model -------------------------------------------------------------------------
 
     def _list_demands(self, scores: Floats) -> Floats:
-        """Return the demand of each input in each run, with shape (n, k)."""
+        """Return the demand of each input in each run, with shape (n, k).
+
+        Only the two inputs that depend on the batch differ between runs.
+        """
         labelled = self.label_scores(scores)
         passes = self._compare_passes(labelled)
-        demands = np.empty_like(self.slopes)
-        for k, prior in enumerate(self.priors):
-            value = prior.compute_value(scores[k]) if prior in labelled else prior.stated
+        demands = np.empty_like(self.jacobian)
+        for j, prior in enumerate(self.priors):
+            value = prior.compute_value(scores[j]) if prior in labelled else prior.stated
             if prior.name == "compute":
-                demands[:, k] = value * passes
+                demands[:, j] = value * passes
             elif prior.name == "fixed_share":
-                demands[:, k] = passes
+                demands[:, j] = passes
             else:
-                demands[:, k] = _to_demand(prior, value)
+                demands[:, j] = _to_demand(prior, value)
         return demands
 
     def _list_shifts(self, scores: Floats) -> Floats:
-        return self.slopes * (self._list_demands(scores) - self._list_demands(self.scores))
+        """Return the seconds that a move to `scores` adds, by run and input, with shape (n, k)."""
+        return self.jacobian * (self._list_demands(scores) - self._list_demands(self.scores))
 
     def _extrapolate(self, scores: Floats) -> Floats:
+        """Return the step times, which are kept positive because the cost takes their logarithms."""
         shifts: Floats = self._list_shifts(scores).sum(axis=1)
         return np.maximum(self.times + shifts, 1e-3 * self.times)
 
-    def _list_residuals(self, scores: Floats, weights: Floats) -> Floats:
+    def _list_residuals(self, scores: Floats, left_out: int | None = None) -> Floats:
+        """Return the n + k terms whose squares add up to the cost. One run may be `left_out`."""
         errors = np.log(self._extrapolate(scores) / self.measured)
-        return np.concatenate([weights * errors / self.noise, scores])
+        if left_out is not None:
+            errors[left_out] = 0.0
+        return np.concatenate([errors / self.noise, scores])
 
     def _compute_cost(self, scores: Floats) -> float:
-        return float(np.square(self._list_residuals(scores, self.all_runs)).sum())
+        return float(np.square(self._list_residuals(scores)).sum())
 
-    def _minimise(self, weights: Floats, start: Floats | None = None) -> Floats:
+    def _minimise(self, start: Floats, left_out: int | None = None) -> Floats:
+        """Return the scores of least cost. Those that are not free keep their values in `start`."""
         from scipy.optimize import least_squares
 
-        scores = (self.scores if start is None else start).copy()
+        scores = start.copy()
 
-        def list_residuals(free: Floats) -> Floats:
-            scores[self.free] = free
-            return self._list_residuals(scores, weights)
+        def list_residuals(free_scores: Floats) -> Floats:
+            scores[self.free] = free_scores
+            return self._list_residuals(scores, left_out)
 
         if self.free.any():
             bounds = -MAX_SCORE, MAX_SCORE
@@ -549,17 +576,17 @@ class _Fit:
         return scores
 
 
-def _estimate_slope(prior: Prior, value: float, outcome: Outcome) -> float | None:
-    """Return the slope of a run's step time in the demand of an input, if it needs no simulation.
+def _estimate_derivative(prior: Prior, value: float, outcome: Outcome) -> float | None:
+    """Return the derivative of a step time with respect to a demand, if it needs no simulation.
 
-    A rough slope is enough for a computing time or a rate that can move only a little. If a worker
+    A rough derivative is enough for a computing time or a rate that can move only a little. If a worker
     computes for 70 % of a step, that part is taken to follow ``compute``, and the other 30 % to
     follow the rate.
     """
     if prior.name in outcome.derivatives:
         return outcome.derivatives[prior.name]
     plausible = prior.compute_value(-Z), value, prior.compute_value(Z)
-    if max(plausible) > (1 + NARROW) * min(plausible) or not outcome.efficiency:
+    if max(plausible) > (1 + SMALL_INPUT_CHANGE) * min(plausible) or not outcome.efficiency:
         return None
     if prior.name == "compute":
         share = outcome.efficiency
@@ -574,43 +601,52 @@ def _to_demand(prior: Prior, value: float) -> float:
     return 1 / value if prior.is_rate else value
 
 
-def _choose_step(prior: Prior, value: float, plan: Plan, outcome: Outcome) -> float:
-    """Return the factor on a demand from which its slope is measured.
+def _choose_difference_factor(prior: Prior, value: float, plan: Plan, outcome: Outcome) -> float:
+    """Return the factor on a demand from which its derivative is measured.
 
-    Two trials of a server do not share their random numbers. If the update takes 2 % of a step, a
+    Two simulations of a server do not share random numbers. If the update takes 2 % of a step, a
     quarter more of it is lost in their noise, and the runs would seem to determine the update. Such
     a demand is therefore raised until it lengthens the step by about 5 %.
     """
     if Trait.SERVER not in plan.mechanism.traits:
-        return STEP
+        return MIN_DIFFERENCE_FACTOR
     if prior.is_rate:
         share = 1 - outcome.efficiency
     elif prior.name == "update":
         share = value / outcome.step_time
     else:
-        return STEP
+        return MIN_DIFFERENCE_FACTOR
     if share <= 0:
-        return MAX_STEP
-    return float(np.clip(1 + SMALL_MOVE / share, STEP, MAX_STEP))
+        return MAX_DIFFERENCE_FACTOR
+    return float(np.clip(1 + SMALL_MOVE / share, MIN_DIFFERENCE_FACTOR, MAX_DIFFERENCE_FACTOR))
 
 
-def _choose_neighbour(prior: Prior, score: float, step: float) -> float:
-    """Return the second value for a slope. Shares have small effects, and so take long steps."""
+def _choose_second_value(prior: Prior, score: float, factor: float) -> float:
+    """Return the value with which a finite difference compares the input's current one."""
     value = prior.compute_value(score)
     if prior.name == "contention":
-        # It has no effect while a link limits the step, and a long step would cross that point.
-        return value + CONTENTION_STEP if value < 0.5 else value - CONTENTION_STEP
+        # It has no effect while a link limits the step, and a large change would cross that point.
+        return value + CONTENTION_DIFFERENCE if value < 0.5 else value - CONTENTION_DIFFERENCE
     if prior.shape == "share" and not prior.is_rate:
+        # A quarter more than a `spread` of 2 % has no visible effect. So a share moves by a whole
+        # deviation of its prior, towards the middle of its range.
         return prior.compute_value(score + 1 if value <= prior.scale / 2 else score - 1)
-    factor = 1 / step if prior.is_rate else step
+    if prior.is_rate:
+        factor = 1 / factor
     slower = prior.clip(value * factor)
-    return slower if slower != value else prior.clip(value / factor)
+    if slower == value:  # The model allows no slower value.
+        return prior.clip(value / factor)
+    return slower
 
 
 def find_logged_run(
     inputs: Inputs, mechanism: Mechanism, runs: Sequence[Run], context: Context
 ) -> tuple[Run | None, list[str]]:
-    """Return a log of several workers as a run, if `compute` can be fitted to it, and warnings."""
+    """Return a log of several workers as a run, if `compute` can be fitted to it, and warnings.
+
+    The training log of a job on 8 GPUs gives only whole steps, which include communication. If they
+    were taken as computation, the net would add the communication a second time.
+    """
     job = inputs.job
     if job is None or not job.logged_workers or {"compute", "step"} & {*inputs.params}:
         return None, []
@@ -618,7 +654,7 @@ def find_logged_run(
         return None, []
     workers = job.logged_workers
     seconds = job.step_time
-    if workers == 1:
+    if workers == 1:  # Many logs do not state their workers, so there may have been more.
         return None, [
             f"the run with {r.workers} workers is no slower than the recorded steps: if these "
             "already contain communication, give --bandwidth and -p compute=fit"
@@ -627,6 +663,7 @@ def find_logged_run(
         ][:1]
     facts = f"the steps are of a run with {workers} workers and already contain communication"
     if inputs.settings.bandwidth is not None or inputs.cluster.network:
+        # If the transfers alone take longer than the logged step, no `compute` can fit.
         idle = Plan(mechanism, workers).with_params({"compute": 1e-6 * seconds})
         network = workers / list_throughputs(try_plans(inputs, [idle], context))[0]
         if network > (1 + RUN_ERROR) * seconds:

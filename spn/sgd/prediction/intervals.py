@@ -1,4 +1,15 @@
-"""How far a prediction may be off."""
+"""The 90 % prediction interval of a step time, by propagation of uncertainty.
+
+Independent errors of the log step time are added in quadrature, separately for each side:
+
+- the model's error, which remains even with the true inputs (`estimate_run_error`);
+- the sampling error from recording only a few steps (`recording_error`);
+- the errors that the caller supplies, mainly the effects of uncertain inputs (see `sensitivity`).
+
+Stalls in the trace of one device are not a random error. Whether other workers would stall at the
+same time is simply unknown, so the errors are applied to the best and the worst case (`bound_stalls`).
+"Intervals" in docs/theory/prediction.md lists all terms, and docs/validation.md gives the coverage.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +49,7 @@ from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
 CONFIDENCE = 0.9
-Z = 1.645
+Z = 1.645  # A standard normal variable lies within ±Z with this confidence.
 
 
 @immutable(kw_only=True)
@@ -94,7 +105,11 @@ def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
 
 
 def estimate_run_error(outcome: Outcome, least: float = MEASUREMENT_ERROR) -> float:
-    """Return the standard deviation of a real log step time from that of a net with true inputs."""
+    """Return the standard deviation of a real log step time from that of a net with true inputs.
+
+    Computation is measured, whereas communication and waiting are modelled, so the error grows with
+    their share. Unsynchronised workers add more, since the pattern of their collisions is uncertain.
+    """
     return math.hypot(
         least,
         COORDINATION_ERROR * (1 - outcome.efficiency),
@@ -114,23 +129,28 @@ def bound_step_time(job: Profile | None, outcome: Outcome, errors: Floats) -> tu
         widths = np.hypot(widths, recording_error(job, outcome))
         widths[0] = math.hypot(widths[0], _hidden_host_time(job, outcome))
         shortest, longest = bound_stalls(job, outcome)
-    if outcome.is_contended and outcome.load:  # No pattern does more than fill the link.
+    if outcome.is_contended and outcome.load:  # Even the best pattern only fills the link.
         to_capacity = max(0.0, -math.log(outcome.load))
         widths[0] = min(widths[0], to_capacity + math.hypot(Z * RUN_ERROR, errors[0]))
     return shortest * math.exp(-widths[0]), longest * math.exp(widths[1])
 
 
 def sampling_error(job: Profile, attribute: str) -> float:
-    """Return the relative half-width of a 90 % interval for the mean of a step attribute."""
+    """Return the relative half-width of a 90 % interval for the mean of a step attribute.
+
+    This is Student's t interval, with an effective sample size if the steps are autocorrelated. The
+    result is NaN for a single step.
+    """
+    # Local SGD communicates only in every k-th step, so durations are averaged over whole periods.
     period = job.schedule.period if job.schedule and attribute == "duration" else 1
     steps = min(map(len, job.runs))
     seconds = [[getattr(step, attribute) for step in run[:steps]] for run in job.runs]
-    if find_loader(job):
+    if find_loader(job):  # The data loader has an error of its own.
         seconds -= np.array([[step.loading for step in run[:steps]] for run in job.runs])
     # Workers wait for each other, so only different steps count as independent.
     times = np.mean(seconds, axis=0)
     times = times[: steps - steps % period].reshape(-1, period).mean(axis=1)
-    if has_timed_variation(job):
+    if has_timed_variation(job):  # `spn record` times many more steps than it traces.
         times = job.recording.times
     if len(times) < 2:
         return math.nan
@@ -148,7 +168,12 @@ def list_own_times(job: Profile) -> Floats:
 
 
 def recording_error(job: Profile, outcome: Outcome) -> float:
-    """Return the relative half-width that results from recording only some steps."""
+    """Return the relative half-width that results from recording only some steps.
+
+    Both the mean of a step and the wait for the slowest worker are estimated from the same sample.
+    The wait is an expected maximum, and 20 steps say little about the slowest of 64. Its relative
+    error is therefore taken from the largest group that the sample supports.
+    """
     error = sampling_error(job, "local")
     if math.isnan(error):
         return Z * SINGLE_STEP_ERROR * outcome.efficiency
@@ -177,24 +202,27 @@ def bound_stalls(job: Profile, outcome: Outcome) -> tuple[float, float]:
     the host's stalls belong to the recording: to the profiler, or to a loader with a cold cache.
     """
     step_time = outcome.step_time
-    if len(job.runs) > 1 or Trait.PIPELINE in job.traits:
+    if len(job.runs) > 1 or Trait.PIPELINE in job.traits:  # Several devices show what coincides.
         return step_time, step_time
 
     def wait(seconds: Floats, workers: float = outcome.synchronised) -> float:
         return expected_wait(sample_steps(seconds[:, None], outcome.period)[:, 0], workers)
 
-    if job.logged_workers > 1:  # A step is already the slowest of that many.
+    # The gains below are extrapolated from few stalls, so none may halve the step or its computation.
+    if job.logged_workers > 1:  # A logged step is already the slowest of that many workers.
         logged = np.array([step.local for step in job.steps])
         change = wait(logged, outcome.synchronised / job.logged_workers)
         return max(step_time + min(change, 0), step_time / 2), step_time + max(change, 0)
-    own = list_own_times(job)
-    gain = max(0.0, wait(own) - wait(own[~find_slow_steps(own)]))
+    own_times = list_own_times(job)
+    # If slow steps coincide, nobody waits for them. That saves at most the time not spent computing.
+    gain = max(0.0, wait(own_times) - wait(own_times[~find_slow_steps(own_times)]))
     gain = min(gain, step_time * (1 - outcome.efficiency))
     stalls = find_host_stalls(job, job.steps)
-    gain += step_time * outcome.efficiency * stalls.mean() / own.mean()
+    gain += step_time * outcome.efficiency * stalls.mean() / own_times.mean()
     loader = find_loader(job)
     longest = step_time
     if loader and not loader.is_steady:
+        # The trace does not show whether the loader limits the job in the long run.
         waits = list_loader_waits(job, job.steps)
         stalls = stalls + waits
         longest = max(step_time, loader.period)

@@ -1,4 +1,13 @@
-"""The uncertain inputs of a prediction, and what is known about each before any run."""
+"""Prior distributions: the uncertain inputs of a prediction, and what is plausible before any run.
+
+The width of a prior depends on where its value came from. A rate from the user's benchmark is good
+to 10 %, whereas a link that is sold as 100 Gbit/s may deliver anything from 5 to 97 % of that. Every
+prior is a transformation of a standard normal variable, its *score*, so that `fitting` can treat
+all inputs alike. Positive quantities are log-normal, and shares of a whole are logit-normal.
+
+`spn.sgd.empirical` gives the source of each width, and "Uncertain inputs" in
+docs/theory/prediction.md has a table of the resulting ranges.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +25,7 @@ from spn.core.expr.dimensions import BANDWIDTH, RATE
 from spn.core.immutable import immutable
 from spn.core.model import Parameter
 from spn.sgd import empirical
+from spn.sgd.job.transformer import Transformer
 from spn.sgd.job.workload import find_contention
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import DEFAULT_BANDWIDTH
@@ -26,10 +36,18 @@ from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.measured import Run
 
 ALL = "all"  # states that every input is exact
-QUEUE = "round_trips"  # Its waits decide whether a server's workers take turns or collide.
-MAX_QUEUED_WORKERS = 8  # saves time; for more, CONTENTION_ERROR alone allows for the pattern
+# The parameter for the waits in the queue of a server's link. They decide whether the workers take
+# turns on the link or collide, and the trace of one worker cannot show them.
+QUEUE = "round_trips"
+# Varying the queue takes two simulations for each size. Above this many workers, they are saved,
+# and `empirical.CONTENTION_ERROR` alone allows for the unknown pattern.
+MAX_QUEUED_WORKERS = 8
+# These keep an optimiser from values that overflow. A score of 6 has a probability of 1e-9.
 MAX_SCORE = 6.0
-UNKNOWN = 3.0  # deviation of the logarithm of a value that only the runs can give
+MAX_EXPONENT = 20.0
+# The deviation of the logarithm of a value that only the runs can give, as with `-p compute=fit`.
+# Its 90 % interval spans a factor of 140 each way, so that the first guess hardly matters.
+UNKNOWN_DEVIATION = 3.0
 
 
 @immutable()
@@ -41,13 +59,16 @@ class Prior:
     Attributes
     ----------
     stated : float
-        The value that is used unless a run bears on it, in base units.
+        The value that is used unless a run informs the parameter, in base units.
     shape : {"share", "measured", "guessed"}
-        A share of `scale` is normal on the logit scale, around `centre`. The others are normal on
-        the logarithmic scale, around `scale`. A measured value has heavier tails, so that a run
-        which contradicts it prevails. A traced time has one only downwards, for the profiler's cost.
-    fewest : int
-        The workers from which on the parameter has an effect.
+        With x = centre + deviation * score, a share has the value ``scale * expit(x)``, and the
+        others have ``scale * exp(x)``. For a rate, the score has the opposite sign. A measured value
+        has heavier tails, so that a run which contradicts it prevails. A traced time has a heavy
+        tail only towards shorter times, because a profiler can only slow a job down.
+    parameter : Parameter
+        The declaration in the model, with the dimension and the allowed range.
+    min_workers : int
+        The smallest number of workers for which the parameter has an effect.
     link_rate : float
         If not 0, only a run on a link of this rate settles the parameter.
     is_nominal : bool
@@ -61,7 +82,7 @@ class Prior:
     centre: float
     deviation: float
     parameter: Parameter = field(compare=False)
-    fewest: int = field(default=1, compare=False)
+    min_workers: int = field(default=1, compare=False)
     link_rate: float = 0.0
     is_nominal: bool = False
 
@@ -70,15 +91,21 @@ class Prior:
         """Whether times are proportional to its inverse."""
         return self.parameter.dimension in (BANDWIDTH, RATE)
 
+    @property
+    def is_unknown(self) -> bool:
+        """Whether only the runs can give the parameter a value."""
+        return self.deviation == UNKNOWN_DEVIATION
+
     def compute_value(self, score: float) -> float:
         """Return the value at a score."""
         score = max(-MAX_SCORE, min(score, MAX_SCORE))
         if self.shape == "measured" and (self.is_rate or score < 0):
+            # This stretches the tails, but leaves the ends of the 90 % interval where they are.
             score = math.sinh(score) * Z / math.sinh(Z)
         exponent = self.centre + self.deviation * (-score if self.is_rate else score)
         if self.shape == "share":
             return self.clip(self.scale * float(expit(exponent)))
-        return self.clip(self.scale * math.exp(max(-20.0, min(exponent, 20.0))))
+        return self.clip(self.scale * math.exp(max(-MAX_EXPONENT, min(exponent, MAX_EXPONENT))))
 
     def transfer_score(self, source: Prior, score: float, gain: float) -> float:
         """Return the score of a nominal link that delivers at least the share of another one.
@@ -103,7 +130,7 @@ class Prior:
             return plan.is_contended and plan.workers <= MAX_QUEUED_WORKERS
         if self.name == "bandwidth" and Trait.COLLECTIVES not in mechanism.traits:
             return True  # Even a single worker uses the link to its server.
-        return plan.workers >= self.fewest
+        return plan.workers >= self.min_workers
 
 
 def list_priors(
@@ -113,50 +140,60 @@ def list_priors(
     unknown: Collection[str],
 ) -> list[Prior]:
     """Return the uncertain inputs. Only the runs can give a value to those in `unknown`."""
-    smallest = {p.mechanism: p for p in sorted(plans, key=lambda p: -p.workers)}
-    smallest |= {run.plan.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
-    parameters = _list_common(inputs, list(smallest.values()))
+    # One configuration of each mechanism shows its parameters. The smallest is the quickest to load.
+    examples = {plan.mechanism: plan for plan in sorted(plans, key=lambda plan: -plan.workers)}
+    examples |= {run.plan.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
+    parameters = _list_shared_parameters(inputs, list(examples.values()))
     parameters |= {name: Parameter(name=name, kind="probability", value=0) for name in CORRECTIONS}
-    shortest = min((run.step_time for run in runs), default=0.0)
+
+    # A value that the user gives is exact, unless it is the rate of a link.
     priors: dict[str, Prior] = {}
     for name in ("bandwidth", "local_bandwidth"):
         if name in parameters:
-            priors[name] = _describe_rate(inputs, parameters[name], smallest)
-    for prior in _describe_others(inputs, parameters, smallest, runs):
+            priors[name] = _describe_rate(inputs, parameters[name], examples)
+    for prior in _describe_others(inputs, parameters, examples, runs):
         if prior.name not in inputs.params:
             priors[prior.name] = prior
-    shape = inputs.terms.shape
-    if shape and "mfu" in inputs.derived and (p := parameters.get("compute")):
-        has_small_kernels = shape.has_experts or p.value < shape.layers * empirical.SHORT_LAYER
-        error = empirical.SMALL_KERNEL_ERROR if has_small_kernels else empirical.MFU_ERROR
-        seconds = float(p.value)
-        priors["compute"] = Prior("compute", seconds, "guessed", seconds, *error, p)
-    priors = {name: p for name, p in priors.items() if not {name, ALL} & inputs.exact}
+    if inputs.terms.shape and "mfu" in inputs.derived and "compute" in parameters:
+        priors["compute"] = _describe_estimated_compute(inputs.terms.shape, parameters["compute"])
+    priors = {name: prior for name, prior in priors.items() if inputs.exact.isdisjoint({name, ALL})}
+    shortest_step = min((run.step_time for run in runs), default=0.0)
     for name in unknown:
-        priors[name] = _describe_unknown(name, parameters.get(name), shortest)
+        priors[name] = _describe_unknown(name, parameters.get(name), shortest_step)
+
     per_node = inputs.per_node
-    if per_node == 1 and "per_node" in parameters:
+    if per_node == 1 and "per_node" in parameters:  # A hierarchical mechanism has its own default.
         per_node = int(parameters["per_node"].value)
-    fewest = {"bandwidth": per_node + 1, "local_bandwidth": 2, "contention": 2, "spread": 2}
-    fewest["scaling_loss"] = inputs.timed_workers + 1
     if per_node <= inputs.tensor and "local_bandwidth" not in unknown:
-        priors.pop("local_bandwidth", None)
-    priors = {name: replace(prior, fewest=fewest.get(name, 1)) for name, prior in priors.items()}
+        priors.pop("local_bandwidth", None)  # No two replicas share a node.
+    min_workers = {
+        "bandwidth": per_node + 1,
+        "local_bandwidth": 2,
+        "contention": 2,
+        "spread": 2,
+        "scaling_loss": inputs.timed_workers + 1,
+    }
+    for name, prior in priors.items():
+        priors[name] = replace(prior, min_workers=min_workers.get(name, 1))
+
     # If the runs have to reveal a network or a server of unknown speed, a fitted loss would take
     # the blame instead, as it did for our link of 100 Mbit/s and for the servers of CM-DARE.
-    guessed = [
-        p for n, p in priors.items() if n in ("bandwidth", "update") and p.shape == "guessed"
-    ]
-    if "scaling_loss" not in unknown and any(p.affects(r.plan) for p in guessed for r in runs):
+    resources = [priors[name] for name in ("bandwidth", "update") if name in priors]
+    guessed = [prior for prior in resources if prior.shape == "guessed"]
+    if "scaling_loss" not in unknown and any(p.affects(run.plan) for p in guessed for run in runs):
         priors.pop("scaling_loss", None)
     return list(priors.values())
 
 
-def _list_common(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
-    """Return the parameters, except those to which the mechanisms give values of their own."""
-    found: dict[str, Parameter] = {}
-    own = {name for plan in plans for name in plan.mechanism.own_names}
-    disputed = set()
+def _list_shared_parameters(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
+    """Return the parameters for which one prior can serve all mechanisms.
+
+    If the user compares two mechanisms that each set their own bandwidth, a common fitted value
+    would overwrite that difference, so such a parameter is left out.
+    """
+    shared: dict[str, Parameter] = {}
+    set_by_mechanism = {name for plan in plans for name in plan.mechanism.own_names}
+    conflicting = set()
     for plan in plans:
         try:
             parameters = list_parameters(inputs, [plan])
@@ -164,12 +201,21 @@ def _list_common(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
             continue  # The table reports an invalid configuration.
         if inputs.job and inputs.job.graph:  # Its `compute` is that of the longest branch.
             parameters |= plan.configure(inputs).read_parameters()
-        for name, p in parameters.items():
-            if found.setdefault(name, p).value != p.value and name in own:
-                disputed.add(name)
-            if name == "contention" and p.value:  # Some mechanisms overlap nothing.
-                found[name] = p
-    return {name: p for name, p in found.items() if name not in disputed}
+        for name, parameter in parameters.items():
+            first = shared.setdefault(name, parameter)
+            if first.value != parameter.value and name in set_by_mechanism:
+                conflicting.add(name)
+            if name == "contention" and parameter.value:  # It is 0 if a mechanism overlaps nothing.
+                shared[name] = parameter
+    return {name: parameter for name, parameter in shared.items() if name not in conflicting}
+
+
+def _describe_estimated_compute(shape: Transformer, parameter: Parameter) -> Prior:
+    """Return the prior of a pass that was never timed, but derived from a count of operations."""
+    seconds = float(parameter.value)
+    has_small_kernels = shape.has_experts or seconds < shape.layers * empirical.SHORT_LAYER
+    centre, deviation = empirical.SMALL_KERNEL_ERROR if has_small_kernels else empirical.MFU_ERROR
+    return Prior("compute", seconds, "guessed", seconds, centre, deviation, parameter)
 
 
 def interpolate_links(rate: float, slow: float, fast: float) -> float:
@@ -179,6 +225,11 @@ def interpolate_links(rate: float, slow: float, fast: float) -> float:
 
 
 def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanism]) -> Prior:
+    """Return the prior of a link's rate, which depends on the origin of its value.
+
+    A rate that the user types, such as 100 Gbit/s, is taken as nominal: the link delivers only a
+    share of it. A rate from a benchmark or a trace may be off in either direction.
+    """
     level = inputs.cluster.levels.get(p.name.removesuffix("bandwidth"))
     # The net has one device of each tensor-parallel group, but a given rate is that of the node.
     sharing = min(inputs.tensor, inputs.per_node) if p.name == "bandwidth" else 1
@@ -198,10 +249,11 @@ def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanis
     if level.error is not None:
         error = math.hypot(level.error, empirical.RUN_ERROR)
     elif sharing > 1 and not level.is_capacity:
-        # At worst, the benchmark's single ring has filled all links of the node.
+        # The rate assumes that each of the node's rings is as fast as the benchmark's single one. At
+        # worst that ring has filled all links, so the interval ends at a share of 1 / sharing.
         return Prior(p.name, rate, "share", rate, 1.0, (1.0 - logit(1 / sharing)) / Z, p)
     elif inputs.job and inputs.job.link and level.source == inputs.job.link.source:
-        error = empirical.RUN_ERROR
+        error = empirical.RUN_ERROR  # The rate comes from the trace of this very job.
     else:
         error = empirical.PRESET_ERROR if level.origin == "given" else empirical.BENCHMARK_ERROR
     return Prior(p.name, rate, "measured", rate, 0.0, error, p)
@@ -223,7 +275,8 @@ def _describe_others(
 
     if job and values.get("compute") and "step" not in inputs.params:
         error = sampling_error(job, "local") / Z
-        error = empirical.SINGLE_STEP_ERROR if math.isnan(error) else error
+        if math.isnan(error):
+            error = empirical.SINGLE_STEP_ERROR
         error = math.hypot(error, empirical.RUN_ERROR)
         seconds = values["compute"]
         yield Prior("compute", seconds, "measured", seconds, 0.0, error, parameters["compute"])
@@ -233,14 +286,15 @@ def _describe_others(
         if job and find_contention(job) is not None:
             share = values["contention"], empirical.CONTENTION_DEVIATION
         yield describe_share("contention", 1, *share)
-    if inputs.settings.spread != 0:  # That describes an ideal job, to be checked by hand.
+    if inputs.settings.spread != 0:  # With spread=0, the user describes an ideal job.
         yield describe_share("scaling_loss", 1, *empirical.SCALING_LOSS)
-    if any(run.work != 1 for run in runs):
+    if any(run.work != 1 for run in runs):  # A run has another batch than the prediction.
         yield describe_share("fixed_share", 1, *empirical.FIXED_SHARE)
     if job is None and "spread" in values and stated.isdisjoint({"spread", "step"}):
         yield describe_share("spread", 1, empirical.SPREAD, empirical.SPREAD_DEVIATION)
     uses_tcp = "sharing" in parameters and parameters["sharing"].word == "tcp"
     if QUEUE in values and uses_tcp and stated.isdisjoint({QUEUE, "tcp_in_flight"}):
+        # The wait lies between none and twice the stated one, which is the median.
         queue = describe_share(QUEUE, 2 * values[QUEUE], 0.5, empirical.QUEUE_DEVIATION)
         yield replace(queue, link_rate=values.get("bandwidth", 0.0))
     if "update" in values and "apply" not in inputs.params:
@@ -277,8 +331,14 @@ def _describe_unknown(name: str, p: Parameter | None, step_time: float) -> Prior
     if p is None or p.kind == "count" or p.word:
         message = f"{name} cannot be fitted: it is not a continuous parameter of the measured runs"
         raise make_error(ModelError, "E0212", message)
-    guess = {"compute": 0.8 * step_time, "update": 0.02 * step_time}.get(name)
-    if name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
+    # The prior is so wide that a guess only has to have the right order of magnitude.
+    if name == "compute":
+        guess = 0.8 * step_time
+    elif name == "update":
+        guess = 0.02 * step_time
+    elif name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
         guess = 0.1 * step_time * DEFAULT_BANDWIDTH
-    guess = guess or float(p.value) or 1e-2 * step_time
-    return Prior(name, guess, "guessed", guess, 0.0, UNKNOWN, p)
+    else:
+        guess = 0.0
+    guess = guess or float(p.value) or 0.01 * step_time  # A logarithm needs a positive guess.
+    return Prior(name, guess, "guessed", guess, 0.0, UNKNOWN_DEVIATION, p)

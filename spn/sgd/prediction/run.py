@@ -42,8 +42,9 @@ from spn.sgd.prediction import intervals, request, verdicts
 from spn.sgd.prediction.assumptions import list_assumptions
 from spn.sgd.prediction.breakdown import explain_prediction
 from spn.sgd.prediction.caveats import find_caveats
-from spn.sgd.prediction.fitting import Posterior, Tuning, find_logged_run, fit_runs
+from spn.sgd.prediction.fitting import find_logged_run, fit_runs
 from spn.sgd.prediction.measured import Run, check_passes, read_runs, separate_recordings
+from spn.sgd.prediction.posterior import Posterior, Tuning
 from spn.sgd.prediction.priors import ALL, list_priors
 from spn.sgd.prediction.replay import Count, Replay, check_count, configure_traced, replay_job
 from spn.sgd.prediction.result import (

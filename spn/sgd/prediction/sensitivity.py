@@ -1,4 +1,12 @@
-"""How far each uncertain input can move a prediction, and which measurement would settle it."""
+"""One-at-a-time sensitivity analysis: how far each uncertain input can move a prediction.
+
+Each input is set to both ends of its 90 % interval. The resulting changes of the log step time are
+its *effect*, as in a tornado diagram. The effects widen the interval of the prediction, and the
+largest one determines which measurement the output suggests.
+
+Simulating every input at every size would take most of a prediction's time. So small changes are
+estimated by a formula, and the effects at most sizes are interpolated.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +23,20 @@ from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import Plan
 from spn.sgd.model.settings import CORRECTIONS
-from spn.sgd.prediction.fitting import NARROW, Tuning, Values, compare_variants
+from spn.sgd.prediction.fitting import SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
+from spn.sgd.prediction.posterior import Tuning, Values
 from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links
 from spn.sgd.prediction.result import format_quantity
 
-WIDE = math.log(1.2)  # range of the step time from which on an input is worth measuring
-MIN_LOAD = 0.4  # of a server's link; even in lockstep it carries half of its capacity
-MAX_LOAD = 0.95  # above it, the queue changed three or more workers by under 3 % in our models
+# An input is worth measuring if its ends differ by 20 % of a step. This is a judgement: the model's
+# own error is about as large, and no measurement of an input removes it.
+WIDE = math.log(1.2)
+# The queue of a server's link matters only between these loads. Even workers in lockstep can use
+# half of the link. Near a full link, the queue changed three or more workers by under 3 % in our models.
+MIN_LOAD = 0.4
+MAX_LOAD = 0.95
 
 # For each input, how much it can shorten and lengthen the logarithm of the step time.
 Effects = dict[Prior, Floats]
@@ -33,13 +46,17 @@ def measure_effects(
     tuning: Tuning, outcomes: Mapping[Plan, Outcome], context: Context
 ) -> dict[Plan, Effects]:
     """Evaluate the net at the extremes of each input, for a few sizes of each mechanism."""
+    # Effects jump where a job outgrows one node, so the sizes on each side form their own series.
     series = defaultdict(list)
     for plan in sorted(outcomes, key=lambda plan: plan.workers):
+        spans_nodes = plan.workers > tuning.inputs.per_node
         for prior in tuning.extremes:
             if _may_matter(tuning, prior, plan, outcomes[plan]):
-                series[prior, plan.mechanism, plan.workers > tuning.inputs.per_node].append(plan)
+                series[prior, plan.mechanism, spans_nodes].append(plan)
+
+    # The changes of the log step time. The 0 keeps the estimate itself within the range.
     shifts = defaultdict[tuple[Prior, Plan], list[float]](lambda: [0.0])
-    trials = []
+    to_simulate = []
     for (prior, *_), plans in series.items():
         for plan in _select_sizes(prior, plans):
             for values in tuning.extremes[prior]:
@@ -47,24 +64,28 @@ def measure_effects(
                 if _is_narrow(tuning, changes, outcomes[plan]):
                     shifts[prior, plan].append(_estimate_shift(tuning, changes, outcomes[plan]))
                 else:
-                    trials.append((prior, plan, changes))
-    factors = compare_variants(tuning.inputs, [trial[1:] for trial in trials], context)
-    for (prior, plan, _), factor in zip(trials, factors, strict=True):
-        shifts[prior, plan].append(math.log(factor))
+                    to_simulate.append((prior, plan, changes))
+    variants = [(plan, changes) for _, plan, changes in to_simulate]
+    slowdowns = compare_variants(tuning.inputs, variants, context)
+    for (prior, plan, _), slowdown in zip(to_simulate, slowdowns, strict=True):
+        shifts[prior, plan].append(math.log(slowdown))
+
     effects: dict[Plan, Effects] = {plan: {} for plan in outcomes}
     for (prior, *_), plans in series.items():
-        known = _select_sizes(prior, plans)
-        sizes = np.log([plan.workers for plan in known])
-        sides = [[abs(extreme(shifts[prior, plan])) for plan in known] for extreme in (min, max)]
+        evaluated = _select_sizes(prior, plans)
+        log_sizes = np.log([plan.workers for plan in evaluated])
+        shorter = [abs(min(shifts[prior, plan])) for plan in evaluated]
+        longer = [max(shifts[prior, plan]) for plan in evaluated]
         for plan in plans:
-            size = math.log(plan.workers)
-            effects[plan][prior] = np.array([np.interp(size, sizes, side) for side in sides])
+            log_size = math.log(plan.workers)
+            sides = [np.interp(log_size, log_sizes, side) for side in (shorter, longer)]
+            effects[plan][prior] = np.array(sides)
     return effects
 
 
 def _may_matter(tuning: Tuning, prior: Prior, plan: Plan, outcome: Outcome) -> bool:
     if prior.name == "compute" and prior.name not in tuning.fitted and tuning.inputs.job:
-        return False  # `recording_error` has it, together with the error of the waiting.
+        return False  # `recording_error` covers it, together with the error of the waiting.
     if prior.name == "bandwidth" and _is_traced(tuning, plan) and not tuning.inputs.params:
         return False  # Whatever the rate is, the replay has compared the step with the trace.
     if prior.name == QUEUE:
@@ -87,7 +108,10 @@ def _is_traced(tuning: Tuning, plan: Plan) -> bool:
 
 
 def _select_sizes(prior: Prior, plans: Sequence[Plan]) -> Sequence[Plan]:
-    """Return the plans between which an effect can be interpolated."""
+    """Return the plans between which an effect can be interpolated.
+
+    The effect of a server's queue peaks at the size that nearly fills the link, so it needs all sizes.
+    """
     if prior.name == QUEUE or len(plans) <= 2:
         return plans
     if len(plans) > 4:
@@ -96,9 +120,10 @@ def _select_sizes(prior: Prior, plans: Sequence[Plan]) -> Sequence[Plan]:
 
 
 def _list_changes(tuning: Tuning, prior: Prior, values: Values) -> Values:
+    """Return the parameters to set for the end of an input's interval that has these `values`."""
     changes = dict(values)
     changes.pop("fixed_share", None)  # It acts only through the `compute` that is fitted with it.
-    if prior.name != QUEUE:
+    if prior.name != QUEUE:  # The effect of the queue cannot be interpolated along with another.
         changes.pop(QUEUE, None)
     low, high = tuning.ranges[prior.name]
     used = tuning.values[prior.name]
@@ -111,14 +136,18 @@ def _list_changes(tuning: Tuning, prior: Prior, values: Values) -> Values:
 def _is_narrow(tuning: Tuning, changes: Values, outcome: Outcome) -> bool:
     """Return whether :func:`_estimate_shift` can take the place of a simulation."""
     return all(
-        math.isclose(x, tuning.values[name], rel_tol=NARROW)
+        math.isclose(x, tuning.values[name], rel_tol=SMALL_INPUT_CHANGE)
         for name, x in changes.items()
         if name not in outcome.derivatives
     )
 
 
 def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
-    """Weigh small changes by the parts of a step in which a worker computes and does not."""
+    """Return the change of the log step time to first order, without a simulation.
+
+    If a worker computes for 70 % of a step, 10 % more ``compute`` adds 7 % to the step, and 10 % more
+    bandwidth saves 3 %.
+    """
     ratios = {}
     added = 0.0
     for name, value in changes.items():
@@ -136,13 +165,15 @@ def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
 def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) -> float:
     """Return the error of the log step time from using inputs beyond the `observed` workers.
 
-    Each further doubling changes the scaling loss independently by about its own size, and the
-    rate of a fast link by RATE_DRIFT.
+    Inputs that fit 8 workers need not hold for 512. They are taken to follow a random walk, so that the
+    error grows with the square root of the doublings. Each doubling changes the scaling loss by about
+    its own size, and the rate of a fast link by RATE_DRIFT. An unmeasured rate has a wide prior already.
     """
     inputs = tuning.inputs
     loss = max(tuning.values.get("scaling_loss", 0.0), SCALING_LOSS[0])
     error = loss * outcome.efficiency * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
     if inputs.cluster.network and "bandwidth" not in tuning.fitted:
+        # The rate was observed at the size of its benchmark, which has at least two nodes.
         observed = max(observed, inputs.cluster.network.size, 2 * inputs.per_node)
     drift = RATE_DRIFT * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
     for prior in tuning.extremes:
@@ -170,29 +201,32 @@ def suggest_measurement(
     tuning: Tuning, effects: Mapping[Plan, Effects], runs: Sequence[Run]
 ) -> str:
     """Name the input that widens an interval most, and the smallest run that would show it."""
-    wide = [(plan, prior) for plan, own in effects.items() if (prior := find_dominant(own))]
-    if not wide:
+    causes = {plan: prior for plan in effects if (prior := find_dominant(effects[plan]))}
+    if not causes:
         return ""
-    plan, prior = max(wide, key=lambda pair: effects[pair[0]][pair[1]].sum())
+    plan = max(causes, key=lambda plan: effects[plan][causes[plan]].sum())
+    prior = causes[plan]
     inputs = tuning.inputs
-    if prior.name in inputs.derived:  # The model may not fit on one device.
+    if prior.name in inputs.derived:  # No size is named, since the model may not fit on one device.
         advice = f"time any run and add --mechanism {plan.mechanism} --measured WORKERS=TIME"
         return f"The interval is wide because mfu is assumed: {advice}."
     has_server = Trait.SERVER in plan.mechanism.traits
     if prior.name in tuning.fitted or prior.name == QUEUE or has_server:
-        # Smaller runs have not settled it, so it takes one on which it has a large effect.
-        plan = min((other for other, cause in wide if cause == prior), key=lambda p: p.workers)
+        # Small runs have not settled the input, or would not load the server. So the run has to be
+        # one on which the input has a large effect.
+        plan = min((other for other in causes if causes[other] == prior), key=lambda p: p.workers)
         workers = plan.workers
-    elif prior.name == "scaling_loss":
+    elif prior.name == "scaling_loss":  # two nodes, and two doublings beyond what was timed
         workers = max(2 * inputs.per_node, 4 * inputs.timed_workers)
-    elif prior.name == "bandwidth":
-        workers = 2 * max(prior.fewest - 1, inputs.tensor)
-    else:
-        workers = min(plan.workers, max(inputs.per_node, prior.fewest))
-    workers = min(plan.workers, max(workers, inputs.tensor * inputs.get_count("stages")))
-    if prior.name in ("compute", "fixed_share"):
+    elif prior.name == "bandwidth":  # two nodes, and two replicas
+        workers = 2 * max(prior.min_workers - 1, inputs.tensor)
+    else:  # one node
+        workers = max(inputs.per_node, prior.min_workers)
+    devices_per_replica = inputs.tensor * inputs.get_count("stages")
+    workers = min(plan.workers, max(workers, devices_per_replica))
+    if prior.name in ("compute", "fixed_share"):  # A run without communication isolates these.
         workers = inputs.tensor
-    elif _is_traced(tuning, Plan(plan.mechanism, workers)):
+    elif _is_traced(tuning, Plan(plan.mechanism, workers)):  # Repeating the trace adds nothing.
         workers = min(plan.workers, 2 * workers)
     run = f"{plan.mechanism} on {count(workers, 'worker')}"
     if workers >= inputs.per_node > 1 or prior.name == "bandwidth":
