@@ -257,7 +257,9 @@ def find_tensor(torch: Any, batch: Any) -> Any:
         return batch if batch.ndim else None
     if isinstance(batch, Mapping):
         batch = [batch.get("input_ids"), *batch.values()]
-    for item in batch if isinstance(batch, (list, tuple)) else ():
+    if not isinstance(batch, (list, tuple)):
+        return None
+    for item in batch:
         if (tensor := find_tensor(torch, item)) is not None:
             return tensor
     return None

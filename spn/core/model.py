@@ -377,7 +377,9 @@ def describe_layers(models: Mapping[str, Model]) -> list[str]:
     """
     owners: dict[int, list[str]] = {}
     for name, model in models.items():
-        for p in model.parameters if model.traits else ():
+        if not model.traits:
+            continue
+        for p in model.parameters:
             if p.name == "layers" and not p.given:
                 owners.setdefault(int(p.value), []).append(name)
     entries = [

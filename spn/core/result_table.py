@@ -336,7 +336,9 @@ class ResultTable(Tabular):
     def _describe_origin(self) -> tuple[str, str]:
         variants: dict[tuple[str, str], dict[str, str]] = {}  # by model and name
         for row in self.rows:
-            for name, value, text in row.settings if MODEL in row.coordinates else ():
+            if MODEL not in row.coordinates:
+                continue
+            for name, value, text in row.settings:
                 if name not in row.coordinates:
                     variants.setdefault((row.coordinates[MODEL], name), {})[value] = text
         owners: dict[str, list[str]] = {}

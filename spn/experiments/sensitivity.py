@@ -130,7 +130,9 @@ def sensitivity(
     for name in base.measures:
         speeds = [r for r in ranked[name] if r.result and r.result.details["kind"] == "speed"]
         # At a kink, a speed without a derivative may matter most.
-        for row in () if any(map(_needs_smaller_step, speeds)) else speeds:
+        if any(map(_needs_smaller_step, speeds)):
+            continue
+        for row in speeds:
             if _strength(row) and row.result:
                 bottlenecks[name] = row.result.details["name"]
                 rivals = _list_rivals(row, speeds)
@@ -211,18 +213,19 @@ def _solve_neighbours(
 
 def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Iterator[_Factor]:
     model = origin.load()
-    for p in model.parameters if model.variant else ():
-        kind = "derivative"
-        step = p.value * relative
-        steps = offsets
-        if p.kind in ("count", "bool"):
-            at_maximum = p.value == (1 if p.kind == "bool" else p.high)
-            kind = "difference"
-            step = Fraction(1)
-            steps = [-1 if at_maximum else 1]
-        if step and not p.kind.startswith("["):
-            points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
-            yield _Factor(p.name, kind, p.value, step, points)
+    if model.variant:
+        for p in model.parameters:
+            kind = "derivative"
+            step = p.value * relative
+            steps = offsets
+            if p.kind in ("count", "bool"):
+                at_maximum = p.value == (1 if p.kind == "bool" else p.high)
+                kind = "difference"
+                step = Fraction(1)
+                steps = [-1 if at_maximum else 1]
+            if step and not p.kind.startswith("["):
+                points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
+                yield _Factor(p.name, kind, p.value, step, points)
     # Replicas that are solved as tokens must stay interchangeable, so they change together.
     net = model.net
     if net.folded and without_replicas(model) is not model:

@@ -23,9 +23,9 @@ from spn.lang.evaluate import MAX_STATEMENTS, Evaluator, ModelTooLargeError
 from spn.lang.replicas import (
     MAX_REPLICAS,
     FoldedRange,
+    FoldingPlan,
     NotSymmetricError,
     Partition,
-    Plan,
     create_label,
 )
 from spn.lang.scope import EvaluationError, Report
@@ -81,7 +81,7 @@ def fold_model(source: Instantiation) -> tuple[Builder, Model] | None:
     return None
 
 
-def select_plans(source: Instantiation) -> Iterator[Plan]:
+def select_plans(source: Instantiation) -> Iterator[FoldingPlan]:
     """Yield the ways to fold a file. If 8 workers differ, their 2 servers are not the replicas."""
     for plan in source.template.plans:
         size = measure_range(source, plan.ranges[0])
@@ -96,7 +96,7 @@ def measure_range(source: Instantiation, written: ast.Range) -> int:
     return 0
 
 
-def _create_partition(source: Instantiation, plan: Plan) -> Partition:
+def _create_partition(source: Instantiation, plan: FoldingPlan) -> Partition:
     """Start with one class for each range that is not empty."""
     evaluator = Evaluator(Report())
     ranges: list[FoldedRange] = []

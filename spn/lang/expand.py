@@ -213,9 +213,10 @@ class Expander:
         key = formal.name.text
         if kind is Kind.PARAM:
             partition = self.evaluator.partition
-            for folded in partition.ranges if partition else ():
-                if node.span.text in folded.names:
-                    folded.names.add(key)
+            if partition:
+                for folded in partition.ranges:
+                    if node.span.text in folded.names:
+                        folded.names.add(key)
             inner.values = {**inner.values, key: self._pass_value(formal, node, caller, inner)}
         elif kind is Kind.DIST:
             is_table = bool(joint.declared_columns(component.works, key))
@@ -353,7 +354,7 @@ def _has_computed_index(declaration: Declaration) -> bool:
     stack: list[Any] = [declaration]
     while stack:
         top = stack.pop()
-        if isinstance(top, ast.Step):
+        if isinstance(top, ast.PathSegment):
             for index in top.indices:
                 bare = isinstance(index, ast.Name | ast.Star)
                 if not bare and any(n.text in variables for n in ast.names(index)):

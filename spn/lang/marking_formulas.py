@@ -44,7 +44,7 @@ def _reads_marking(node: ast.Expr, formulas: Set[str]) -> bool:
             ast.Marking() | ast.Name(path=(_, _, *_))
         ):  # The only values of instances are formulas.
             return True
-        case ast.Name(path=(ast.Step(text=name),)) | ast.Name(text=name) if name in formulas:
+        case ast.Name(path=(ast.PathSegment(text=name),)) | ast.Name(text=name) if name in formulas:
             return True
         case ast.Call(function=function) if function.text in formulas:
             return True

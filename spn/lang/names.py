@@ -140,7 +140,7 @@ class Names:
         return list(map(sys.intern, found))
 
     def _follow(
-        self, kind: Kind, prefixes: Sequence[str], step: ast.Step, span: Span, frame: Frame
+        self, kind: Kind, prefixes: Sequence[str], step: ast.PathSegment, span: Span, frame: Frame
     ) -> list[str]:
         """Append a step of a path to each prefix."""
         index = self.evaluator.index

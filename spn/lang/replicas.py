@@ -30,7 +30,7 @@ class NotSymmetricError(Exception):
     """The members of a range cannot be described by representatives."""
 
 
-class Plan(NamedTuple):
+class FoldingPlan(NamedTuple):
     """One way to fold a file. Elaboration shows whether it fits.
 
     Attributes
@@ -84,7 +84,9 @@ def create_label(number: int) -> str:
 class Partition:
     """The classes of some ranges, and the differences between members that were found so far."""
 
-    def __init__(self, plan: Plan, ranges: Sequence[FoldedRange], group_size: int = 0) -> None:
+    def __init__(
+        self, plan: FoldingPlan, ranges: Sequence[FoldedRange], group_size: int = 0
+    ) -> None:
         self.plan = plan
         self.ranges = ranges
         self.group_size = group_size
@@ -201,7 +203,7 @@ def map_members(function: Callable[..., Any], *arguments: Any) -> Any:
     return collapse(np.frompyfunc(function, len(arguments), 1)(*arguments))
 
 
-def list_plans(statements: Sequence[ast.Statement]) -> list[Plan]:
+def list_plans(statements: Sequence[ast.Statement]) -> list[FoldingPlan]:
     """Return the ways in which a file may fold, the best first.
 
     Replicas are sought in the outermost ranges of instances, or else of transitions.
@@ -224,13 +226,13 @@ def list_plans(statements: Sequence[ast.Statement]) -> list[Plan]:
     spellings = Counter(r.high.span.text for r in candidates)
     sequences = {end for end, count in spellings.items() if count > 1}
     arrays = [r for r in candidates[1:] if r.high.span.text not in inner | sequences]
-    plans = [Plan((first, *arrays))] if arrays else []
+    plans = [FoldingPlan((first, *arrays))] if arrays else []
     for r in candidates[:MAX_CANDIDATES]:
-        plans.append(Plan((r,), rival=first if r.high.span.text in inner else None))
+        plans.append(FoldingPlan((r,), rival=first if r.high.span.text in inner else None))
     if others:
-        plans.append(Plan((first,), parts=others))
+        plans.append(FoldingPlan((first,), parts=others))
     for other in others[:MAX_CANDIDATES]:
-        plans += [Plan((other,), members=first), Plan((first,), members=other)]
+        plans += [FoldingPlan((other,), members=first), FoldingPlan((first,), members=other)]
     return plans
 
 

@@ -260,7 +260,7 @@ class Scope:
     def leads_to(self, kind: Kind, name: ast.Name) -> bool:
         """Return whether a name or path resolves to a symbol of this kind."""
         scope = self
-        steps = name.path or (ast.Step(name.text, (), name.span),)
+        steps = name.path or (ast.PathSegment(name.text, (), name.span),)
         for step in steps[:-1]:
             symbol = scope.instances.get(step.text)
             inner = (
@@ -279,7 +279,7 @@ class Scope:
 
     def value(self, name: ast.Name, report: Report) -> Symbol | None:
         """Look up a parameter, distribution or measure, which must be declared before use."""
-        step = name.path[0] if name.path else ast.Step(name.text, (), name.span)
+        step = name.path[0] if name.path else ast.PathSegment(name.text, (), name.span)
         symbol = self.values.get(step.text)
         if symbol is None:
             _unknown_value(name, self, report)
@@ -373,7 +373,7 @@ def _is_member(symbol: Symbol, kind: Kind, component: Scope) -> bool:
     return symbol.kind is kind and symbol.position >= 0 and not is_inherited
 
 
-def _check_indices(step: ast.Step, scope: Scope) -> None:
+def _check_indices(step: ast.PathSegment, scope: Scope) -> None:
     for index in step.indices:
         if not isinstance(index, ast.Star):
             scope.check_index(index)
@@ -386,7 +386,7 @@ def _has_rank(
     span: Span,
     report: Report,
     stars: bool = False,
-    step: ast.Step | None = None,
+    step: ast.PathSegment | None = None,
 ) -> bool:
     """Check the number of indices and the use of wildcards."""
     if index_count != symbol.rank:
@@ -427,7 +427,7 @@ def _indices(rank: int) -> str:
     return "an index" if rank == 1 else f"{rank} indices"
 
 
-def _no_instance(step: ast.Step, scope: Scope, within: str, report: Report) -> None:
+def _no_instance(step: ast.PathSegment, scope: Scope, within: str, report: Report) -> None:
     near = report.nearest(step.text, scope.instances)
     of = f" in component {quoted(within)}" if within else ""
     if near:

@@ -150,7 +150,7 @@ class Mechanism:
         """The identifiers with which the model adds to the library's nets and values."""
         statements = (s for s in self.syntax.statements if not isinstance(s, _STUDIES))
         own = tuple(s for s in statements if not is_from_library(s.span))
-        return frozenset(n.text for n in nodes(own) if isinstance(n, ast.Name | ast.Step))
+        return frozenset(n.text for n in nodes(own) if isinstance(n, ast.Name | ast.PathSegment))
 
     @cached_property
     def structure(self) -> frozenset[object]:

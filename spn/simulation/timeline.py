@@ -265,7 +265,7 @@ def record_activities(
     return log["transition"], starts, log["time"]
 
 
-class Clock(NamedTuple):
+class ActivePeriod(NamedTuple):
     """A period in seconds in which a timed transition works, until it fires or is disabled."""
 
     transition: str
@@ -276,7 +276,7 @@ class Clock(NamedTuple):
 
 def record_clocks(
     net: Net, seed: int, firings: int, aliases: Mapping[str, str], warmup: int = 0
-) -> Iterator[Clock]:
+) -> Iterator[ActivePeriod]:
     """Simulate with common random numbers, and yield the clocks that last for some time.
 
     Clocks that still run after `firings` end there. `aliases` renames shared draws. The first
@@ -300,10 +300,10 @@ def record_clocks(
             readers[place].add(t)
     affected = set(timed)
 
-    def stop(t: int, kept: int, *, is_cancelled: bool = True) -> Iterator[Clock]:
+    def stop(t: int, kept: int, *, is_cancelled: bool = True) -> Iterator[ActivePeriod]:
         while len(running[t]) > kept:
             if (start := running[t].pop()) < times[-1]:
-                yield Clock(net.transitions[t].name, start, times[-1], is_cancelled)
+                yield ActivePeriod(net.transitions[t].name, start, times[-1], is_cancelled)
 
     for now, fired, origin in engine.take_log()[["time", "transition", "origin"]].tolist():
         time = now - zero

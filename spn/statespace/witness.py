@@ -131,22 +131,25 @@ def _follow_clocks(net: Net, firings: Sequence[str]) -> list[_Clock] | None:
     for position, fired in enumerate(index[name] for name in firings):
         budget.spend(5 * len(net.transitions))
         rates = semantics.clock_rates(rules, marking) if fired in timed else {}
-        for i, t in timed.items() if rates else ():
-            needed = semantics.running_clocks(rules, i, marking)
-            own = running[i]
-            if needed < len(own) and t.memory is not Memory.RESTART:
-                suspended.add(i)
-            del own[needed:]  # Any clocks may be the ones that stop.
-            if missing := needed - len(own):
-                scale = float(semantics.scale(rules, i, marking))
-                ranges = [(scale * low, scale * high) for low, high in list_ranges(t.distribution)]
-                is_plain = ranges and scale and not (t.transfer and t.transfer.latency)
-                if not is_plain or i in suspended or len(clocks) + missing > MAX_CLOCKS:
-                    return None
-                own += (_Clock(ranges) for _ in range(missing))
-                clocks += own[-missing:]
-            for clock in own:
-                clock.speeds[position] = rates.get(i, 0.0)
+        if rates:
+            for i, t in timed.items():
+                needed = semantics.running_clocks(rules, i, marking)
+                own = running[i]
+                if needed < len(own) and t.memory is not Memory.RESTART:
+                    suspended.add(i)
+                del own[needed:]  # Any clocks may be the ones that stop.
+                if missing := needed - len(own):
+                    scale = float(semantics.scale(rules, i, marking))
+                    ranges = [
+                        (scale * low, scale * high) for low, high in list_ranges(t.distribution)
+                    ]
+                    is_plain = ranges and scale and not (t.transfer and t.transfer.latency)
+                    if not is_plain or i in suspended or len(clocks) + missing > MAX_CLOCKS:
+                        return None
+                    own += (_Clock(ranges) for _ in range(missing))
+                    clocks += own[-missing:]
+                for clock in own:
+                    clock.speeds[position] = rates.get(i, 0.0)
         if fired in timed:
             running[fired].pop(0).has_fired = True
         for name in net.transitions[fired].resets:

@@ -103,7 +103,9 @@ def nonincreasing_weights(matrix: Incidence, place: int) -> dict[int, int] | Non
     cost = {p: float(k) for p, k in enumerate(matrix.initial) if k}
     rows = [{p: float(v) for p, v in c.items()} for c in changes]
     solution = minimum(cost, n, at_most=rows, limits=[0.0] * len(rows), low=low, high=high)
-    for y in integer_candidates(solution.x) if solution.x is not None else ():
+    if solution.x is None:
+        return None
+    for y in integer_candidates(solution.x):
         if y.get(place, 0) > 0 and min(y.values()) > 0 and all(product(y, c) <= 0 for c in changes):
             return y
     return None

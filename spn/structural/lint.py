@@ -335,7 +335,9 @@ def _check_repeated_columns(
     row: str, sequence: Sequence[tuple[str, Timed]]
 ) -> Iterator[Diagnostic]:
     """Warn if two transitions in succession read the same one of several columns."""
-    for (column, first), (same, second) in pairwise(sequence if len(dict(sequence)) > 1 else ()):
+    if len(dict(sequence)) <= 1:
+        return
+    for (column, first), (same, second) in pairwise(sequence):
         if column == same and first.name != second.name:
             yield _warning(
                 "W0308",
@@ -633,7 +635,9 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
     reported: set[frozenset[str]] = set()
     for place, rivals in racing.items():
         first: dict[object, Timed] = {}
-        for t in rivals if len(rivals) > 1 else ():
+        if len(rivals) <= 1:
+            continue
+        for t in rivals:
             other = first.setdefault((t.distribution, t.priority, t.weight), t)
             pair = frozenset((other.name, t.name))
             if (

@@ -245,7 +245,9 @@ def positive_certificate(
             values=[0.0] * len(equations),
             low=1.0,
         )
-    for v in integer_candidates(solution.x) if solution.x is not None else ():
+    if solution.x is None:
+        return None
+    for v in integer_candidates(solution.x):
         values = [product(e, v) for e in equations]
         valid = all(x == 0 for x in values) if rising == 0 else all(rising * x >= 0 for x in values)
         if valid and len(v) == n and min(v.values()) > 0:
@@ -273,9 +275,9 @@ def alternative_certificate(
         low=-1.0 if signed else 0.0,
         high=1.0,
     )
-    for v in (
-        integer_candidates(solution.x) if solution.x is not None and solution.value < -1e-9 else ()
-    ):
+    if solution.x is None or solution.value >= -1e-9:
+        return None
+    for v in integer_candidates(solution.x):
         values = [rising * product(e, v) for e in equations]
         if (
             all(x >= 0 for x in values)

@@ -50,7 +50,7 @@ Places = frozenset[str]
 
 
 @immutable(kw_only=True)
-class Stage:
+class PathSection:
     """Places that tokens leave by one transition, in order of arrival unless ``parallel``."""
 
     places: tuple[str, ...]
@@ -67,7 +67,7 @@ class TokenPath:
     """
 
     places: tuple[str, ...]
-    stages: tuple[Stage, ...] = ()
+    stages: tuple[PathSection, ...] = ()
     overtaking: str = ""
     arrivals: Node = ONE  # the tokens that enter per firing of the first transition
 
@@ -103,7 +103,7 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     ((arrivals, departures),) = batches
     shortest = replace(paths[0], arrivals=arrivals)
     if not unordered:
-        stage = Stage(places=shortest.places, transition=second, batch=departures)
+        stage = PathSection(places=shortest.places, transition=second, batch=departures)
         return replace(shortest, stages=(stage,))
     for path in unordered:
         if why := _find_obstacle(net, path):
@@ -263,14 +263,14 @@ def _find_obstacle(net: Net, path: TokenPath) -> str:
     return ""
 
 
-def _list_stages(net: Net, finder: _Finder, chain: TokenPath) -> Iterator[Stage]:
+def _list_stages(net: Net, finder: _Finder, chain: TokenPath) -> Iterator[PathSection]:
     name = finder.first
     while name != finder.second:
         places = tuple(finder.gives[name].intersection(chain.places))
         (t,) = _list_consumers(net, places)
         name = t.name
         batch = finder.count_removed(name, frozenset(places))
-        yield Stage(places=places, transition=name, parallel=_is_parallel(t), batch=batch)
+        yield PathSection(places=places, transition=name, parallel=_is_parallel(t), batch=batch)
 
 
 def _branching(net: Net, places: Places) -> str:

@@ -244,7 +244,9 @@ def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> 
     owners = [_find_lanes(t, model.net.roles, shown, stages) for t in model.net.transitions]
     lanes: Lanes = defaultdict(list)
     for fired, start, end in zip(*record_activities(model, 2 * horizon, seed, 10**6), strict=True):
-        for key in owners[fired] if end > start else ():
+        if end <= start:
+            continue
+        for key in owners[fired]:
             lanes[key].append([start, end])
     return lanes
 

@@ -39,7 +39,7 @@ def path(steps: list[tuple[ast.Name, list[Any]]]) -> ast.Name:
     """A name of several steps; its text is as written, without spaces."""
     from spn.lang.source.write import write
 
-    actual = tuple(ast.Step(n.text, tuple(i), SPAN) for n, i in steps)
+    actual = tuple(ast.PathSegment(n.text, tuple(i), SPAN) for n, i in steps)
     if len(actual) == 1 and not actual[0].indices:
         return steps[0][0]
     named = ast.Name("", SPAN, path=actual)

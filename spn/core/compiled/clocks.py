@@ -35,7 +35,7 @@ MAX_TOLERANCE = 0.25  # ticks
 
 
 @immutable(kw_only=True)
-class Group:
+class SpeedGroup:
     """Timed transitions whose running clocks always advance at the same rate.
 
     Members have equal speed expressions and, for transfers, equal shares, caps and links.
@@ -49,19 +49,19 @@ class Group:
     members: tuple[int, ...] = ()
 
 
-def groups(net: Net, measured_links: Set[str]) -> tuple[Group, ...]:
+def groups(net: Net, measured_links: Set[str]) -> tuple[SpeedGroup, ...]:
     """Return the speed groups, ordered by their first member.
 
     A transition with constant speed and no links belongs to no group. Links that are neither
     measured nor ever a bottleneck are left out, which merges the groups of different workers.
     """
     ignored = _redundant_links(net) - measured_links
-    by_key: dict[Group, list[int]] = {}
+    by_key: dict[SpeedGroup, list[int]] = {}
     for i, t in enumerate(net.transitions):
         if isinstance(t, Timed) and (key := _group_key(t, ignored)) is not None:
             by_key.setdefault(key, []).append(i)
     return tuple(
-        Group(speed=g.speed, share=g.share, cap=g.cap, links=g.links, members=tuple(members))
+        SpeedGroup(speed=g.speed, share=g.share, cap=g.cap, links=g.links, members=tuple(members))
         for g, members in by_key.items()
     )
 
@@ -156,10 +156,11 @@ def _redundant_links(net: Net) -> set[str]:
     """Return the links whose transfers all cross a busier link that is no faster."""
     capacities = {link.name: link.capacity for link in net.links}
     routes: dict[str, list[set[str]]] = {}
-    for t in net.transitions if net.links else ():
-        route = set(t.transfer.links if isinstance(t, Timed) and t.transfer else ())
-        for link in route:
-            routes.setdefault(link, []).append(route)
+    if net.links:
+        for t in net.transitions:
+            route = set(t.transfer.links if isinstance(t, Timed) and t.transfer else ())
+            for link in route:
+                routes.setdefault(link, []).append(route)
     return {
         link
         for link, own in routes.items()
@@ -168,11 +169,13 @@ def _redundant_links(net: Net) -> set[str]:
     }
 
 
-def _group_key(t: Timed, ignored_links: Set[str] = frozenset()) -> Group | None:
+def _group_key(t: Timed, ignored_links: Set[str] = frozenset()) -> SpeedGroup | None:
     if t.transfer is None:
-        return None if is_positive_constant(t.speed) else Group(speed=fold(t.speed))
+        return None if is_positive_constant(t.speed) else SpeedGroup(speed=fold(t.speed))
     links = tuple(sorted(set(t.transfer.links) - ignored_links))
-    return Group(speed=fold(t.speed), share=fold(t.transfer.share), cap=t.transfer.cap, links=links)
+    return SpeedGroup(
+        speed=fold(t.speed), share=fold(t.transfer.share), cap=t.transfer.cap, links=links
+    )
 
 
 def is_positive_constant(node: Node) -> bool:
@@ -185,7 +188,7 @@ def is_positive(value: Exact | None) -> bool:
     return value is not None and 0 < value < math.inf
 
 
-def components(speed_groups: Sequence[Group]) -> Iterator[list[int]]:
+def components(speed_groups: Sequence[SpeedGroup]) -> Iterator[list[int]]:
     """Yield the sorted indices of the groups that share links, directly or indirectly."""
     users: dict[str, list[int]] = {}
     for g, group in enumerate(speed_groups):
@@ -309,8 +312,11 @@ def _refine_tick(net: Net, ticks: int) -> int:
     for denominator in denominators:
         refined = math.lcm(ticks, denominator or 1)
         ticks = refined if refined <= MAX_REFINED_TICKS else ticks
-    for prime in (2, 3, 2, 5, 7, 2, 3) if denominators else ():  # speeds and shares from 2 to 10
-        ticks *= prime if ticks * prime <= MAX_REFINED_TICKS else 1
+    if not denominators:
+        return ticks
+    for prime in (2, 3, 2, 5, 7, 2, 3):  # speeds and shares from 2 to 10
+        if ticks * prime <= MAX_REFINED_TICKS:
+            ticks *= prime
     return ticks
 
 
@@ -324,7 +330,9 @@ def _typical_factors(t: Timed, marking: Mapping[str, int]) -> Iterator[Exact]:
         with suppress(UndefinedError):
             if places_of(node) and is_positive(value := evaluate(node, marking)):
                 yield value**power
-    for node in walk(fold(t.scale)) if _has_variable_scale(t) else ():
+    if not _has_variable_scale(t):
+        return
+    for node in walk(fold(t.scale)):
         if isinstance(node, Number) and is_positive(node.value):
             yield from (node.value, 1 / node.value)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 
-from spn.core.compiled.clocks import Clockwork, Group, clockwork, groups
+from spn.core.compiled.clocks import Clockwork, SpeedGroup, clockwork, groups
 from spn.core.compiled.tables import Tables
 from spn.core.immutable import immutable
 from spn.core.measure import LinkRate, Reward, StampReward
@@ -20,7 +20,7 @@ class CompiledNet:
 
     net: Net
     rewards: tuple[Reward, ...]
-    groups: tuple[Group, ...]
+    groups: tuple[SpeedGroup, ...]
     clockwork: Clockwork
     has_stamps: bool = False  # whether an observer follows single tokens
 

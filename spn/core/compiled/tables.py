@@ -11,8 +11,8 @@ from typing import Any
 from spn.core import budget
 from spn.core.compiled.clocks import (
     Clockwork,
-    Group,
     LeafRow,
+    SpeedGroup,
     components,
     is_positive_constant,
     latency,
@@ -90,7 +90,7 @@ class Tables:
         self,
         net: Net,
         rewards: Sequence[Reward],
-        groups: Sequence[Group],
+        groups: Sequence[SpeedGroup],
         clockwork: Clockwork,
         token_places: Sequence[ClockedPlace],
     ) -> None:
@@ -258,7 +258,7 @@ class Tables:
 
     # --- speed groups, rewards and programs
 
-    def _add_groups(self, groups: Sequence[Group]) -> None:
+    def _add_groups(self, groups: Sequence[SpeedGroup]) -> None:
         first_member = 0
         for g, group in enumerate(groups):
             self.groups.append(

@@ -311,7 +311,9 @@ def _item(section: Element, name: str, i: int) -> Element:
 def _class_entries(array: Element | None) -> Iterator[tuple[str, Element]]:
     """Pair each array entry with the ``refClass`` that precedes it."""
     name = ""
-    for e in array.children if array else []:
+    if not array:
+        return
+    for e in array.children:
         if e.name == "refClass":
             name = e.text.strip()
         else:

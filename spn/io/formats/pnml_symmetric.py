@@ -252,7 +252,9 @@ def _integer(e: Element, key: str) -> int:
 
 def _walk(e: Element) -> Iterator[Element]:
     yield e
-    for child in e.children if e.name != "toolspecific" else ():
+    if e.name == "toolspecific":
+        return
+    for child in e.children:
         yield from _walk(child)
 
 

@@ -76,10 +76,10 @@ from spn.lang.lower import Lowering
 from spn.lang.names import Names
 from spn.lang.replicas import (
     FoldedRange,
+    FoldingPlan,
     GroupMember,
     NotSymmetricError,
     Partition,
-    Plan,
     create_label,
     list_ranges,
 )
@@ -218,23 +218,23 @@ def build_case(
     raise UnsupportedError(reasons[0])
 
 
-def _list_plans(source: Instantiation, *, has_symbols: bool) -> list[Plan]:
+def _list_plans(source: Instantiation, *, has_symbols: bool) -> list[FoldingPlan]:
     """Add plans for a few large groups, in which the j-th members of all groups form a replica."""
-    plans = [*select_plans(source), Plan(())]
+    plans = [*select_plans(source), FoldingPlan(())]
     statements = source.template.home.valid
     if has_symbols:
-        return list(dict.fromkeys([*plans, *(Plan((r,)) for r in list_ranges(statements))]))
+        return list(dict.fromkeys([*plans, *(FoldingPlan((r,)) for r in list_ranges(statements))]))
     for s in statements:
         match s:
             case ast.Use(index=(ast.Range() as groups, ast.Range() as members)):
                 shorter = max(measure_range(source, groups), FEW_REPLICAS)
                 if measure_range(source, members) > shorter:
-                    return [Plan((members,)), *plans]
+                    return [FoldingPlan((members,)), *plans]
     return plans
 
 
 def _follow_plan(
-    source: Instantiation, plan: Plan, create: Callable[[], SymbolicEvaluator]
+    source: Instantiation, plan: FoldingPlan, create: Callable[[], SymbolicEvaluator]
 ) -> SymbolicBuilder:
     group_size = 0
     if plan.members:  # `SymbolicEvaluator.members` checks this guess for all values.
@@ -421,7 +421,7 @@ class SymbolicEvaluator(Lowering):
 
     # --- classes of replicas
 
-    def fold_ranges(self, plan: Plan, group_size: int, cuts: Sequence[_CutError]) -> None:
+    def fold_ranges(self, plan: FoldingPlan, group_size: int, cuts: Sequence[_CutError]) -> None:
         """Let one representative stand for the members of each range between its cuts."""
         for written in plan.ranges:
             text = written.high.span.text

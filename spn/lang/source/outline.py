@@ -131,7 +131,7 @@ class Block:
         if (kind, name.text) in self.arguments:
             argument, caller = self.arguments[kind, name.text]
             return caller.resolve(kind, argument)
-        steps = name.path or (ast.Step(name.text, (), name.span),)
+        steps = name.path or (ast.PathSegment(name.text, (), name.span),)
         path = (*self.instance.key.path, *(step.text for step in steps))
         indices = (tuple(map(self._describe_index, step.indices)) for step in steps)
         return Reference(Key(kind, path), (*self.instance.indices, *indices))
@@ -233,7 +233,9 @@ class Outline:
         return statement.span.source == self.source.template.file.source
 
     def _walk(self, statements: Iterable[ast.Statement], block: Block) -> None:
-        for s in statements if block.frames else ():
+        if not block.frames:
+            return
+        for s in statements:
             match s:
                 case ast.Places():
                     for place in s.items:
@@ -269,7 +271,7 @@ class Outline:
                 if not block.frames:
                     return None
             indices.append(index.variable if isinstance(index, ast.Range) else index)
-        step = ast.Step(s.name.text, tuple(indices), s.span)
+        step = ast.PathSegment(s.name.text, tuple(indices), s.span)
         reference = block.resolve(kind, replace(s.name, path=(step,)))
         declaration = Declaration(reference, s, block, doc)
         self.declarations.setdefault(reference.key, []).append(declaration)

@@ -81,7 +81,7 @@ def _quote(name: str) -> str:
     return name if name.isidentifier() and name not in RESERVED else f"`{name}`"
 
 
-def _step(s: ast.Step) -> str:
+def _step(s: ast.PathSegment) -> str:
     return _quote(s.text) + (f"[{_list(s.indices)}]" if s.indices else "")
 
 
@@ -392,7 +392,7 @@ Rule = Callable[[Any], str]
 
 RULES: dict[type, Rule] = {
     ast.Name: _name,
-    ast.Step: _step,
+    ast.PathSegment: _step,
     ast.Star: lambda n: "*",
     ast.Value: lambda n: _value(n.value, n.dimension)[0],
     ast.Range: _range,

@@ -28,11 +28,11 @@ class Name:
     text: str
     span: Span = field(compare=False, repr=False)
     in_quotes: bool = False
-    path: tuple[Step, ...] = ()
+    path: tuple[PathSegment, ...] = ()
 
 
 @immutable()
-class Step:
+class PathSegment:
     """A part of a path: ``w[2]`` and ``idle`` in ``w[2].idle``."""
 
     text: str

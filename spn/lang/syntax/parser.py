@@ -555,15 +555,18 @@ class _Builder(lark.Transformer[Token, Any]):
         last = parts[-1]
         if isinstance(first, ast.Name) and len(parts) == 1:
             return first
-        steps = tuple(p if isinstance(p, ast.Step) else ast.Step(p.text, (), p.span) for p in parts)
+        steps = tuple(
+            p if isinstance(p, ast.PathSegment) else ast.PathSegment(p.text, (), p.span)
+            for p in parts
+        )
         span = self._between(first, last)
         return ast.Name("".join(span.text.split()), span, path=steps)
 
-    def step(self, parts: list[Part]) -> ast.Name | ast.Step:
+    def step(self, parts: list[Part]) -> ast.Name | ast.PathSegment:
         if len(parts) == 1:
             return self._name(parts[0])
         name, *indices, end = parts
-        return ast.Step(self._name(name).text, tuple(indices), self._between(name, end))
+        return ast.PathSegment(self._name(name).text, tuple(indices), self._between(name, end))
 
     def star(self, parts: list[Part]) -> ast.Star:
         return ast.Star(self._span(parts))

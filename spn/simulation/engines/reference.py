@@ -64,7 +64,7 @@ PROGRESS = ("attained", "since", "busy_since", "rate", "share", "working", "due"
 
 
 @dataclass(slots=True)
-class Clock:
+class RunningClock:
     """A running clock with ``total`` drawn work.
 
     ``due`` is its expiry time or, in a speed group, the attained work at expiry. While a transfer
@@ -125,7 +125,7 @@ class TransitionClocks:
     factor: float
     scaled: bool
     latency: float
-    running: list[Clock] = field(default_factory=list)
+    running: list[RunningClock] = field(default_factory=list)
     suspended: list[SuspendedClock] = field(default_factory=list)
     token_list: int | None = None  # of the tokens that own the clocks
     held: dict[int, SuspendedClock] = field(default_factory=dict)  # by a token that has stayed
@@ -141,7 +141,7 @@ class CurrentRow:
 
 
 @dataclass(slots=True)
-class SpeedGroup:
+class SpeedGroupState:
     """The virtual time of a speed group.
 
     The work per clock was ``attained`` at time ``since`` and grows at ``rate``, of which ``share``
@@ -210,13 +210,13 @@ class Trajectory:
                 self.stations[index].token_list = k
         component = {g: k for k, x in enumerate(components(compiled.groups)) for g in x}
         self.speed_groups = [
-            SpeedGroup(members=g.members, component=component[i], transfer=bool(g.links))
+            SpeedGroupState(members=g.members, component=component[i], transfer=bool(g.links))
             for i, g in enumerate(compiled.groups)
         ]
         self.meter = RewardAccumulator(self.rules, rewards)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
         self._log: list[tuple[float, Instant, int, int, float, int, int]] = []
-        self.expired: Clock | None = None  # the clock whose transition fired last
+        self.expired: RunningClock | None = None  # the clock whose transition fired last
         self._clocks: dict[Marking, dict[int, int]] = {}
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
         self._at_instant: list[int] = []
@@ -310,7 +310,7 @@ class Trajectory:
         self._limit = rest["limit"]
         self._at_instant = list(rest["at_instant"])
         for i, s in enumerate(self.stations.values()):
-            s.running = [_load_clock(Clock, c) for c in rest["running"][i]]
+            s.running = [_load_clock(RunningClock, c) for c in rest["running"][i]]
             s.suspended = [_load_clock(SuspendedClock, c) for c in rest["suspended"][i]]
             s.held = {token: _load_clock(SuspendedClock, c) for token, c in rest["held"][i]}
         self.token_lists = [TokenList(*fields) for fields in deepcopy(rest["tokens"])]
@@ -404,7 +404,7 @@ class Trajectory:
             return max(elapsed(c.started, first), c.total / group.rate)
         return 0.0
 
-    def _first_clock(self, group: SpeedGroup) -> Clock:
+    def _first_clock(self, group: SpeedGroupState) -> RunningClock:
         clocks = (c for t in group.members for c in self.stations[t].running if not c.entering)
         return min(clocks, key=lambda c: c.due)
 
@@ -649,13 +649,15 @@ class Trajectory:
             self._start_work(s, old.total, old.number, token)
         else:
             due = add(add(self._join_group(s, entering=old.entering), old.left[0]), old.left[1])
-            s.running.append(Clock(due, old.total, old.started, old.entering, old.number, token))
+            s.running.append(
+                RunningClock(due, old.total, old.started, old.entering, old.number, token)
+            )
 
     def _start_work(self, s: TransitionClocks, work: float, number: int, token: int) -> None:
         """Start a clock from the beginning of its latency and work."""
         entering = s.latency > 0
         due = add(self._join_group(s, entering=entering), s.latency if entering else work)
-        s.running.append(Clock(due, work, self.now, entering, number, token))
+        s.running.append(RunningClock(due, work, self.now, entering, number, token))
 
     def _join_group(self, s: TransitionClocks, *, entering: bool) -> Instant:
         """Return the origin of a starting clock: the attained work of the group that it joins, or
@@ -714,7 +716,7 @@ class Trajectory:
 
     # --- groups -----------------------------------------------------------------------------------
 
-    def _advance_virtual_time(self, speed_group: SpeedGroup) -> None:
+    def _advance_virtual_time(self, speed_group: SpeedGroupState) -> None:
         """Advance the attained work of a group to the current time."""
         speed_group.attained = add(
             speed_group.attained,
@@ -723,7 +725,7 @@ class Trajectory:
         speed_group.since = self.now
         speed_group.touched = True
 
-    def _begin_work(self, speed_group: SpeedGroup) -> None:
+    def _begin_work(self, speed_group: SpeedGroupState) -> None:
         """Add a clock to a group. The attained work of an idle group restarts at 0."""
         if speed_group.working == 0:
             speed_group.attained = ZERO
@@ -733,7 +735,7 @@ class Trajectory:
         self._advance_virtual_time(speed_group)
         speed_group.working += 1
 
-    def _end_work(self, speed_group: SpeedGroup) -> None:
+    def _end_work(self, speed_group: SpeedGroupState) -> None:
         self._advance_virtual_time(speed_group)
         speed_group.working -= 1
 
@@ -784,7 +786,7 @@ class Trajectory:
         }
         return semantics.link_rates(self.rules, self.marking, transfers) if transfers else {}
 
-    def _next_expiry(self, speed_group: SpeedGroup) -> Instant | None:
+    def _next_expiry(self, speed_group: SpeedGroupState) -> Instant | None:
         if not speed_group.working or speed_group.rate == 0:
             return None
         clock = self._first_clock(speed_group)
@@ -808,7 +810,7 @@ class Trajectory:
         return due
 
 
-def _move(clocks: Sequence[Clock], first: Instant, target: Instant, window: float) -> None:
+def _move(clocks: Sequence[RunningClock], first: Instant, target: Instant, window: float) -> None:
     """Move the clocks near ``target`` to it, if the earliest is near ``first`` and not there yet."""
     earliest = min((c.due for c in clocks), default=target)
     if earliest != target and elapsed(first, earliest) <= window:

@@ -211,10 +211,13 @@ def propagate_error(
     absolute = {p: errors.get(p, 0.0) + bounds.get(p, 0.0) for p in terms}
     error = _estimate_error(m.body, net, values, absolute)
     # The slope says nothing near a pole, as in ln(p) if p cannot be distinguished from 0.
-    for operand in islice(_find_poles(m.body), MAX_PERTURBATIONS if math.isfinite(nominal) else 0):
-        if 2 * _estimate_error(operand, net, values, absolute) > abs(value(operand, net, values)):
-            at_pole = value(_replace_node(m.body, operand, as_node(TINY)), net, values)
-            error += abs(at_pole - nominal) if math.isfinite(at_pole) else math.inf
+    if math.isfinite(nominal):
+        for operand in islice(_find_poles(m.body), MAX_PERTURBATIONS):
+            if 2 * _estimate_error(operand, net, values, absolute) > abs(
+                value(operand, net, values)
+            ):
+                at_pole = value(_replace_node(m.body, operand, as_node(TINY)), net, values)
+                error += abs(at_pole - nominal) if math.isfinite(at_pole) else math.inf
     return error if error > abs(nominal) * 10**-DIGITS or errors.keys() & terms else None
 
 

@@ -21,8 +21,8 @@ from spn.solvers.deterministic.steps import (
     ONE,
     TANGIBLE,
     ZERO,
+    Departure,
     State,
-    Step,
     Steps,
     TooManyStatesError,
 )
@@ -47,7 +47,7 @@ class Graph:
     """
 
     states: tuple[State, ...]
-    after: tuple[Step, ...]
+    after: tuple[Departure, ...]
     targets: tuple[tuple[int, ...], ...]
     steps: Steps
     growth: Growth | None = None
@@ -88,7 +88,7 @@ class _Search:
         self.states = [first]
         self.number = {first: 0}
         self.branches = 0
-        self.after: list[Step] = []
+        self.after: list[Departure] = []
         self.targets: list[tuple[int, ...]] = []
         self.gains: list[tuple[Mapping[int, int], ...]] = []
 

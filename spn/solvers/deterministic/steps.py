@@ -29,7 +29,7 @@ SETTLING = 1
 BEGINNING = 2
 
 
-class Clock(NamedTuple):
+class ExactClock(NamedTuple):
     """A clock with its remaining latency (while `entering`) or work in `left`.
 
     `total` is the sampled work during the latency and under memory ``repeat``, and otherwise 0.
@@ -43,8 +43,8 @@ class Clock(NamedTuple):
 class Clocks(NamedTuple):
     """The clocks of one timed transition, each group sorted."""
 
-    running: tuple[Clock, ...] = ()
-    suspended: tuple[Clock, ...] = ()
+    running: tuple[ExactClock, ...] = ()
+    suspended: tuple[ExactClock, ...] = ()
 
 
 class State(NamedTuple):
@@ -66,7 +66,7 @@ class Branch:
 
 
 @immutable()
-class Step:
+class Departure:
     """The holding time of a state (None if absorbing), its branches, and link rates `used`."""
 
     wait: Fraction | None
@@ -111,7 +111,7 @@ class Steps:
             BEGINNING, initial_marking(self.rules.net), tuple(Clocks() for _ in self.timed)
         )
 
-    def after(self, s: State) -> Step:
+    def after(self, s: State) -> Departure:
         """Return the step that leaves a state, with its probabilistic branches."""
         return self._timed_step(s) if s.kind == TANGIBLE else self._settling_step(s)
 
@@ -164,7 +164,7 @@ class Steps:
                 used[name] += n * shares[t]
         return speeds, used
 
-    def _timed_step(self, s: State) -> Step:
+    def _timed_step(self, s: State) -> Departure:
         rates, used = self.rates(s)
         waits = [
             w
@@ -173,7 +173,7 @@ class Steps:
             if (w := _wait(c, rate)) is not None
         ]
         if not waits:
-            return Step(None, (), used)
+            return Departure(None, (), used)
         wait = min(waits)
         clocks = tuple(
             self._advance(own, rate, wait) for own, rate in zip(s.clocks, rates, strict=True)
@@ -183,14 +183,14 @@ class Steps:
             inside = tuple(
                 self._enter_links(t, own) for t, own in zip(self.timed, clocks, strict=True)
             )
-            return Step(wait, (Branch(ONE, State(TANGIBLE, s.marking, inside)),), used)
-        return Step(wait, tuple(self._expiries(s.marking, clocks, rates)), used)
+            return Departure(wait, (Branch(ONE, State(TANGIBLE, s.marking, inside)),), used)
+        return Departure(wait, tuple(self._expiries(s.marking, clocks, rates)), used)
 
     def _advance(self, own: Clocks, rate: Fraction, wait: Fraction) -> Clocks:
         if not own.running or not wait:
             return own
         moved = (
-            Clock(c.entering, c.left - (wait if c.entering else rate * wait), c.total)
+            ExactClock(c.entering, c.left - (wait if c.entering else rate * wait), c.total)
             for c in own.running
         )
         return Clocks(tuple(sorted(moved)), own.suspended)
@@ -201,7 +201,7 @@ class Steps:
         moved = []
         for c in own.running:
             if c.entering and c.left == 0:
-                moved.append(Clock(False, c.total, c.total if keep else ZERO))
+                moved.append(ExactClock(False, c.total, c.total if keep else ZERO))
             else:
                 moved.append(c)
         return Clocks(tuple(sorted(moved)), own.suspended)
@@ -239,10 +239,10 @@ class Steps:
 
     # --- settling ---------------------------------------------------------------------------------
 
-    def _settling_step(self, s: State) -> Step:
+    def _settling_step(self, s: State) -> Departure:
         choices = semantics.enabled_immediates(self.rules, s.marking)
         if not choices:
-            return Step(ZERO, tuple(self._update_clocks(s)), {})
+            return Departure(ZERO, tuple(self._update_clocks(s)), {})
         weighted = [(t, self._rational(w)) for t, w in choices]
         total = sum(w for _, w in weighted)
         branches = []
@@ -254,7 +254,7 @@ class Steps:
                 s.resets | self._resets(t),
             )
             branches.append(Branch(w / total, state, t if s.kind == SETTLING else None))
-        return Step(ZERO, tuple(branches), {})
+        return Departure(ZERO, tuple(branches), {})
 
     def needed(self, m: Marking) -> tuple[int, ...]:
         """Return the number of running clocks of each timed transition."""
@@ -310,7 +310,7 @@ class Steps:
             if memory is Memory.RESUME:
                 suspended = tuple(sorted((*suspended, c)))
             elif memory is Memory.REPEAT:
-                suspended = tuple(sorted((*suspended, Clock(False, ZERO, c.total))))
+                suspended = tuple(sorted((*suspended, ExactClock(False, ZERO, c.total))))
             yield Fraction(k, len(own.running)), Clocks(_without(own.running, c), suspended)
 
     def _start_clock(self, t: int, own: Clocks, m: Marking) -> Iterable[tuple[Fraction, Clocks]]:
@@ -327,22 +327,22 @@ class Steps:
             )
             yield Fraction(k, len(own.suspended)), self._running(rest, resumed)
 
-    def _new_clock(self, t: Timed, work: Fraction) -> Clock:
+    def _new_clock(self, t: Timed, work: Fraction) -> ExactClock:
         """Create a clock with its full work and latency remaining."""
         if t.transfer is not None and t.transfer.latency > 0:
-            return Clock(True, self._rational(t.transfer.latency), work)
-        return Clock(False, work, work if t.memory is Memory.REPEAT else ZERO)
+            return ExactClock(True, self._rational(t.transfer.latency), work)
+        return ExactClock(False, work, work if t.memory is Memory.REPEAT else ZERO)
 
-    def _running(self, own: Clocks, c: Clock) -> Clocks:
+    def _running(self, own: Clocks, c: ExactClock) -> Clocks:
         return Clocks(tuple(sorted((*own.running, c))), own.suspended)
 
 
-def _wait(c: Clock, rate: Fraction) -> Fraction | None:
+def _wait(c: ExactClock, rate: Fraction) -> Fraction | None:
     if c.entering:
         return c.left
     return c.left / rate if rate > 0 else None
 
 
-def _without(clocks: tuple[Clock, ...], c: Clock) -> tuple[Clock, ...]:
+def _without(clocks: tuple[ExactClock, ...], c: ExactClock) -> tuple[ExactClock, ...]:
     i = clocks.index(c)
     return clocks[:i] + clocks[i + 1 :]

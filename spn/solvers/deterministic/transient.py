@@ -150,10 +150,11 @@ def mean_passage(g: Graph, holds: Sequence[bool]) -> Weight:
         if not can_reach[i]:
             return math.inf
         row = {0: ONE} if holds[i] else {}
-        for b, j in () if holds[i] else zip(g.after[i].branches, g.targets[i], strict=True):
-            if (k := index.setdefault(j, len(states))) == len(states):
-                states.append(j)
-            row[k] = row.get(k, ZERO) + b.probability
+        if not holds[i]:
+            for b, j in zip(g.after[i].branches, g.targets[i], strict=True):
+                if (k := index.setdefault(j, len(states))) == len(states):
+                    states.append(j)
+                row[k] = row.get(k, ZERO) + b.probability
         rows.append(row)
     visited = list(zip(states, stationary_visits(rows, len(rows)), strict=True))
     time: Weight = sum((v * (g.after[i].wait or ZERO) for i, v in visited if not holds[i]), ZERO)

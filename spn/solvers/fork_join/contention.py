@@ -331,8 +331,9 @@ def _users(p: Phase) -> dict[str, list[tuple[Timed, int, str]]]:
         (j.timed, 1, "") for j in p.joins[:-1]
     ]
     for t, tokens, place in clocks:
-        for link in t.transfer.links if t is not None and t.transfer is not None else ():
-            assert t is not None
+        if t is None or t.transfer is None:
+            continue
+        for link in t.transfer.links:
             transfers.setdefault(link, []).append((t, tokens, place))
     return transfers
 

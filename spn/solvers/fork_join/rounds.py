@@ -39,7 +39,7 @@ Tokens = Mapping[str, int]
 
 
 @immutable(kw_only=True)
-class Stage:
+class BranchTask:
     """One transition on a branch; ``timed`` is None if it is immediate."""
 
     place: str
@@ -52,7 +52,7 @@ class Branch:
     """Tokens from the join ``origin`` that pass through ``stages`` and wait in ``end``."""
 
     tokens: int
-    stages: tuple[Stage, ...]
+    stages: tuple[BranchTask, ...]
     end: str
     origin: int
 
@@ -215,7 +215,7 @@ class _CycleFinder:
         )
 
     def _branch(self, place: str, tokens: int, origin: int, lone: bool = False) -> Branch:
-        stages: list[Stage] = []
+        stages: list[BranchTask] = []
         at = place
         while not lone and len(self.consumers[at]) == 1 and _moves_one(t := self.consumers[at][0]):
             if any(s.place == at for s in stages):
@@ -223,7 +223,7 @@ class _CycleFinder:
                     f"tokens of {at} circulate and never wait for others", t.span
                 )
             stages.append(
-                Stage(place=at, transition=t.name, timed=t if isinstance(t, Timed) else None)
+                BranchTask(place=at, transition=t.name, timed=t if isinstance(t, Timed) else None)
             )
             at = next(iter(outputs(t)))
         return Branch(tokens=tokens, stages=tuple(stages), end=at, origin=origin)

@@ -263,8 +263,9 @@ def _add_joins(totals: Round, p: Phase, t: Timing, times: Times) -> None:
 def _add_firings(totals: Round, name: str, t: Timed | None, n: int, runs: float) -> None:
     _add(totals.firings, name, n)
     _add(totals.clocks, name, n * runs)
-    for link in t.transfer.links if t is not None and t.transfer is not None else ():
-        assert t is not None
+    if t is None or t.transfer is None:
+        return
+    for link in t.transfer.links:
         _add(totals.sent, link, n * t.distribution.mean() * float(work_factor(t)))
 
 

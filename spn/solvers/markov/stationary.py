@@ -91,7 +91,7 @@ class Stationary:
 
 
 @immutable()
-class Step:
+class SolverAttempt:
     """A method to try: its name, the reason for it, the call, and the work that it may spend."""
 
     name: str
@@ -134,7 +134,7 @@ def stationary(
     _check_rates(rates)
     best: Stationary | None = None
     tried: list[str] = []
-    postponed: list[Step] = []
+    postponed: list[SolverAttempt] = []
     for step in itertools.chain(_steps(rates, tolerance, solver, jumps), postponed):
         try:
             solution = _attempt(step)
@@ -188,7 +188,7 @@ def _check_rates(rates: Rates) -> None:
 
 
 def _assess(
-    rates: Rates, solution: Solution, step: Step, tolerance: float, jumps: JumpChain | None
+    rates: Rates, solution: Solution, step: SolverAttempt, tolerance: float, jumps: JumpChain | None
 ) -> Stationary:
     plain, balance = residuals(rates, solution.pi, jumps)
     residual = max(plain, balance)
@@ -230,7 +230,9 @@ ELIMINATIONS = frozenset({GTH, SPARSE_GTH})  # Their error is a pessimistic boun
 RELATIVELY_ACCURATE = ELIMINATIONS | {GAUSS_SEIDEL}  # Even tiny probabilities have all digits.
 
 
-def _steps(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Iterator[Step]:
+def _steps(
+    rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None
+) -> Iterator[SolverAttempt]:
     if solver == RELATIVE:
         yield from _relative_steps(rates, jumps)
         return
@@ -239,18 +241,20 @@ def _steps(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None)
         return
     n = rates.n
     if n <= DENSE:
-        yield Step(
+        yield SolverAttempt(
             GTH,
             f"{_count(n)}, at most {DENSE}: eliminated without subtraction",
             lambda: _with_rounding_bound(n, gth(rates)),
         )
         return
     if n <= QUICK:
-        yield Step(LU, f"{_count(n)}, at most {QUICK:,}", lambda: solve_lu(rates))
+        yield SolverAttempt(LU, f"{_count(n)}, at most {QUICK:,}", lambda: solve_lu(rates))
     yield from _large_chain_steps(rates, tolerance, jumps)
 
 
-def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) -> Iterator[Step]:
+def _large_chain_steps(
+    rates: Rates, tolerance: float, jumps: JumpChain | None
+) -> Iterator[SolverAttempt]:
     n = rates.n
     iterate = partial(_iterate, rates, tolerance)
     exits = rates.exits() if jumps is None else jumps.exits
@@ -276,12 +280,12 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
 
     if jumps is None:
         reason = "no memory for a second copy of the rates"
-        yield Step(POWER, f"{_count(n)}: {reason}", partial(iterate, POWER, None))
+        yield SolverAttempt(POWER, f"{_count(n)}: {reason}", partial(iterate, POWER, None))
     else:
         reason = f"no memory for the vectors of {IDR}"
         if has_memory:
             run = partial(iterate, IDR, jumps)
-            yield Step(
+            yield SolverAttempt(
                 IDR, f"{_count(n)}: too many to eliminate", run, elimination.find_allowance()
             )
             reason = f"{IDR} fell short"
@@ -290,21 +294,21 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
         if _is_thin(rates) and not elimination.is_planned:
             yield elimination.build_step("and iteration did not converge", SHORT_WORK)
         run = partial(iterate, SOR, jumps)
-        yield Step(SOR, f"{_count(n)}: {reason}", run, elimination.find_allowance())
+        yield SolverAttempt(SOR, f"{_count(n)}: {reason}", run, elimination.find_allowance())
     if not stiff:
         yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
     yield elimination.build_step("and iteration failed", LONG_WORK)
 
 
-def _relative_steps(rates: Rates, jumps: JumpChain | None) -> Iterator[Step]:
+def _relative_steps(rates: Rates, jumps: JumpChain | None) -> Iterator[SolverAttempt]:
     """Yield the methods that may resolve tiny probabilities within a few seconds."""
     if rates.n > QUICK:
         yield _gauss_seidel_step(jumps or build_jump_chain(rates))
     yield _Elimination(rates, SHORT_WORK).build_step("with tiny probabilities", SHORT_WORK)
 
 
-def _gauss_seidel_step(jumps: JumpChain) -> Step:
-    return Step(
+def _gauss_seidel_step(jumps: JumpChain) -> SolverAttempt:
+    return SolverAttempt(
         GAUSS_SEIDEL, f"{_count(jumps.n)} that mix fast", partial(solve_gauss_seidel, jumps)
     )
 
@@ -331,8 +335,10 @@ class _Elimination:
             return None
         return _with_rounding_bound(self.rates.n, solve_sparse_gth(self.plan))
 
-    def build_step(self, reason: str, max_work: float) -> Step:
-        return Step(SPARSE_GTH, f"{_count(self.rates.n)}, {reason}", partial(self.solve, max_work))
+    def build_step(self, reason: str, max_work: float) -> SolverAttempt:
+        return SolverAttempt(
+            SPARSE_GTH, f"{_count(self.rates.n)}, {reason}", partial(self.solve, max_work)
+        )
 
     def find_allowance(self) -> float:
         """Return the work that an iteration may spend; infinite if elimination is no alternative."""
@@ -341,7 +347,9 @@ class _Elimination:
         return ITERATION_SHARE * self.plan.work / budget.OPERATIONS_PER_UNIT
 
 
-def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Step:
+def _requested_step(
+    rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None
+) -> SolverAttempt:
     """Return the algorithm requested by name."""
     table: dict[str, tuple[str, Callable[[], Solution | None]]] = {
         "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
@@ -354,7 +362,7 @@ def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChai
     for key, name in {"aggregation": AGGREGATION, "idr": IDR, "sor": SOR, "power": POWER}.items():
         table[key] = name, partial(_iterate, rates, tolerance, name, jumps)
     name, run = table[solver]
-    return Step(name, "requested", run)
+    return SolverAttempt(name, "requested", run)
 
 
 def _iterate(
@@ -387,13 +395,13 @@ def _iterate(
     return first if agrees else replace(first, error=math.inf)
 
 
-def _aggregation_steps(rates: Rates, tolerance: float, allowance: float) -> Iterator[Step]:
+def _aggregation_steps(rates: Rates, tolerance: float, allowance: float) -> Iterator[SolverAttempt]:
     """Yield aggregation if the states fall into suitable groups."""
     groups = _groups(rates)
     if groups is not None:
         reason = f"{_count(rates.n)} in {int(groups.max()) + 1:,} weakly coupled groups"
         run = partial(_iterate, rates, tolerance, AGGREGATION, None, groups)
-        yield Step(AGGREGATION, reason, run, allowance)
+        yield SolverAttempt(AGGREGATION, reason, run, allowance)
 
 
 def _solve_aggregated(rates: Rates) -> Floats:
@@ -463,7 +471,7 @@ def _count(n: int) -> str:
     return f"{n:,} states"
 
 
-def _attempt(step: Step) -> Solution | None:
+def _attempt(step: SolverAttempt) -> Solution | None:
     """Run an algorithm. Return None if it gives up, runs out of memory or breaks down.
 
     Raises WorkLimitError if it uses up its allowance.

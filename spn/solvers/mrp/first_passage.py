@@ -12,7 +12,7 @@ from spn.core.immutable import immutable
 from spn.solvers.markov.passage import ALMOST_ONE
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import TAIL, UNDERFLOW
-from spn.solvers.mrp.renewal import Clock, Renewal, concatenate_moves
+from spn.solvers.mrp.renewal import GeneralWork, Renewal, concatenate_moves
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.solvers.mrp.steady_state import SteadyState, solve_steady_state
 
@@ -28,7 +28,7 @@ class MeanPassage:
 
 
 def mean_passage(
-    process: Regenerative, clocks: list[Clock], target: Flags, tolerance: float = TOLERANCE
+    process: Regenerative, clocks: list[GeneralWork], target: Flags, tolerance: float = TOLERANCE
 ) -> MeanPassage:
     """Compute the mean time to reach the absorbing `target` states.
 

@@ -52,7 +52,7 @@ MAX_ENTRIES = 50_000_000  # stored entries after eliminating frozen states
 
 
 @immutable(kw_only=True)
-class Clock:
+class GeneralWork:
     """The work of a general transition: `scale` times a sample of `distribution`.
 
     `rule` provides quadrature rules. If the clock `repeats` its work after preemption, `lightest`
@@ -109,7 +109,7 @@ class Renewal:
     `cut` is the largest error from truncating the tail of a distribution.
     """
 
-    def __init__(self, m: Regenerative, clocks: list[Clock]) -> None:
+    def __init__(self, m: Regenerative, clocks: list[GeneralWork]) -> None:
         self.process = m = drop_dead_clocks(m)
         self.exits = m.kept.sums() + m.events.sums()
         self.free = m.owner == NO_CLOCK
@@ -117,7 +117,7 @@ class Renewal:
             self._chain(k, clock) for k, clock in enumerate(clocks) if np.any(m.owner == k)
         ]
 
-    def _chain(self, k: int, clock: Clock) -> _Subordinated | RepeatingClock:
+    def _chain(self, k: int, clock: GeneralWork) -> _Subordinated | RepeatingClock:
         if clock.repeats and np.any(self.process.suspended & (self.process.owner == k)):
             assert clock.rule is not None
             return RepeatingClock(self.process, k, clock.rule, clock.mean(), clock.lightest)
@@ -166,7 +166,7 @@ class Renewal:
 class _Subordinated:
     """The chain subordinated to one clock, with time measured in units of work."""
 
-    def __init__(self, m: Regenerative, k: int, clock: Clock, exits: Floats) -> None:
+    def __init__(self, m: Regenerative, k: int, clock: GeneralWork, exits: Floats) -> None:
         owned = m.owner == k
         self.clock = clock
         self.running = np.flatnonzero(owned & (m.speed > 0))

@@ -51,7 +51,7 @@ from spn.solvers.markov.transient import StiffnessError
 from spn.solvers.mrp.first_passage import mean_passage
 from spn.solvers.mrp.preemptive_repeat import InfiniteMeanError
 from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
-from spn.solvers.mrp.renewal import Clock, Renewal
+from spn.solvers.mrp.renewal import GeneralWork, Renewal
 from spn.solvers.mrp.state_space import Regenerative, build_process
 from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_steady_state
 from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
@@ -236,10 +236,10 @@ def _estimate_error(fine: float, coarse: float) -> float:
     return max(error, SETTLED) if 2 * error > abs(fine) else error
 
 
-def clock_of(t: Timed) -> Clock:
+def clock_of(t: Timed) -> GeneralWork:
     """Describe the work of a transition, including its constant scale."""
     scale = float(constant(t.scale) or 1)
-    return Clock(
+    return GeneralWork(
         distribution=t.distribution,
         scale=scale,
         rule=lambda growth, rate, level: nodes(t.distribution, scale, growth, rate, level),

@@ -46,7 +46,7 @@ from spn.solvers.markov.transient import (
     poisson,
 )
 from spn.solvers.mrp.firing_time import HALVINGS, FiringTime, firing_time
-from spn.solvers.mrp.renewal import Clock, concatenate_moves
+from spn.solvers.mrp.renewal import GeneralWork, concatenate_moves
 from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
 from spn.statespace.space import compressed
 
@@ -103,7 +103,7 @@ class Snapshots:
 
 
 def solve_transient(
-    p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction]
+    p: Regenerative, clocks: Sequence[GeneralWork], times: Sequence[Fraction]
 ) -> Snapshots:
     """Solve at ascending times, halving the panels while that is needed and affordable.
 
@@ -165,7 +165,7 @@ def unsupported_transient(reason: str) -> SpnError:
     )
 
 
-def _firing_time(p: Regenerative, k: int, clock: Clock) -> FiringTime | None:
+def _firing_time(p: Regenerative, k: int, clock: GeneralWork) -> FiringTime | None:
     """Return the firing time of clock `k`, or None if it is never active."""
     speeds = np.unique(p.speed[p.owner == k])
     if not len(speeds):

@@ -46,7 +46,14 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Queue, work
-from spn.solvers.product_form.stations import CODE, Chain, Network, Stage, count_markings, stations
+from spn.solvers.product_form.stations import (
+    CODE,
+    Chain,
+    Network,
+    StationVisit,
+    count_markings,
+    stations,
+)
 from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits, Rates
 
@@ -204,7 +211,7 @@ class _MergedChains:
             sum(network.chains[c].tokens for c in members) for members in self.members
         ]
 
-    def seconds(self, s: Stage) -> float | None:
+    def seconds(self, s: StationVisit) -> float | None:
         """Return the sojourn time of a delay stage, or None for a queue."""
         if s.station is None:
             return s.work
@@ -214,7 +221,7 @@ class _MergedChains:
             else None
         )
 
-    def demand(self, s: Stage) -> float:
+    def demand(self, s: StationVisit) -> float:
         """Return the visit ratio times the work, or times the duration of a delay."""
         delay = self.seconds(s)
         return self.visits[s.place] * (s.work if delay is None else delay)
@@ -279,7 +286,7 @@ class Expressions:
     def __init__(self, network: Network) -> None:
         self.network = network
         self.chain = {p: c for c, chain in enumerate(network.chains) for p in chain.places}
-        self.stages: dict[str, list[Stage]] = {}
+        self.stages: dict[str, list[StationVisit]] = {}
         for s in network.stages:
             self.stages.setdefault(s.place, []).append(s)
 
@@ -383,7 +390,7 @@ class _Solution:
                 ]
         raise TypeError(f"no long-run average: {p!r}")
 
-    def _at(self, s: Stage) -> str:
+    def _at(self, s: StationVisit) -> str:
         return (
             self.network.stations[s.station].name
             if s.station is not None and self.network.stations[s.station].link
@@ -426,7 +433,7 @@ class _Solution:
         """Return the mean number of tokens in a place."""
         return math.fsum(self._stage_mean(s, less) for s in self.expressions.stages.get(place, ()))
 
-    def _stage_mean(self, s: Stage, less: Sequence[int]) -> float:
+    def _stage_mean(self, s: StationVisit, less: Sequence[int]) -> float:
         delay = self.merged.seconds(s)
         if delay is not None:
             return self.flow(s.place, less) * delay

@@ -77,7 +77,7 @@ class Station:
 
 
 @immutable(kw_only=True)
-class Stage:
+class StationVisit:
     """The mean ``work`` of a visit to a station, or a delay in seconds if it is None."""
 
     place: str
@@ -92,7 +92,7 @@ class Network:
 
     chains: tuple[Chain, ...]
     stations: tuple[Station, ...]
-    stages: tuple[Stage, ...]
+    stages: tuple[StationVisit, ...]
 
 
 def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
@@ -339,7 +339,7 @@ class _NetworkBuilder:
     net: Net
     chains: tuple[Chain, ...]
     stations: list[Station] = field(default_factory=list)
-    stages: list[Stage] = field(default_factory=list)
+    stages: list[StationVisit] = field(default_factory=list)
     links: dict[str, int] = field(default_factory=dict)
     problems: list[Diagnostic] = field(default_factory=list)
 
@@ -374,7 +374,7 @@ class _NetworkBuilder:
             return
         work = 1.0 / math.fsum(1.0 / _work(t) for t in consumers)
         if constant(first.speed) is not None and _enough(first.servers, tokens):
-            self.stages.append(Stage(place=place, chain=c, station=None, work=work))
+            self.stages.append(StationVisit(place=place, chain=c, station=None, work=work))
             return
         if not (_memoryless(first) or _enough(first.servers, tokens)):
             message = (
@@ -385,7 +385,9 @@ class _NetworkBuilder:
             return
         service_rates = self._service_rates(first, place, tokens)
         if service_rates is not None:
-            self.stages.append(Stage(place=place, chain=c, station=len(self.stations), work=work))
+            self.stages.append(
+                StationVisit(place=place, chain=c, station=len(self.stations), work=work)
+            )
             self.stations.append(Station(name=first.name, service_rates=service_rates, link=False))
 
     def _service_rates(self, t: Timed, place: str, tokens: int) -> tuple[float, ...] | None:
@@ -420,7 +422,7 @@ class _NetworkBuilder:
             return
         if t.transfer.latency:
             self.stages.append(
-                Stage(place=place, chain=c, station=None, work=float(t.transfer.latency))
+                StationVisit(place=place, chain=c, station=None, work=float(t.transfer.latency))
             )
         name = t.transfer.links[0]
         if name not in self.links:
@@ -428,7 +430,9 @@ class _NetworkBuilder:
             self.stations.append(
                 Station(name=name, service_rates=self._link_rates(name, t.transfer.cap), link=True)
             )
-        self.stages.append(Stage(place=place, chain=c, station=self.links[name], work=_work(t)))
+        self.stages.append(
+            StationVisit(place=place, chain=c, station=self.links[name], work=_work(t))
+        )
 
     def _link_rates(self, name: str, cap: Fraction | float | None) -> tuple[float, ...]:
         capacity = next(float(link.capacity) for link in self.net.links if link.name == name)

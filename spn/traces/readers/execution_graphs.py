@@ -380,11 +380,12 @@ def _from_json(element: Mapping[str, Any]) -> Node:
         for key, value in element.items()
         if key in ("comm_size", "comm_type", "is_cpu_op")
     }
-    for a in fields.get("attr", ()) if isinstance(fields.get("attr"), list) else ():
-        if isinstance(a, dict):
-            attributes[str(a.get("name"))] = next(
-                (v for k, v in a.items() if k not in ("name", "docString", "doc_string")), None
-            )
+    if isinstance(fields.get("attr"), list):
+        for a in fields.get("attr", ()):
+            if isinstance(a, dict):
+                attributes[str(a.get("name"))] = next(
+                    (v for k, v in a.items() if k not in ("name", "docString", "doc_string")), None
+                )
     dependencies = [
         d
         for listed in (fields.get("ctrldeps"), fields.get("datadeps"))

@@ -65,14 +65,15 @@ class BatchSize:
 
     def update(self, text: str) -> None:
         """Take note of any batch size on a line."""
-        for prefix, size in _BATCH.findall(text) if "batch" in text.lower() else ():
-            samples = float(size.replace(",", ""))
-            if re.search(r"micro|per[ _-]|eval|val|test", prefix.lower()):
-                continue
-            if re.search(r"global|total|effective|train_$", prefix.lower()):
-                self.total = samples
-            else:
-                self.others.add(samples)
+        if "batch" in text.lower():
+            for prefix, size in _BATCH.findall(text):
+                samples = float(size.replace(",", ""))
+                if re.search(r"micro|per[ _-]|eval|val|test", prefix.lower()):
+                    continue
+                if re.search(r"global|total|effective|train_$", prefix.lower()):
+                    self.total = samples
+                else:
+                    self.others.add(samples)
         # tf_cnn_benchmarks prints the rate of one worker, not that of the global batch.
         if "tf_cnn_benchmarks" in text and (match := re.search(r"--batch_size[=\s](\d+)", text)):
             devices = re.search(r"--num_gpus[=\s](\d+)", text)

@@ -330,7 +330,9 @@ class JsonConsumer:
             if not isinstance(device, dict):
                 continue
             nodes = device.get("nodeStats", device.get("node_stats", ()))
-            for node in nodes if isinstance(nodes, list) else ():
+            if not isinstance(nodes, list):
+                continue
+            for node in nodes:
                 if isinstance(node, dict):
                     self.run.add(str(device.get("device", "")), _from_json(node))
 
@@ -345,16 +347,17 @@ def _from_json(element: Mapping[str, Any]) -> Node:
     node = {_snake_case(key): value for key, value in element.items()}
     size = -1
     outputs = node.get("output")
-    for output in outputs if isinstance(outputs, list) else ():
-        size = _add_size(
-            size,
-            _parse_integer(
-                _nested_value(
-                    output, "tensor_description", "allocation_description", "requested_bytes"
+    if isinstance(outputs, list):
+        for output in outputs:
+            size = _add_size(
+                size,
+                _parse_integer(
+                    _nested_value(
+                        output, "tensor_description", "allocation_description", "requested_bytes"
+                    ),
+                    -1,
                 ),
-                -1,
-            ),
-        )
+            )
     return Node(
         name=str(node.get("node_name", "")),
         label=str(node.get("timeline_label", "")),

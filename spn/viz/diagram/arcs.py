@@ -14,7 +14,7 @@ from spn.lang.source.outline import Block, Connection, Index, Key, Reference, Wi
 from spn.lang.source.write import write
 from spn.lang.syntax import ast
 from spn.viz.diagram.model import Line
-from spn.viz.diagram.overview import Group
+from spn.viz.diagram.overview import NodeGroup
 from spn.viz.diagram.wording import CAPTION_LENGTH, Wording
 
 MAX_DEGREE: Final = 4  # At a place with more arcs, tests and inhibitors become conditions.
@@ -36,7 +36,7 @@ class Arcs:
         self.overview = wording.overview
         self.outline = wording.outline
         self.number = {group: n for n, group in enumerate(self.overview.groups)}
-        self.notes = defaultdict[Group, list[tuple[str, Wiring]]](list)
+        self.notes = defaultdict[NodeGroup, list[tuple[str, Wiring]]](list)
         self._undrawn = list(self.outline.connections)
         resets = list(self._list_resets())  # first, because a region can replace a flush arc
         self.lines = (*self._list_arcs(), *resets)
@@ -208,7 +208,7 @@ class Arcs:
 
     def _list_resets(self) -> Iterator[Line]:
         """Yield one arc for each reset of a stretch of the cycle. Other resets become notes."""
-        stretches: list[list[Group]] = []
+        stretches: list[list[NodeGroup]] = []
         for group in self.number:
             for wiring in self.wording.list_wirings(group):
                 names = [n for c in wiring.statement.clauses if c.word == "resets" for n in c.names]
@@ -232,7 +232,7 @@ class Arcs:
                 is_added = self.wording.is_added_wiring(wiring)
                 yield Line(FLUSH, self.number[group], region[-1], label, region, is_added)
 
-    def _take_flushed(self, wiring: Wiring, last: Group) -> list[Group]:
+    def _take_flushed(self, wiring: Wiring, last: NodeGroup) -> list[NodeGroup]:
         """Extend a region by the next place of the cycle, if flushing that place also resets it."""
         cycle = self.overview.cycle
         if last is cycle[-1] or self.overview.is_marked(place := cycle[cycle.index(last) + 1]):
@@ -253,7 +253,7 @@ class Arcs:
         return [key] if key in self.outline.declarations else []
 
     def _is_region(
-        self, transition: Group, reset: set[Group], names: Sequence[ast.Name], block: Block
+        self, transition: NodeGroup, reset: set[NodeGroup], names: Sequence[ast.Name], block: Block
     ) -> bool:
         """Check that the nodes are adjacent on the cycle, and no particular copies are reset."""
         cycle = self.overview.cycle

@@ -12,7 +12,7 @@ from typing import Final
 from spn.viz.diagram.dot import NOTE_SIZE
 from spn.viz.diagram.layout import MARGIN
 from spn.viz.diagram.metrics import text_width
-from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Text
+from spn.viz.diagram.scene import ASCENT, Rectangle, Scene, Shape, ShapeGroup, Text
 from spn.viz.diagram.schedule import Bar, Schedule
 
 # Sizes in points.
@@ -83,7 +83,7 @@ def append_gantt(above: Scene, schedule: Schedule) -> Scene:
     if samples:
         top += ROW
     items.append(_write(left, top, "A gap means waiting."))
-    layers = (*above.layers, Group("gantt", tuple(items)))
+    layers = (*above.layers, ShapeGroup("gantt", tuple(items)))
     return replace(above, width=total, height=top + ROW + MARGIN, layers=layers)
 
 

@@ -30,14 +30,14 @@ MAX_PATHS: Final = 5_000  # that are compared to find the cycle
 
 
 @dataclass(eq=False)
-class Group:
+class NodeGroup:
     """Declarations that are drawn as one node, and the `titles` that it is named after."""
 
     parts: list[Key]
     titles: list[Key]
     # Dictionaries serve as ordered sets, so that the result is reproducible.
-    successors: dict[Group, None] = field(default_factory=dict, repr=False)
-    predecessors: dict[Group, None] = field(default_factory=dict, repr=False)
+    successors: dict[NodeGroup, None] = field(default_factory=dict, repr=False)
+    predecessors: dict[NodeGroup, None] = field(default_factory=dict, repr=False)
 
     @property
     def is_place(self) -> bool:
@@ -60,7 +60,7 @@ class Overview:
         The index that numbers the workers.
     is_full : bool
         Whether every declaration is drawn on its own.
-    cycle : list of Group
+    cycle : list of NodeGroup
         The nodes of the plate that a worker passes in one step, in order.
         Empty if the net is to be laid out in layers.
     """
@@ -71,12 +71,12 @@ class Overview:
         self.opened = _find_opened(outline, opened)
         self.work, self.plate = _find_work(outline)
         self.worker = self.work.path[:-1] if self.work else ()
-        self.group_of = {key: Group([key], [key]) for key in self.keys}
+        self.group_of = {key: NodeGroup([key], [key]) for key in self.keys}
         for connection in outline.connections:
             _connect(*(self.group_of[end] for end in connection.ends))
         is_flat = all(len(key.path) == 1 for key in self.keys)
         self.is_full = ALL in opened or (is_flat and not self.plate)
-        self.cycle: list[Group] = []
+        self.cycle: list[NodeGroup] = []
         if self.is_full:
             if ALL not in opened and MAX_LAYERED < len(self.keys) <= MAX_NODES:
                 self.cycle = self._find_cycle()
@@ -94,7 +94,7 @@ class Overview:
         self.cycle = self._find_cycle()
 
     @property
-    def groups(self) -> list[Group]:
+    def groups(self) -> list[NodeGroup]:
         """All groups, in source order."""
         return list(dict.fromkeys(self.group_of.values()))
 
@@ -106,20 +106,20 @@ class Overview:
                 return position
         return None
 
-    def is_in_plate(self, group: Group) -> bool:
+    def is_in_plate(self, group: NodeGroup) -> bool:
         """Return whether each worker has its own copy of a group."""
         return self.find_plate_index(group.titles[0]) is not None
 
-    def has_role(self, group: Group, role: str) -> bool:
+    def has_role(self, group: NodeGroup, role: str) -> bool:
         """Return whether a part of a group has a role."""
         kind = Kind.PLACE if role == "gradient" else Kind.TRANSITION
         return any(Key(kind, path) in group.parts for path in self.outline.roles[role])
 
-    def list_timed(self, group: Group) -> list[Key]:
+    def list_timed(self, group: NodeGroup) -> list[Key]:
         """Return the timed transitions of a group."""
         return [key for key in group.parts if _is_timed(self.outline, key)]
 
-    def is_marked(self, group: Group) -> bool:
+    def is_marked(self, group: NodeGroup) -> bool:
         """Return whether a group is a place that starts with tokens."""
         _, place, block, _ = self.outline[group.parts[0]]
         if not group.is_place or not isinstance(place, ast.Place) or not place.initial:
@@ -128,7 +128,7 @@ class Overview:
 
     # --- closing and fusing
 
-    def _merge(self, group: Group, other: Group) -> None:
+    def _merge(self, group: NodeGroup, other: NodeGroup) -> None:
         group.parts += other.parts
         self.group_of.update(dict.fromkeys(other.parts, group))
         for successor in list(other.successors):
@@ -153,7 +153,7 @@ class Overview:
             for other in others:
                 self._merge(box, other)
 
-    def _is_detail(self, group: Group) -> bool:
+    def _is_detail(self, group: NodeGroup) -> bool:
         """Return whether a node comes from an import, and need not be seen on its own."""
         title = group.titles[0]
         if title.path[:-1] in self.opened or self.outline.is_own(self.outline[title].statement):
@@ -184,9 +184,9 @@ class Overview:
             if owners:
                 self._merge(owners[0], place)
 
-    def _list_next(self, group: Group, *, backwards: bool = False) -> list[Group]:
+    def _list_next(self, group: NodeGroup, *, backwards: bool = False) -> list[NodeGroup]:
         """Return the neighbours on one side, looking through places that only pass tokens on."""
-        found: list[Group] = []
+        found: list[NodeGroup] = []
         for other in group.predecessors if backwards else group.successors:
             if _is_passage(other) and self._is_detail(other):
                 found += other.predecessors if backwards else other.successors
@@ -208,7 +208,7 @@ class Overview:
                     return True
         return False
 
-    def _are_in_series(self, first: Group, second: Group) -> bool:
+    def _are_in_series(self, first: NodeGroup, second: NodeGroup) -> bool:
         """Check that a box of both has no arc in its middle, unless the order implies that arc."""
         if not self._have_same_copies(first, second):
             return False
@@ -223,14 +223,14 @@ class Overview:
             return False
         return {second, *self._list_next(second)}.issuperset(self._list_next(first))
 
-    def _have_same_copies(self, first: Group, second: Group) -> bool:
+    def _have_same_copies(self, first: NodeGroup, second: NodeGroup) -> bool:
         one, other = (self.outline.list_conditions(group.titles[0]) for group in (first, second))
         return one == other and self.is_in_plate(first) == self.is_in_plate(second)
 
-    def _fuse_named_steps(self, groups: list[Group], limit: int) -> None:
+    def _fuse_named_steps(self, groups: list[NodeGroup], limit: int) -> None:
         """Fuse further steps in series, immediate ones first, until `limit` of the groups are left."""
 
-        def count_timed(place: Group) -> int:
+        def count_timed(place: NodeGroup) -> int:
             return sum(len(self.list_timed(g)) for g in (*place.predecessors, *place.successors))
 
         plain = defaultdict[Key, bool](lambda: True)
@@ -257,19 +257,19 @@ class Overview:
 
     # --- the cycle
 
-    def _find_cycle(self) -> list[Group]:
+    def _find_cycle(self) -> list[NodeGroup]:
         """Return the worker's own nodes on the best path from a marked place, closed if possible."""
         own = [g for g in self.groups if self.is_in_plate(g) or not self.plate]
         starts = [group for group in self.groups if self.is_marked(group)] or own[:1]
         scores = {group: self._score(group) for group in self.groups}
         computing = {group for group in own if self.work in group.parts}
-        flows = defaultdict[Group, dict[Group, None]](dict)
+        flows = defaultdict[NodeGroup, dict[NodeGroup, None]](dict)
         for connection in self.outline.connections:
             if connection.arc.kind in (INPUT, OUTPUT):
                 tail, head = (self.group_of[end] for end in connection.ends)
                 flows[tail][head] = None
 
-        def rate(path: list[Group]) -> tuple[int, ...]:
+        def rate(path: list[NodeGroup]) -> tuple[int, ...]:
             computes = not computing.isdisjoint(path)
             is_inner = path[0].parts[0].path[:-1] == self.worker
             is_closed = path[0] in flows[path[-1]]
@@ -280,7 +280,7 @@ class Overview:
         cycle = [group for group in max(paths, key=rate, default=[]) if group in own] or own[:1]
         return cycle if self.plate else cycle[:MAX_FLAT_CYCLE]
 
-    def _score(self, group: Group) -> int:
+    def _score(self, group: NodeGroup) -> int:
         """Rate a node as a part of the cycle. A worker's token visits few shared or marked places."""
         is_ordering = group.is_place and group.titles[0].kind is Kind.INSTANCE
         if self.is_marked(group) or is_ordering or self.has_role(group, "fault"):
@@ -290,7 +290,9 @@ class Overview:
         return 1
 
 
-def _list_paths(start: Group, flows: Mapping[Group, dict[Group, None]]) -> Iterator[list[Group]]:
+def _list_paths(
+    start: NodeGroup, flows: Mapping[NodeGroup, dict[NodeGroup, None]]
+) -> Iterator[list[NodeGroup]]:
     stack = [[start]]
     while stack:
         path = stack.pop()
@@ -299,13 +301,13 @@ def _list_paths(start: Group, flows: Mapping[Group, dict[Group, None]]) -> Itera
             stack += [[*path, group] for group in reversed(flows[path[-1]]) if group not in path]
 
 
-def _connect(tail: Group, head: Group) -> None:
+def _connect(tail: NodeGroup, head: NodeGroup) -> None:
     if tail is not head:
         tail.successors[head] = None
         head.predecessors[tail] = None
 
 
-def _is_passage(group: Group) -> bool:
+def _is_passage(group: NodeGroup) -> bool:
     """Return whether a group is a place with one arc in and one arc out."""
     return group.is_place and len(group.predecessors) == len(group.successors) == 1
 

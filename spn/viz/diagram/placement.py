@@ -18,7 +18,7 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.viz.diagram.layout import Box, Point, enclose
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
-from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
+from spn.viz.diagram.scene import Circle, Polygon, Rectangle, Scene, Shape, ShapeGroup, Spline, Text
 
 ASCENDER: Final = 0.72  # relative to the font size
 DESCENDER: Final = 0.16
@@ -46,7 +46,7 @@ class _Block:
     """Lines of text that move together."""
 
     texts: list[Text]
-    group: Group
+    group: ShapeGroup
     box: Floats
     moved: Point = (0.0, 0.0)
 
@@ -209,10 +209,10 @@ def _list_beside_curve(curve: Spline, label: Box) -> Iterator[Point]:
                 yield x0 + t * (x1 - x0) + side * nx, y0 + t * (y1 - y0) + side * ny
 
 
-def _apply_offsets(group: Group, moved: dict[int, Point]) -> Group:
+def _apply_offsets(group: ShapeGroup, moved: dict[int, Point]) -> ShapeGroup:
     items = list(group.items)
     for k, item in enumerate(items):
-        if isinstance(item, Group):
+        if isinstance(item, ShapeGroup):
             items[k] = _apply_offsets(item, moved)
         elif isinstance(item, Text) and id(item) in moved:
             dx, dy = moved[id(item)]
@@ -229,7 +229,7 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
     solids: list[tuple[float, ...]] = []  # left, top, right, bottom, radius, obstacle
     lines: list[tuple[int, Sequence[Point]]] = []
     for group in _groups(scene.layers):
-        shapes = [s for s in group.items if not isinstance(s, Group | Text)]
+        shapes = [s for s in group.items if not isinstance(s, ShapeGroup | Text)]
         kind = _kind(group)
         for shape in shapes:
             lines += ((len(obstacles), curve) for curve in _lines(shape, kind))
@@ -255,14 +255,14 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
     return _SpatialIndex(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes)
 
 
-def _groups(items: Iterable[Shape | Group]) -> Iterator[Group]:
+def _groups(items: Iterable[Shape | ShapeGroup]) -> Iterator[ShapeGroup]:
     for item in items:
-        if isinstance(item, Group):
+        if isinstance(item, ShapeGroup):
             yield item
             yield from _groups(item.items)
 
 
-def _kind(group: Group) -> Kind:
+def _kind(group: ShapeGroup) -> Kind:
     """Classify a group as an obstacle."""
     css = group.css.split()
     if "frame" in css:

@@ -103,11 +103,11 @@ class Text(Shape):
 
 
 @immutable()
-class Group:
+class ShapeGroup:
     """Related shapes with an ID, data attributes and a tooltip (``title``)."""
 
     css: str
-    items: tuple[Shape | Group, ...]
+    items: tuple[Shape | ShapeGroup, ...]
     id: str = ""
     title: str = ""
     data: Mapping[str, str] = field(default_factory=dict)
@@ -121,13 +121,13 @@ class Scene:
     height: float
     title: str
     description: str
-    layers: tuple[Group, ...]
+    layers: tuple[ShapeGroup, ...]
 
 
-def list_shapes(items: Iterable[Shape | Group]) -> Iterator[Shape]:
+def list_shapes(items: Iterable[Shape | ShapeGroup]) -> Iterator[Shape]:
     """Yield the shapes of nested groups, from back to front."""
     for item in items:
-        if isinstance(item, Group):
+        if isinstance(item, ShapeGroup):
             yield from list_shapes(item.items)
         else:
             yield item
@@ -156,8 +156,8 @@ def build_scene(diagram: Diagram, layout: Layout) -> Scene:
         box = Box(x - width / 2, y - height / 2, x + width / 2, y + height / 2)
         nodes.append(_draw_node(node, box, layout.texts[n] if diagram.cycle else None))
         halos += _draw_halo(node, box)
-    background = Group("frames", (*frames, *regions, *halos))
-    layers = (background, Group("arcs", arcs), Group("nodes", tuple(nodes)))
+    background = ShapeGroup("frames", (*frames, *regions, *halos))
+    layers = (background, ShapeGroup("arcs", arcs), ShapeGroup("nodes", tuple(nodes)))
     drawing = Scene(layout.width, layout.height, diagram.title, describe_diagram(diagram), layers)
     if diagram.footnotes:
         drawing = _with_footnotes(drawing, diagram.footnotes)
@@ -212,7 +212,7 @@ def _with_footnotes(drawing: Scene, footnotes: Sequence[Footnote]) -> Scene:
             items.append(Text(MARGIN + x, y, line, NOTE_SIZE, start=True, fill=colour))
             right = max(right, x + length + 2 * MARGIN)
             x += length + 3 * NOTE_SIZE
-    layers = (*drawing.layers, Group("footnotes", tuple(items)))
+    layers = (*drawing.layers, ShapeGroup("footnotes", tuple(items)))
     return replace(drawing, width=right, height=y + MARGIN, layers=layers)
 
 
@@ -246,7 +246,7 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
         drawing,
         width=width,
         height=drawing.height + LEGEND_HEIGHT,
-        layers=(*drawing.layers, Group("legend", tuple(items))),
+        layers=(*drawing.layers, ShapeGroup("legend", tuple(items))),
     )
 
 
@@ -262,7 +262,7 @@ def _label_scale(left: float, right: float, top: float, title: str, last: str) -
 # --- frames ---------------------------------------------------------------------------------------
 
 
-def _draw_frame(key: Frames, layout: Layout) -> Group:
+def _draw_frame(key: Frames, layout: Layout) -> ShapeGroup:
     frame = key[-1]
     box = layout.frames[key]
     edge, background, text = FRAME_ROLES[frame.kind]
@@ -282,34 +282,34 @@ def _draw_frame(key: Frames, layout: Layout) -> Group:
     data = {"name": frame.title}
     if frame.members:
         data["members"] = " ".join(dict.fromkeys(name for names in frame.members for name in names))
-    return Group(f"frame {frame.kind}", tuple(items), data=data)
+    return ShapeGroup(f"frame {frame.kind}", tuple(items), data=data)
 
 
-def _draw_region(diagram: Diagram, region: tuple[int, ...], layout: Layout) -> Group:
+def _draw_region(diagram: Diagram, region: tuple[int, ...], layout: Layout) -> ShapeGroup:
     """Draw the dashed border around the nodes that a transition resets."""
     box = layout.regions[region]
     ink = choose_ink(next(line for line in diagram.lines if line.region == region))
     border = Rectangle(box.left, box.top, box.width, box.height, 6, stroke=ink, dashed=True)
     names = " ".join(diagram.nodes[n].name for n in region)
-    return Group("frame region", (replace(border, css="shape"),), data={"nodes": names})
+    return ShapeGroup("frame region", (replace(border, css="shape"),), data={"nodes": names})
 
 
 # --- nodes ----------------------------------------------------------------------------------------
 
 
-def _draw_node(node: Node, box: Box, beside: Point | None) -> Group:
+def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
     """Draw a node. Its text is above and below it, unless an overview puts that `beside` it."""
     x, y = box.centre
     ink = choose_ink(node)
     line_width = BOLD_WIDTH if node.is_added else 1.0
     data = {"name": node.name, "x": f"{x:.2f}", "y": f"{y:.2f}"}
-    items: list[Shape | Group] = []
+    items: list[Shape | ShapeGroup] = []
     if node.look is Look.PLACE:
         fill = place_fill(node)
         items.append(
             Circle(x, y, box.width / 2, stroke=ink, fill=fill, line=line_width, css="shape")
         )
-        items.append(Group("tokens", tuple(_draw_tokens(node, box))))
+        items.append(ShapeGroup("tokens", tuple(_draw_tokens(node, box))))
         data["tokens"] = str(node.tokens)
     else:
         fills = {Look.IMMEDIATE: ink, Look.DETERMINISTIC: "ink"}
@@ -323,7 +323,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> Group:
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
-    return Group(node.kind, tuple(items), format_id(node.kind, node.name), title, data)
+    return ShapeGroup(node.kind, tuple(items), format_id(node.kind, node.name), title, data)
 
 
 def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
@@ -396,11 +396,13 @@ def _draw_halo(node: Node, box: Box) -> Iterator[Shape]:
 # --- arcs -----------------------------------------------------------------------------------------
 
 
-def _draw_arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | None) -> Group:
+def _draw_arc(
+    diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | None
+) -> ShapeGroup:
     line_width = flow_width(line)
     ink = choose_ink(line)
     heads, rest = _draw_heads(line.kind, curve, max(1.0, line_width / 2.2), ink)
-    items: list[Shape | Group] = [
+    items: list[Shape | ShapeGroup] = [
         Spline(rest, stroke=ink, line=line_width, dashed=line.kind is ArcKind.TEST, css="curve"),
         *heads,
     ]
@@ -416,7 +418,7 @@ def _draw_arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point
     first, last = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
     title = f"{first.full} → {last.full}" + (f": {line.label}" if line.label else "")
     name = f"{transition.name}-{line.kind}-{place.name}" + (f"-{line.label}" if line.label else "")
-    return Group(f"arc {line.kind}", tuple(items), format_id("arc", name), title, data)
+    return ShapeGroup(f"arc {line.kind}", tuple(items), format_id("arc", name), title, data)
 
 
 def draw_arrow(curve: Sequence[Point]) -> tuple[tuple[Point, ...], list[Shape]]:

@@ -26,7 +26,7 @@ from spn.core.model import Model
 from spn.core.net.model import Net, Timed, count_nodes
 from spn.lang.source.outline import Key, Outline
 from spn.simulation.options import require
-from spn.simulation.timeline import Clock, record_clocks
+from spn.simulation.timeline import ActivePeriod, record_clocks
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.wording import Wording
 from spn.viz.diagram.written import list_members
@@ -309,7 +309,7 @@ def _share_streams(net: Net, streams: Mapping[str, str]) -> tuple[Net, dict[str,
     return replace(net, transitions=tuple(transitions)), rows
 
 
-def _choose_horizon(clocks: list[Clock], counted: set[str], rounds: int) -> float:
+def _choose_horizon(clocks: list[ActivePeriod], counted: set[str], rounds: int) -> float:
     """Return when the `counted` transitions have done their rounds, and every other has begun."""
     end = max((clock.end for clock in clocks), default=0.0)
     starts = defaultdict[str, list[float]](list)
@@ -327,7 +327,9 @@ def _choose_horizon(clocks: list[Clock], counted: set[str], rounds: int) -> floa
 
 
 def _merge_clocks(
-    clocks: list[Clock], activities: Mapping[str, _Activity], firsts: Mapping[tuple[int, ...], str]
+    clocks: list[ActivePeriod],
+    activities: Mapping[str, _Activity],
+    firsts: Mapping[tuple[int, ...], str],
 ) -> tuple[Bar, ...]:
     """Join the consecutive parts of each operation, and number the steps that start at `firsts`."""
     bars = defaultdict[_Activity, list[Bar]](list)

@@ -24,7 +24,16 @@ from spn.viz.diagram.dot import NOTE_SIZE, measure_text, themed_graph
 from spn.viz.diagram.layout import Positions, run_graphviz
 from spn.viz.diagram.mermaid import escape_mermaid
 from spn.viz.diagram.metrics import LINE_HEIGHT
-from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Spline, Text, draw_arrow
+from spn.viz.diagram.scene import (
+    ASCENT,
+    Rectangle,
+    Scene,
+    Shape,
+    ShapeGroup,
+    Spline,
+    Text,
+    draw_arrow,
+)
 from spn.viz.theme import LIGHT, Theme
 
 MAX_NODES: Final = 100
@@ -217,7 +226,7 @@ def states_scene(graph: StateGraph) -> Scene:
         label = Text(x, y + ASCENT * NOTE_SIZE, arc.label, NOTE_SIZE, fill="note", css="label")
         title = ", ".join(arc.transitions)
         arcs.append(
-            Group(
+            ShapeGroup(
                 "arc",
                 (Spline(rest, stroke="ink", css="curve"), *heads, label),
                 title=title,
@@ -229,7 +238,7 @@ def states_scene(graph: StateGraph) -> Scene:
         positions.height,
         graph.title,
         graph.description,
-        (Group("arcs", tuple(arcs)), Group("nodes", nodes)),
+        (ShapeGroup("arcs", tuple(arcs)), ShapeGroup("nodes", nodes)),
     )
 
 
@@ -253,7 +262,7 @@ def _fill(node: StateNode) -> str:
     )
 
 
-def _box(node: StateNode, n: int, x: float, y: float) -> Group:
+def _box(node: StateNode, n: int, x: float, y: float) -> ShapeGroup:
     width, height = _size(node)
     style = {"stroke": "ink", "fill": _fill(node), "css": "shape"}
     items: list[Shape] = [
@@ -270,7 +279,7 @@ def _box(node: StateNode, n: int, x: float, y: float) -> Group:
     ]
     texts = [(line, "note") for line in node.notes] + [(line, "ink") for line in node.lines]
     items += _lines(texts, x, y)
-    return Group(
+    return ShapeGroup(
         f"state {node.kind}".strip(),
         tuple(items),
         id=f"state-{n}",

@@ -14,11 +14,11 @@ from spn.viz.diagram.metrics import FAMILY
 from spn.viz.diagram.placement import text_box
 from spn.viz.diagram.scene import (
     Circle,
-    Group,
     Polygon,
     Rectangle,
     Scene,
     Shape,
+    ShapeGroup,
     Spline,
     Text,
     format_length,
@@ -72,7 +72,7 @@ class _Writer:
             )
         yield "}</style>"
 
-    def _group(self, group: Group, depth: int) -> Iterator[str]:
+    def _group(self, group: ShapeGroup, depth: int) -> Iterator[str]:
         identity = f' id="{_escape(self.prefix + group.id)}"' if group.id else ""
         data = "".join(f' data-{name}="{_escape(value)}"' for name, value in group.data.items())
         indent = " " * depth
@@ -80,7 +80,7 @@ class _Writer:
         if group.title:
             yield f"{indent} <title>{_escape(group.title)}</title>"
         for item in group.items:
-            if isinstance(item, Group):
+            if isinstance(item, ShapeGroup):
                 yield from self._group(item, depth + 1)
             else:
                 yield f"{indent} {self._shape(item)}"

@@ -8,11 +8,11 @@ from spn.core.latex import format_text
 from spn.viz.diagram.layout import Point
 from spn.viz.diagram.scene import (
     Circle,
-    Group,
     Polygon,
     Rectangle,
     Scene,
     Shape,
+    ShapeGroup,
     Spline,
     Text,
     format_length,
@@ -48,11 +48,11 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
     return "\n".join([*lines, "\\end{tikzpicture}%"]) + "\n"
 
 
-def _format_group(group: Group) -> Iterator[str]:
+def _format_group(group: ShapeGroup) -> Iterator[str]:
     if name := group.data.get("name"):
         yield f"% {group.css} {name}".replace("\n", " ")
     for item in group.items:
-        if isinstance(item, Group):
+        if isinstance(item, ShapeGroup):
             yield from _format_group(item)
         else:
             yield _format_shape(item)

@@ -17,7 +17,7 @@ from spn.lang.source.outline import Block, Index, Key, Wiring
 from spn.lang.source.write import write
 from spn.lang.syntax import ast
 from spn.viz.diagram.labels import wrap_text
-from spn.viz.diagram.overview import MAX_NODES, Group, Overview
+from spn.viz.diagram.overview import MAX_NODES, NodeGroup, Overview
 
 SIZE: Final = "N"  # stands for the parameter with the role `size`
 MAX_ARRANGED: Final = 13  # A net with a longer cycle is laid out in layers.
@@ -120,7 +120,7 @@ class Wording:
             return ".".join(inner.path or worker)
         return ".".join(key.path)
 
-    def name_group(self, group: Group) -> str:
+    def name_group(self, group: NodeGroup) -> str:
         """Return the name of a node without indices."""
         if self.is_computation(group):
             return "compute"
@@ -134,7 +134,7 @@ class Wording:
             return use.component.text.lower()
         return "worker" if self.size else ""
 
-    def is_computation(self, group: Group) -> bool:
+    def is_computation(self, group: NodeGroup) -> bool:
         """Return whether a box consists of several imported steps, which its role then names."""
         has_own = any(self.outline.is_own(self.outline[key].statement) for key in group.titles)
         is_inside = all(key.path[:-1] == self.overview.worker for key in group.titles)
@@ -150,7 +150,7 @@ class Wording:
         """Wrap several texts, each of them once."""
         return tuple(line for text in dict.fromkeys(texts) for line in self.fit(text, length))
 
-    def list_arguments(self, group: Group) -> Iterator[str]:
+    def list_arguments(self, group: NodeGroup) -> Iterator[str]:
         """Yield the arguments of a closed instance that are named, or that set its marking."""
         key = group.titles[0]
         if self.overview.worker and self.overview.has_role(group, "compute"):
@@ -171,7 +171,7 @@ class Wording:
                     text = quantity(value, kind.dimension)
                 yield text if text == formal.name.text else f"{formal.name.text} = {text}"
 
-    def list_wirings(self, group: Group) -> Iterator[Wiring]:
+    def list_wirings(self, group: NodeGroup) -> Iterator[Wiring]:
         """Yield the statements that give a group its arcs and clauses."""
         return chain.from_iterable(self.outline.wirings.get(key, ()) for key in group.parts)
 

@@ -30,7 +30,7 @@ from spn.viz.diagram.model import (
     choose_look,
     strip_indices,
 )
-from spn.viz.diagram.overview import MAX_TITLES, Group, Overview
+from spn.viz.diagram.overview import MAX_TITLES, NodeGroup, Overview
 from spn.viz.diagram.wording import CAPTION_LENGTH, NOTE_LENGTH, SIZE, Wording
 
 MARKING_LENGTH: Final = 7  # characters inside a large circle
@@ -92,7 +92,7 @@ class _Describer:
             i for i in others if i.varies or (i.bounds and write(i.expression) in self._in_arcs)
         ]
 
-    def _describe_node(self, group: Group) -> Node:
+    def _describe_node(self, group: NodeGroup) -> Node:
         title = group.titles[0]
         main = (self.overview.list_timed(group) or group.parts)[0]
         frames = self._list_frames(group)
@@ -145,7 +145,7 @@ class _Describer:
             notes.insert(0, f"= {marking}")
         return replace(node, notes=self.wording.fit_all(notes, NOTE_LENGTH))
 
-    def _describe_transition(self, node: Node, group: Group) -> Node:
+    def _describe_transition(self, node: Node, group: NodeGroup) -> Node:
         timed = self.overview.list_timed(group)
         looks = [self._choose_look(key) for key in timed]
         if Look.TRANSFER in looks and (len(group.titles) == 1 or len(set(looks)) == 1):
@@ -173,7 +173,7 @@ class _Describer:
             added_notes=self.wording.fit_all(added, NOTE_LENGTH),
         )
 
-    def _name_owners(self, group: Group, texts: Iterable[tuple[str, Key]]) -> dict[str, str]:
+    def _name_owners(self, group: NodeGroup, texts: Iterable[tuple[str, Key]]) -> dict[str, str]:
         """Return the label for each text, given the transitions of which the text is true.
 
         The members of a box are the transitions that give it its name or take time. Unless a text
@@ -190,7 +190,7 @@ class _Describer:
             labels[text] = text if is_common else f"{', '.join(names.values())}: {text}"
         return labels
 
-    def _list_captions(self, group: Group) -> Iterator[str]:
+    def _list_captions(self, group: NodeGroup) -> Iterator[str]:
         """Say briefly what a box does: its links, its delay, its steps or its component."""
         timed = self.overview.list_timed(group)
         use = self.outline[group.titles[0]].statement
@@ -222,7 +222,7 @@ class _Describer:
             paths = [(f"over {path}", key) for key in timed if (path := self._format_links([key]))]
             yield from self._name_owners(group, paths).values()
 
-    def _list_delays(self, key: Key, group: Group) -> Iterator[str]:
+    def _list_delays(self, key: Key, group: NodeGroup) -> Iterator[str]:
         if self.outline.values:
             copies = sorted(self._list_copies(key), key=lambda t: t.distribution.mean())
             links = {link.name: link for link in self.net.links}
@@ -295,7 +295,7 @@ class _Describer:
             return str(self.outline.source.given[name].family)
         return self._find_family(*self.outline.distributions[*instance, name])
 
-    def _list_clauses(self, group: Group) -> Iterator[tuple[str, Wiring]]:
+    def _list_clauses(self, group: NodeGroup) -> Iterator[tuple[str, Wiring]]:
         """Yield the clauses of the named transitions, and others that depend on the outside."""
         for wiring in self.wording.list_wirings(group):
             transition, statement, block = wiring
@@ -319,7 +319,9 @@ class _Describer:
         if self.outline.is_own(wiring.statement) and not wiring.block.instance.key.path:
             return True
         group_of = self.overview.group_of
-        for node in ast.walk(clause.value) if clause.value else ():
+        if not clause.value:
+            return False
+        for node in ast.walk(clause.value):
             if use := wiring.block.scope.formula_uses.get(id(node)):
                 scope = wiring.block.scope
                 if use.instance or not scope.home_of(use.definition.name.text):
@@ -344,7 +346,7 @@ class _Describer:
         )
         return [link for link in links if link.key in self.outline.declarations]
 
-    def _list_frames(self, group: Group) -> tuple[Frame, ...]:
+    def _list_frames(self, group: NodeGroup) -> tuple[Frame, ...]:
         frames = []
         if self.overview.plate and self.overview.is_in_plate(group):
             title = f"{self.wording.name_worker()} {self.wording.format_range(self.overview.plate)}"
@@ -432,7 +434,9 @@ class _Describer:
         plate = self.overview.plate
         for variable, users in ranges.items():
             is_clear = len(users) == 1 and not (plate and variable == write(plate.expression))
-            for text, names in users.items() if variable in words else ():
+            if variable not in words:
+                continue
+            for text, names in users.items():
                 if is_clear or names:
                     yield text if is_clear else f"{', '.join(names)}: {text}"
         yield from (f"{', '.join(names)}: only {text}" for text, names in conditions.items())

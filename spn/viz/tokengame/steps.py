@@ -18,7 +18,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.simulation.engines.instants import elapsed
 from spn.simulation.engines.protocol import StopReason
-from spn.simulation.engines.reference import Clock, Trajectory, TransitionClocks
+from spn.simulation.engines.reference import RunningClock, Trajectory, TransitionClocks
 from spn.simulation.engines.snapshot import Snapshot
 
 MAX_SHOWN_CLOCKS = 3  # per transition
@@ -93,7 +93,7 @@ class Steps(Trajectory):
             for t, s in running
         }
 
-    def _remaining(self, s: TransitionClocks, clock: Clock) -> Due:
+    def _remaining(self, s: TransitionClocks, clock: RunningClock) -> Due:
         """Return a clock's remaining time at the current speed and its remaining work fraction.
 
         During a transfer's latency, these are the remaining latency and 1.
