@@ -354,7 +354,9 @@ def test_periodic_patterns_leave_only_the_jitter(tmp_path, patterns):
     np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
     parameters = spn.calibrate(tmp_path / "a.csv", warmup=0).parameters
     assert parameters["compute"] == pytest.approx(times.mean())
-    assert parameters["spread"] * times.mean() == pytest.approx(0.004, rel=0.2)
+    # Four standard errors of the deviation of a normal sample: a false-alarm probability of 1e-4.
+    regular = sum(all(i % period != rest for period, rest, *_ in patterns) for i in range(600))
+    assert parameters["spread"] * times.mean() == pytest.approx(0.004, rel=4 / np.sqrt(2 * regular))
 
 
 @pytest.mark.slow

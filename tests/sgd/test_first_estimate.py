@@ -69,9 +69,13 @@ def test_a_run_cannot_beat_the_peak_rate(predict, share):
 
 
 def test_only_active_experts_compute(predict):
-    """GLM-4.5 activates 32B parameters (arXiv:2508.06471)."""
+    """GLM-4.5 activates 32B parameters without its embedding and output layers (arXiv:2508.06471).
+
+    The tolerance is the rounding of that figure.
+    """
     table = predict({"sequence": 128}, GLM)
-    assert table["step_time"] == pytest.approx([6 * 32e9 * 128 / A100], rel=0.04)
+    parameters = 32e9 + GLM["vocab_size"] * GLM["hidden_size"]  # The output layer computes too.
+    assert table["step_time"] == pytest.approx([6 * parameters * 128 / A100], rel=0.5 / 32)
 
 
 @pytest.mark.heavy

@@ -316,7 +316,8 @@ def test_local_sgd_waits_for_runs_of_slow_steps(table: str) -> None:
         table, mechanism="local-sgd", workers=16, params=JOB | {"period": period}, **QUICK
     )
     steps = prediction.rows[0].measures["steps"].value
-    assert steps == pytest.approx(16 * period / slowest.mean(), rel=0.04)
+    # Twice the simulation's target of 1 % has a false-alarm probability of 1e-4.
+    assert steps == pytest.approx(16 * period / slowest.mean(), rel=0.02)
 
 
 @pytest.mark.parametrize("shared", [0.015, 0.4])

@@ -108,7 +108,10 @@ def test_a_run_with_two_workers_settles_the_pattern(measured, tmp_path):
     after = predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=runs)
     steps = before.rows[0].measures["steps"]
     assert steps.low < measured < steps.high and "take turns" in str(before)
-    assert after["steps"][0] == pytest.approx(measured, rel=0.12)
+    # A posterior mode lies between the prior and the run, and the run must outweigh the prior.
+    fitted = after.rows[0].measures["steps"]
+    assert fitted.low < measured < fitted.high
+    assert abs(fitted.value - measured) < abs(steps.value - measured) / 2
     assert "take turns" not in str(after)
     runs.write_text(f"workers,steps_per_s,bandwidth\n2,{measured / 2},12MB/s")
     elsewhere = predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=runs)

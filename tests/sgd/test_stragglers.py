@@ -1,4 +1,9 @@
-"""Predictions for 32 workers agree with the maxima of the process that generated the trace."""
+"""Predictions for 32 workers agree with the maxima of the process that generated the trace.
+
+A prediction simulates until its 95 % interval is within 1 %, a standard error of 0.5 %. Tolerances are
+four standard errors, for a false-alarm probability of 1e-4 each. Most traces have exactly the intended
+share of slow steps, and thus add no sampling error.
+"""
 
 import json
 from collections.abc import Callable
@@ -12,6 +17,8 @@ from spn.core.arrays import Floats
 from tests.sgd.synthetic import BANDWIDTH, write_job
 
 WORKERS, STEPS = 32, 200
+STANDARD_ERROR = 0.005
+TOLERANCE = 4 * STANDARD_ERROR
 QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
 
 
@@ -62,7 +69,7 @@ def test_additional_operators_are_shared_only_if_periodic(tmp_path: Path, is_per
     slow = np.arange(STEPS) % 47 % 10 == 5 if is_periodic else choose(0.1, STEPS)
     path = write_trace(tmp_path / "t.json", 1.0 + slow[:, None], 1 + slow)
     expected = 1 + slow.mean() if is_periodic else 2 - 0.9**WORKERS
-    assert predict_step_time(path) == pytest.approx(expected, rel=0.02)
+    assert predict_step_time(path) == pytest.approx(expected, rel=TOLERANCE)
 
 
 @pytest.mark.heavy
@@ -72,23 +79,33 @@ def test_one_long_pass_in_a_step(tmp_path: Path, share: float, detail: str):
     times[:, 0] += choose(share, STEPS)
     path = write_trace(tmp_path / "t.json", times)
     expected = 2 - (1 - share) ** WORKERS
-    assert predict_step_time(path, detail=detail) == pytest.approx(expected, rel=0.02)
+    assert predict_step_time(path, detail=detail) == pytest.approx(expected, rel=TOLERANCE)
 
 
 @pytest.mark.heavy
 @pytest.mark.parametrize(("ranks", "combine"), [(2, np.add), (4, np.multiply)])
 def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Callable[..., Floats]):
-    shared = np.random.default_rng(1).uniform(0.5, 1.5, (1000, 1))
+    """The net separates what all ranks share from a remainder that each worker draws on its own.
 
-    def generate(workers: int) -> Floats:
-        noise = np.random.default_rng(2).normal(1, 0.02, (1000, workers))
-        return combine(shared, noise + choose(0.05, 1000, workers))
+    The reference does the same with the true parts. Added stalls are indeed independent. Multiplied
+    stalls of one step are equally long, which the net does not model (docs/theory/prediction.md).
+    """
+    rng = np.random.default_rng(1)
+    steps = 4000
+    share = 0.05
 
-    path = write_table(tmp_path, generate(ranks))
-    expected = generate(WORKERS).max(axis=1).mean()
-    # Multiplied stalls of one step are equally long. The model draws each on its own, so the longest
-    # is longer, and the step is 5.3 % too slow.
-    tolerance = 0.06 if combine is np.multiply else 0.05
+    def generate(n_steps: int, n_ranks: int) -> tuple[Floats, Floats]:
+        shared = rng.permutation(np.linspace(0.5, 1.5, n_steps))[:, None]
+        work = rng.normal(1, 0.02, (n_steps, n_ranks)) + rng.binomial(1, share, (n_steps, n_ranks))
+        return combine(shared, work), combine(shared, 1)
+
+    path = write_table(tmp_path, generate(steps, ranks)[0])
+    times, common = generate(50_000 * WORKERS, 1)
+    expected = common.mean() + (times - common).reshape(-1, WORKERS).max(axis=1).mean()
+    # The recorded share of stalls is binomial. The wait is about 1 - (1 - share)^WORKERS seconds.
+    share_error = np.sqrt(share * (1 - share) / (steps * ranks))
+    wait_error = WORKERS * (1 - share) ** (WORKERS - 1) * share_error
+    tolerance = 4 * np.hypot(STANDARD_ERROR, wait_error / expected)
     assert predict_step_time(path) == pytest.approx(expected, rel=tolerance)
 
 
@@ -103,7 +120,7 @@ def test_two_generations_of_workers(tmp_path: Path):
     times = np.random.default_rng(0).normal(1, 0.02, (50, 4)) * [1, 1, 3, 3]
     path = write_table(tmp_path, times)
     prediction = spn.predict(path, workers=8, mechanism="async-ps", params={"size": 1}, **QUICK)
-    assert prediction["steps"][0] == pytest.approx(4 + 4 / 3, rel=0.03)
+    assert prediction["steps"][0] == pytest.approx(4 + 4 / 3, rel=TOLERANCE)
 
 
 def test_phases_of_several_ranks_may_contain_waiting(tmp_path: Path):
@@ -115,7 +132,7 @@ def test_phases_of_several_ranks_may_contain_waiting(tmp_path: Path):
 def test_slow_worker_beside_shared_pauses(tmp_path: Path):
     times = np.random.default_rng(0).normal([1, 2, 1, 1], 0.001, (STEPS, 4))
     path = write_table(tmp_path, times + 6 * choose(0.1, STEPS, 1))
-    assert predict_step_time(path) == pytest.approx(2.6, rel=0.02)
+    assert predict_step_time(path) == pytest.approx(2.6, rel=TOLERANCE)
 
 
 @pytest.mark.parametrize("per_node", [1, 4])
@@ -124,7 +141,7 @@ def test_stalls_of_whole_nodes_keep_their_recorded_cost(tmp_path: Path, per_node
     path = write_table(tmp_path, np.random.default_rng(0).normal(1 + 2 * stalls, 0.02))
     prediction = spn.predict(path, workers=8, params={"size": 1}, **QUICK)
     assert prediction["step_time"][0] == pytest.approx(
-        1.02 + 2 * stalls.max(axis=1).mean(), rel=0.05
+        1.02 + 2 * stalls.max(axis=1).mean(), rel=TOLERANCE
     )
 
 
@@ -135,7 +152,9 @@ def test_layered_step_with_two_narrow_modes():
     )
     model = spn.load("sgd/all_reduce.spn", workers=WORKERS, layers=2, size=2, step=step, update=0)
     result = spn.simulate(model, seed=1, n_jobs=1)
-    assert WORKERS / result["steps"] == pytest.approx(2.3 - 2 * (1 - rare) ** WORKERS, rel=0.04)
+    assert WORKERS / result["steps"] == pytest.approx(
+        2.3 - 2 * (1 - rare) ** WORKERS, rel=TOLERANCE
+    )
 
 
 def write_unreliable_rank(folder: Path) -> Path:
@@ -151,7 +170,7 @@ def write_unreliable_rank(folder: Path) -> Path:
 )
 def test_one_unreliable_rank(tmp_path: Path, mechanism: str, expected: float):
     path = write_unreliable_rank(tmp_path)
-    assert predict_step_time(path, mechanism=mechanism) == pytest.approx(expected, rel=0.04)
+    assert predict_step_time(path, mechanism=mechanism) == pytest.approx(expected, rel=TOLERANCE)
 
 
 @pytest.mark.heavy
@@ -164,13 +183,13 @@ def test_shared_pauses_of_random_length(tmp_path: Path, is_periodic: bool):
     lengths = -3 * np.log((np.arange(400) + 0.5) / 400)
     times[paused] += rng.permutation(lengths).reshape(-1, 4)
     expected = 1 + 0.3 * sum(1 / k for k in range(1, WORKERS + 1))
-    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=0.03)
+    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=TOLERANCE)
 
 
 def test_periodic_work_of_the_first_rank(tmp_path: Path):
     times = np.random.default_rng(0).normal(1, 0.002, (STEPS, 4))
     times[5::10, 0] += 3
-    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(1.3, rel=0.02)
+    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(1.3, rel=TOLERANCE)
 
 
 @pytest.mark.parametrize(("ranks", "usual"), [(1, 0.0), (4, 0.01)])
@@ -179,17 +198,17 @@ def test_periodic_slow_optimizer(tmp_path: Path, ranks: int, usual: float):
     times = np.random.default_rng(0).normal(0.1, 1e-4, (STEPS, ranks))
     rows = (f"{i},{k},{x:.6f},{usual + 0.5 * (i % 10 == 7)}" for (i, k), x in np.ndenumerate(times))
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
-    assert predict_step_time(path) == pytest.approx(0.15 + usual, rel=0.02)
+    assert predict_step_time(path) == pytest.approx(0.15 + usual, rel=TOLERANCE)
     params = spn.calibrate(path).settings() | {"size": 1, "delay": 0, "workers": 8}
     result = spn.solve(spn.load("intro/ring.spn", params=params))
-    assert result["round"] == pytest.approx(0.15 + usual, rel=0.02)
+    assert result["round"] == pytest.approx(0.15 + usual, rel=TOLERANCE)
 
 
 def test_periodic_work_does_not_hide_behind_a_slow_rank(tmp_path: Path):
     times = np.random.default_rng(0).normal([1, 1.5, 1, 1], 0.002, (STEPS, 4))
     times[5::10, 0] += 4
     expected = 0.9 * 1.5 + 0.1 * 5
-    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=0.02)
+    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=TOLERANCE)
 
 
 @pytest.mark.heavy
@@ -198,7 +217,7 @@ def test_slow_optimizer_of_one_rank(tmp_path: Path):
     rows = (f"{i},{k},{x:.6f},{0.1 + (k == 0)}" for (i, k), x in np.ndenumerate(times))
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
     for mechanism in ("all-reduce", "local-sgd"):
-        assert predict_step_time(path, mechanism=mechanism) == pytest.approx(2.1, rel=0.02)
+        assert predict_step_time(path, mechanism=mechanism) == pytest.approx(2.1, rel=TOLERANCE)
     assert "lasting differences" in str(spn.calibrate(path))
 
 
@@ -220,7 +239,7 @@ def test_ranks_that_start_with_different_step_numbers(tmp_path: Path, is_offset:
         for i in range(0 if is_offset else k, STEPS)
     )
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
-    assert predict_step_time(path) == pytest.approx(shared.mean(), rel=0.02)
+    assert predict_step_time(path) == pytest.approx(shared.mean(), rel=TOLERANCE)
     assert ("offset from" in str(spn.calibrate(path))) == is_offset
 
 

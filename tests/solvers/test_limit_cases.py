@@ -481,19 +481,28 @@ def test_long_timer_interrupts_a_short_delay() -> None:
     assert spn.solve(model, "state-classes")["x"] == pytest.approx(5e-4, rel=1e-6)
 
 
-@pytest.mark.parametrize("solver", ["auto", "lu", "idr", "sor", "power"])
-@pytest.mark.parametrize("tolerance", [1e-10, 1e-3])
-def test_regimes_that_improbable_states_separate(solver: str, tolerance: float) -> None:
+def build_thrashing_server() -> spn.Model:
     """A thrashing server is a birth-death chain, whatever the queue beside it does."""
-    model = spn.parse("""place jobs capacity 150, side capacity 4
+    return spn.parse("""place jobs capacity 150, side capacity 4
     timed arrive : -> jobs ~ exp(rate = 2/s)
     timed serve : jobs -> ~ exp(rate = if(#jobs <= 74, 4/s, 1/s)) servers 1
     timed enter : ?jobs -> side ~ exp(rate = 1/s)
     timed leave : side -> ~ exp(rate = 4/s) servers 1
     measure x = P(#jobs > 74)""")
-    result = CTMCSolver(solver=solver, tolerance=tolerance).solve(model)
-    assert result.converged == (solver == "auto")
-    assert not result.converged or result["x"] == pytest.approx(0.8)
+
+
+@pytest.mark.parametrize("tolerance", [1e-10, 1e-3])
+def test_regimes_that_improbable_states_separate(tolerance: float) -> None:
+    result = CTMCSolver(tolerance=tolerance).solve(build_thrashing_server())
+    assert result.converged
+    assert result["x"] == pytest.approx(0.8)
+
+
+@pytest.mark.parametrize("solver", ["lu", "idr", "sor", "power"])
+@pytest.mark.parametrize("tolerance", [1e-10, 1e-3])
+def test_solvers_that_cannot_weigh_the_regimes_say_so(solver: str, tolerance: float) -> None:
+    result = CTMCSolver(solver=solver, tolerance=tolerance).solve(build_thrashing_server())
+    assert not result.converged
 
 
 @pytest.mark.parametrize("method", ["mrp", "state-classes"])
@@ -510,14 +519,14 @@ def test_rare_stalls_race_a_rare_failure(method: str) -> None:
 
 
 def test_lattice_reports_the_error_of_a_narrow_mode() -> None:
-    """Quadrature of the distribution function gives 2.02543/s."""
+    """No lattice resolves both 2 ms and minutes, so it misses the 2.02543/s of a quadrature."""
     model = spn.parse("""place a = 64, b, c
     timed compute : a -> b ~ mix(0.9999: det(100 ms), 0.0001: exp(mean = 60 s)) servers inf
     timed send : b -> c ~ uniform(9 ms, 11 ms) servers inf
     immediate barrier : 64*c -> 64*a
     measure x = throughput(barrier)""")
     result = ForkJoinSolver().solve(model)
-    assert not result.converged or result["x"] == pytest.approx(2.02543, rel=1e-5)
+    assert not result.converged
 
 
 def test_state_classes_do_not_drop_a_rare_failure() -> None:

@@ -209,7 +209,8 @@ def test_own_cluster(name: str) -> None:
     trace = read(find_trace(f"own_cluster/{name}-n1.json"))
     compute = trace.duration_ns[trace.select("compute")] / 1e9
     assert len(compute) in (105, 160)
-    assert compute.mean() == pytest.approx(0.3, rel=0.04)
+    # The sleeps had a cv of 0.15, so this is the 99 % interval of their mean.
+    assert compute.mean() == pytest.approx(0.3, rel=2.58 * 0.15 / len(compute) ** 0.5)
     assert set(trace.bytes[trace.bytes >= 0].tolist()) == {2_000_000}
     assert set(trace.kind.tolist()) <= {Kind.COMPUTE, Kind.COMMUNICATION, Kind.UPDATE, Kind.WAIT}
 

@@ -398,7 +398,8 @@ def test_runs_that_disagree_while_their_jobs_drift_apart(replications: int | Non
         timed f : u -> d ~ normal(mean = 10, sd = 0.002) servers inf
         timed r : d -> u ~ 1 over l  measure x = throughput(r)""")
     result = spn.simulate(model, seed=1, n_jobs=1, replications=replications, max_firings=3e6)
-    assert not result.converged or abs(result["x"] - 0.353337) < 2 * result.measures["x"].error
+    assert not result.converged
+    assert "drift apart very slowly" in str(result)
 
 
 OUTAGE = """place q, up = 1, down

@@ -96,7 +96,8 @@ def test_converged_solutions_are_accurate(n: int, seed: int, decades: int) -> No
         n, rows, columns, 10.0 ** rng.uniform(0, decades, 2 * n) if n > 1 else np.ones(2 * n)
     )
     expected = gth(rates)
-    for solver in ("idr", "sor", "power", "lu"):
+    assert stationary(rates).converged  # Only a method that the user has forced may give up.
+    for solver in ("auto", "idr", "sor", "power", "lu"):
         solution = stationary(rates, solver=solver)
         if solution.converged:
             assert np.abs(solution.pi - expected).sum() < 1e-8, (solver, solution)
