@@ -201,6 +201,7 @@ class ModelCommand(Command):
     def overrides(self, *models: Path | Source) -> dict[str, Any]:
         """Return the values of -p, and those from files that any of the models declares."""
         from spn.io.loading import overridable_names
+        from spn.lang.file_settings import FileSetting, is_optional
 
         explicit = parse_assignments(self.parameter)
         available = self._file_parameters
@@ -213,8 +214,12 @@ class ModelCommand(Command):
             raise make_error(
                 ModelError, "E0201", f"{source} sets no parameter of the model", help=help
             )
-        optional = {n for n, v in available.items() if getattr(v, "needs", "") == n}
-        scales = {c for n in declared for c in getattr(available.get(n), "constants", ())}
+        optional = {n for n, v in available.items() if is_optional(n, v)}
+        scales = {
+            v.refers_to[0]
+            for v in map(available.get, declared)
+            if isinstance(v, FileSetting) and v.refers_to
+        }
         if unused := [n for n in available if n not in declared | optional | scales]:
             print_note(f"no model uses {', '.join(unused)} from {source}")
         return {n: v for n, v in available.items() if n in declared | optional} | explicit

@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field, replace
 from itertools import tee
-from types import MappingProxyType
 from typing import Any
 
 from spn.core.display import NotebookDisplay
@@ -235,35 +234,6 @@ def get_folded(model: Model) -> Model | None:
 def declare_sample_size(size: int) -> str:
     """Return the statement that keeps W0403 for a model in which literals replace the data."""
     return f"param {RECORDED_STEPS} : count = {size}  // for the warning about extrapolated tails"
-
-
-class FileSetting(str):
-    """A value from a calibration, which serves many models and so need not affect each."""
-
-    sample_size = 0  # of the data behind a fitted distribution
-    # A model without the parameter `needs` gets `fallback` instead, or no value if that is empty.
-    needs = ""
-    fallback = ""
-    # Other values of the file that this one refers to, unless they are set in the model too.
-    constants: Mapping[str, str] = MappingProxyType({})
-    passes = ""  # how many passes this value adds up, for a model without accumulation
-
-    def substitute(self, values: Mapping[str, str]) -> FileSetting:
-        """Return a copy in which the named parameters are replaced by expressions."""
-        text = str(self)
-        for name, value in values.items():
-            text = f"({value})".join(re.split(rf'(?<![\w".]){name}\b(?![".]| *=[^=])', text))
-        copy = FileSetting(text)
-        vars(copy).update(vars(self))
-        return copy
-
-
-UNKNOWN_PASSES = Diagnostic(
-    code="W0405",
-    message="the recording does not show its passes, so accumulation multiplies the whole recorded step",
-    help="leave it out if that step already includes all passes",
-    severity=Severity.WARNING,
-)
 
 
 @immutable(slots=False, eq=False, enforced=True)

@@ -28,14 +28,7 @@ from spn.core.expr.units import read_literal_unit
 from spn.core.formatting import common_unit, quantity
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
-from spn.core.model import (
-    FileSetting,
-    Model,
-    Override,
-    Parameter,
-    describe_overrides,
-    with_default_measures,
-)
+from spn.core.model import Model, Override, Parameter, describe_overrides, with_default_measures
 from spn.core.provenance import canonical, digest, digest_net
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
@@ -45,6 +38,7 @@ from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
 from spn.io.loading import ModelSource, Setting, load
 from spn.lang.dependencies import list_effective
+from spn.lang.file_settings import FileSetting
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
@@ -508,6 +502,7 @@ def _build_rows(
     for i, outcome in sorted(outcomes.items()):
         # A model that failed to load, or lacks the parameter, takes the value from another one.
         shared = {n: evaluated.get(n, {}).get(v, v) for n, v in points[i].coordinates.items()}
+        shared |= {n: v.text for n, v in shared.items() if isinstance(v, FileSetting)}
         rows.append(Row(shared | own[i], outcome.result, outcome.error, settings=outcome.settings))
     smallest = {
         n: min((abs(x) for x in v.values() if x and not isinstance(x, str)), default=0)

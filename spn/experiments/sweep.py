@@ -20,6 +20,7 @@ from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import ModelSource, Setting, overridable_names
+from spn.lang.file_settings import is_optional
 from spn.solvers import Solver
 
 MAX_ARGUMENT = 300  # characters; a parameter can be a long array
@@ -172,7 +173,7 @@ def grid_points(
     }
     notes = []
     # A calibration has its own way to adapt to models without these parameters.
-    optional = {name for name, value in params.items() if getattr(value, "needs", "") == name}
+    optional = {name for name, value in params.items() if is_optional(name, value)}
     for name in requested:
         if name not in optional and (lacking := [x for x in sources if name not in declared[x]]):
             message = f"there is no parameter {name} in {', '.join(lacking)}"

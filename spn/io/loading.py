@@ -35,15 +35,7 @@ from spn.core.expr.nodes import Exact
 from spn.core.files import FileVersion, read_version, write
 from spn.core.keywords import convert_mapping, strict_keywords
 from spn.core.measure import Measure
-from spn.core.model import (
-    RECORDED_STEPS,
-    UNKNOWN_PASSES,
-    FileSetting,
-    Model,
-    Override,
-    Parameter,
-    check_overrides,
-)
+from spn.core.model import RECORDED_STEPS, Model, Override, Parameter, check_overrides
 from spn.core.net.model import Net, Roles
 from spn.core.source import Source
 from spn.io.formats import TARGETS, Format, as_bytes, format_of, target_of
@@ -53,6 +45,7 @@ from spn.lang.build import Instantiation
 from spn.lang.dependencies import has_effect
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
+from spn.lang.file_settings import FileSetting, adapt_settings, check_adaptation, is_optional
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
@@ -301,7 +294,7 @@ def _import_model(
     """Read another tool's format, rejecting overrides of parameters that it does not have."""
     values = {**choice.values, **(overrides or {})}
     declared = file_format.settable(data, name, choice.net) if values else ()
-    kept = {n: v for n, v in values.items() if n in declared or getattr(v, "needs", "") != n}
+    kept = {n: v for n, v in values.items() if n in declared or not is_optional(n, v)}
     choice = replace(choice, values=kept)
     if unknown := [key for key in choice.values if key not in declared]:
         suggestion = closest_match(unknown[0], declared)
@@ -400,48 +393,10 @@ def _apply_fallbacks(
     file: File, base: Path, settings: Mapping[str, Setting]
 ) -> Mapping[str, Setting]:
     """Replace the values from a calibration that need a parameter which the model lacks."""
-    from_file = {n: v for n, v in settings.items() if isinstance(v, FileSetting)}
-    if not any(v.needs or v.constants for v in from_file.values()):
+    if not any(isinstance(v, FileSetting) and (v.needs or v.refers_to) for v in settings.values()):
         return settings
     resolved = resolve_includes(file, Files(base))
-    declared = names(resolved)
-    fallbacks = {n: v.fallback for n, v in from_file.items() if v.needs and v.needs not in declared}
-    adapted = {n: v for n, v in settings.items() if n not in fallbacks}
-    adapted |= {n: v for n, v in fallbacks.items() if v}
-    for name, value in adapted.items():
-        if isinstance(value, FileSetting):
-            # A distribution that is passed without its mean must not take the model's default.
-            given = adapted.keys() & declared
-            lacking = {n: v for n, v in value.constants.items() if n not in given}
-            adapted[name] = value.substitute(lacking)
-    # A model without passes gets whole steps, which process the batches of all passes.
-    passes = next(
-        (v.passes for v in fallbacks.values() if isinstance(v, FileSetting) and v.passes), ""
-    )
-    for s in resolved.statements if passes else ():
-        if isinstance(s, Param) and s.name.text == "batch" and s.default and not s.derived:
-            batch = FileSetting(f"({passes}) * {s.default.span.text}")
-            adapted = ({"batch": batch} if s.default.span.text.isdecimal() else {}) | adapted
-    return adapted
-
-
-def _warn_not_applied(model: Model, settings: Mapping[str, Setting]) -> Iterator[Diagnostic]:
-    """Warn about a factor from a calibration that a model without it cannot get in another value."""
-    declared = {p.name for p in model.parameters}
-    for factor, target in (("accumulation", "compute"), ("compression", "size")):
-        is_lacking = factor not in declared and target in declared
-        if (
-            is_lacking
-            and settings.get(factor, "1") != "1"
-            and not isinstance(settings.get(target), FileSetting)
-        ):
-            yield Diagnostic(
-                code="W0202",
-                severity=Severity.WARNING,
-                message=f"{model.name} has no {factor}, so its {target} is not multiplied by "
-                f"{settings[factor]}",
-                help=f"set {target} in the parameter file, or give it with this factor included",
-            )
+    return adapt_settings(settings, resolved, names(resolved))
 
 
 def _get_value(model: Model, name: str) -> Exact:
@@ -477,13 +432,9 @@ def _build_model(
     files = Files(base, bootstrap_seed, settings)
     instance = Instantiation(file, name, settings, files, files)
     model = elaborate(instance)
-    model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))
-    if "accumulation" in settings and (
-        isinstance(step := settings.get("step"), FileSetting)
-        and step.sample_size
-        and not step.needs
-    ):
-        model = replace(model, warnings=(*model.warnings, UNKNOWN_PASSES))
+    model = replace(
+        model, warnings=(*model.warnings, *check_adaptation(model, requested, settings))
+    )
     sizes = {n: getattr(value, "sample_size", 0) for n, value in settings.items()}
     if "step" in settings:  # It takes the place of the recorded steps.
         sizes.pop("spread", None)

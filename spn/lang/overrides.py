@@ -12,6 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Distribution, FitLike, to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.source import Source
+from spn.lang.file_settings import FileSetting
 from spn.lang.infer import Type, kind_of
 from spn.lang.parameters import Given
 from spn.lang.syntax import ast
@@ -33,10 +34,10 @@ def names(file: ast.File) -> tuple[str, ...]:
 def select_texts(file: ast.File, overrides: Mapping[str, Setting]) -> dict[str, str]:
     """Return the distributions and arrays that are given as text, which must be checked."""
     return {
-        s.name.text: value
+        s.name.text: str(value)
         for s in file.statements
         if isinstance(s, ast.Dist) or (isinstance(s, ast.Param) and s.index and not s.derived)
-        if isinstance(value := overrides.get(s.name.text), str)
+        if isinstance(value := overrides.get(s.name.text), str | FileSetting)
     }
 
 

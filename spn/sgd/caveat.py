@@ -4,9 +4,17 @@ from __future__ import annotations
 
 import re
 
+from spn.core.errors import Diagnostic, Severity
 from spn.core.immutable import immutable
 
 UNKNOWN_EFFECT = 0.1  # the rank of a warning whose effect cannot be estimated
+# A log of step times does not show whether each step had one pass or several.
+UNKNOWN_PASSES = Diagnostic(
+    code="W0405",
+    message="the recording does not show its passes, so accumulation multiplies the whole recorded step",
+    help="leave it out if that step already includes all passes",
+    severity=Severity.WARNING,
+)
 
 
 @immutable()

@@ -17,9 +17,10 @@ from pathlib import Path
 from spn.core import resources
 from spn.core.errors import ModelError, hide_location, make_error, suggest
 from spn.core.immutable import immutable
-from spn.core.model import FileSetting, Model, Override, Parameter
+from spn.core.model import Model, Override, Parameter
 from spn.core.source import Source, Span
 from spn.io.loading import Files, Setting, evaluate_settings, get_definition, open_source, parse
+from spn.lang.file_settings import FileSetting
 from spn.lang.include import resolve_includes
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes

@@ -23,15 +23,17 @@ from spn.core.files import write
 from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.measure import Measure
-from spn.core.model import FileSetting, Model, Parameter, declare_sample_size
+from spn.core.model import Model, Parameter, declare_sample_size
 from spn.core.net.model import timed_transitions
 from spn.core.provenance import canonical
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
 from spn.io.loading import Setting, open_source
+from spn.lang.file_settings import FileSetting
 from spn.lang.source.format import format_source
 from spn.lang.syntax import ast
+from spn.sgd.caveat import UNKNOWN_PASSES
 from spn.sgd.empirical import COARSE_LAYERS, CONTENTION, SPREAD
 from spn.sgd.hardware.cluster import CURVE_SIZES
 from spn.sgd.job.profile import (
@@ -262,12 +264,12 @@ def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
     ):
         text = inputs.params[name]
         mean = distribution.mean()
-        if not isinstance(text, str) or parameter in text:
+        if not isinstance(text, str | FileSetting) or parameter in str(text):
             text = distribution.literal("s")
         scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
         if size := distribution.sample_size:
-            scaled = FileSetting(scaled)
-            scaled.sample_size = size
+            warning = ("accumulation", UNKNOWN_PASSES) if name == "step" else None
+            scaled = FileSetting(str(scaled), size, warn_if_set=warning)
         inputs = inputs.with_params({parameter: float(f"{mean:.12g}"), name: scaled})
     return inputs
 

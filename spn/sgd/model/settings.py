@@ -12,9 +12,9 @@ import numpy as np
 from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
 from spn.core.errors import ModelError
 from spn.core.immutable import immutable
-from spn.core.model import FileSetting
 from spn.io.loading import Setting
 from spn.lang.evaluate import type_problem
+from spn.lang.file_settings import FileSetting
 from spn.sgd.hardware.cluster import parse_parameter
 from spn.simulation.options import require
 

@@ -13,12 +13,14 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.family import assign
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.immutable import immutable
-from spn.core.model import RECORDED_STEPS, FileSetting
+from spn.core.model import RECORDED_STEPS
 from spn.core.source import Source
 from spn.io.loading import Setting
+from spn.lang.file_settings import FileSetting
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
 from spn.lang.syntax.parse import parse
+from spn.sgd.caveat import UNKNOWN_PASSES
 from spn.sgd.job.profile import Profile, reduces_every_pass
 from spn.sgd.job.variation import find_loader, list_loader_waits
 from spn.sgd.job.workload import build_workload, has_other_traffic
@@ -334,7 +336,7 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
                     "each name once, and no ranges or indices"
                 )
                 raise make_error(DataError, "E0802", message, span=s.span)
-    size = values.pop(RECORDED_STEPS, "0")
+    size = str(values.pop(RECORDED_STEPS, "0"))
     if not size.isdecimal():
         message = f"{RECORDED_STEPS} in {source.name} must be a non-negative integer, got {size}"
         raise make_error(DataError, "E0802", message)
@@ -343,11 +345,11 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
     if {"host", "compute"} <= values.keys():
         values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
     for name in values.keys() - (_PARAMETERS.keys() - {"spread"}):
-        values[name].sample_size = int(size)
+        values[name] = replace(values[name], sample_size=int(size))
     _add_fallbacks(values)
     step = values.get("step")
     compute = values.get("compute")
-    if step and compute and not compute.needs and step.substitute({"compute": ""}) == step:
+    if step and compute and not compute.needs and not step.find_mentions("compute"):
         return {**values, "compute": str(compute)}  # An edited step may leave it without effect.
     return dict(values)
 
@@ -365,36 +367,46 @@ def _anchor_paths(value: ast.Expr) -> str:
 
 
 def _add_fallbacks(values: dict[str, FileSetting]) -> None:
-    """Adapt a calibration to models with fewer parameters; one without passes gets whole steps."""
+    """State what models with fewer parameters get; see :mod:`spn.lang.file_settings`."""
+
+    def amend(name: str, **rules: Any) -> None:
+        if name in values:
+            values[name] = replace(values[name], **rules)
+
     for name, mean in MEANS.items():
-        if name in values and mean in values:
-            values[name].constants = {mean: str(values[mean])}
-    for name in values.keys() & _OPTIONAL:
-        values[name].needs = name
-    if "shards" in values:
-        values["shards"].needs = "shard_size"  # Sharded data parallelism uses the name too.
+        if mean in values:
+            amend(name, refers_to=(mean, values[mean].text))
+    for name in _OPTIONAL:
+        amend(name, needs=name)
+    # These shards are servers, but sharded data parallelism uses the name too.
+    amend("shards", needs="shard_size")
+    amend("accumulation", factor_of="compute")
+    amend("compression", factor_of="size")
     if "compression" in values and "size" in values:
         sent = FileSetting(f"({values['size']}) * ({values['compression']})")
-        values["size"].needs = "compression"
-        values["size"].fallback = sent
+        amend("size", needs="compression", fallback=sent)
     if passes := values.get("accumulation"):
-        _add_whole_steps(values, passes)
+        for name in values.keys() & {"compute", "spread", "step"}:
+            amend(name, needs="accumulation", fallback=_sum_passes(name, values[name], passes.text))
+    else:
+        amend("step", warn_if_set=("accumulation", UNKNOWN_PASSES))
 
 
-def _add_whole_steps(values: dict[str, FileSetting], passes: str) -> None:
-    """Give a model without accumulation the sum of all passes in place of one."""
-    templates = {
-        "compute": f"({passes}) * ({{}})",
-        "spread": f"({{}}) / sqrt({passes})",
-        "step": "{}" if passes == "1" else f"total({passes}: {{}})",
+def _sum_passes(name: str, value: FileSetting, passes: str) -> FileSetting:
+    """Convert a value for one pass to that for a whole step, for a model without accumulation.
+
+    The sum of 4 independent passes has 4 times the mean and half the coefficient of variation. It
+    also processes 4 times the batch.
+    """
+    # In such a model, compute is the time of the whole step.
+    one_pass = value.substitute("compute", f"compute / ({passes})").text
+    texts = {
+        "compute": f"({passes}) * ({one_pass})",
+        "spread": f"({one_pass}) / sqrt({passes})",
+        "step": one_pass if passes == "1" else f"total({passes}: {one_pass})",
     }
-    for name in templates.keys() & values.keys():
-        value = values[name]
-        # In such a model, compute is the time of the whole step.
-        one_pass = value.substitute({"compute": f"compute / ({passes})"})
-        whole = FileSetting(templates[name].format(one_pass))
-        whole.constants = {n: f"({passes}) * ({v})" for n, v in value.constants.items()}
-        whole.sample_size = value.sample_size
-        whole.passes = str(passes)
-        value.needs = "accumulation"
-        value.fallback = whole
+    whole = FileSetting(texts[name], value.sample_size, scales_default=("batch", passes))
+    if value.refers_to is None:
+        return whole
+    mean, seconds = value.refers_to
+    return replace(whole, refers_to=(mean, f"({passes}) * ({seconds})"))

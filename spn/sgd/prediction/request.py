@@ -14,16 +14,11 @@ import numpy as np
 
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.formatting import count, join_names
-from spn.core.model import (
-    UNKNOWN_PASSES,
-    FileSetting,
-    Override,
-    describe_overrides,
-    override_warnings,
-)
+from spn.core.model import Override, describe_overrides, override_warnings
 from spn.core.provenance import canonical
 from spn.io.loading import Setting
-from spn.sgd.caveat import Caveat
+from spn.lang.file_settings import FileSetting
+from spn.sgd.caveat import UNKNOWN_PASSES, Caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, list_mechanisms
