@@ -53,11 +53,11 @@ def configurations(trace, *mechanisms):
     from spn.experiments.runner import Context
     from spn.sgd.mechanism import find_mechanism
     from spn.sgd.model.inputs import read_inputs
-    from spn.sgd.model.scenario import Plan, evaluate
+    from spn.sgd.model.scenario import TrainingPlan, evaluate
     from spn.sgd.model.settings import Settings
 
     plans = [
-        Plan(
+        TrainingPlan(
             find_mechanism(mechanisms[k % len(mechanisms)]),
             2**n,
             (("bandwidth", 1e9 + k * 1e8), ("stages", 4)),

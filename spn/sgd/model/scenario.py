@@ -60,7 +60,7 @@ TRIAL = Effort(runs=1, precision=3 * PRECISION)
 
 
 @immutable()
-class Plan:
+class TrainingPlan:
     """One way to run a job.
 
     Attributes
@@ -86,7 +86,7 @@ class Plan:
         traits = self.mechanism.traits
         return Trait.SERVER in traits and Trait.BARRIER not in traits and self.workers > 1
 
-    def with_params(self, values: Mapping[str, Setting]) -> Plan:
+    def with_params(self, values: Mapping[str, Setting]) -> TrainingPlan:
         """Return a copy with further values."""
         return replace(self, params=tuple(sorted({**dict(self.params), **values}.items())))
 
@@ -96,12 +96,12 @@ class Plan:
         return configure(inputs, self.mechanism, self.workers, editable=editable)
 
 
-def build_model(inputs: Inputs, plan: Plan) -> Model:
+def build_model(inputs: Inputs, plan: TrainingPlan) -> Model:
     """Build the net of a plan for a job and a cluster, or raise ModelError."""
     return plan.configure(inputs).load()
 
 
-def list_parameters(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
+def list_parameters(inputs: Inputs, plans: Sequence[TrainingPlan]) -> dict[str, Parameter]:
     """Return the parameters of the mechanisms' own models. The first plan takes precedence."""
     parameters: dict[str, Parameter] = {}
     for plan in reversed(plans):
@@ -109,18 +109,21 @@ def list_parameters(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Paramete
     return parameters
 
 
-def read_values(inputs: Inputs, plan: Plan) -> dict[str, float]:
+def read_values(inputs: Inputs, plan: TrainingPlan) -> dict[str, float]:
     """Return the parameter values of a plan's own model, in base units."""
     return {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
 
 
-def evaluate(inputs: Inputs, plans: Sequence[Plan], context: Context) -> ResultTable:
+def evaluate(inputs: Inputs, plans: Sequence[TrainingPlan], context: Context) -> ResultTable:
     """Simulate the plans as rows of a prediction, each with the measure ``steps``."""
     return simulate_configurations([plan.configure(inputs) for plan in plans], ROW, context)
 
 
 def try_plans(
-    inputs: Inputs, plans: Sequence[Plan], context: Context, max_firings: int = MAX_TRIAL_FIRINGS
+    inputs: Inputs,
+    plans: Sequence[TrainingPlan],
+    context: Context,
+    max_firings: int = MAX_TRIAL_FIRINGS,
 ) -> list[Result | None]:
     """Simulate the plans as trials, unless their results are known. An invalid plan gives None."""
     try:
@@ -138,7 +141,7 @@ def try_plans(
     return [x and add_scaling_loss(inputs, plan, x) for plan, x in zip(plans, results, strict=True)]
 
 
-def add_scaling_loss(inputs: Inputs, plan: Plan, result: Result) -> Result:
+def add_scaling_loss(inputs: Inputs, plan: TrainingPlan, result: Result) -> Result:
     """Lengthen a simulated step by what larger jobs lose for reasons that the net omits.
 
     With a ``scaling_loss`` of 0.02, eight times the timed workers add 6 % of the computing time.
@@ -153,7 +156,7 @@ def add_scaling_loss(inputs: Inputs, plan: Plan, result: Result) -> Result:
     return replace(result, measures=measures)
 
 
-def find_efficiency(inputs: Inputs, plan: Plan, result: Result) -> float:
+def find_efficiency(inputs: Inputs, plan: TrainingPlan, result: Result) -> float:
     """Return the share of a step in which a worker computes, or 0 if that is unknown."""
     values = parameter_values(result) | find_own_means(inputs, plan.mechanism, plan.workers)
     return min(float(np.nan_to_num(local_time(values))) * result["steps"] / plan.workers, 1.0)

@@ -14,7 +14,7 @@ from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, estimate_memory
-from spn.sgd.model.scenario import Plan, read_values
+from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
 from spn.sgd.prediction.advice import list_other_buckets
 from spn.sgd.prediction.breakdown import INSTANT
@@ -32,7 +32,7 @@ class Candidate:
 
     basis: Basis
     cluster: str
-    plan: Plan
+    plan: TrainingPlan
     values: Mapping[str, float]
     memory: Memory
     length: RunLength
@@ -67,11 +67,11 @@ class Candidate:
     def _count_passes(self) -> float:
         return 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
 
-    def relax(self) -> Plan:
+    def relax(self) -> TrainingPlan:
         """Return a plan that only computes from one barrier to the next. Many candidates share it."""
         passes = self._count_passes()
         replicas = self.plan.workers // int(self.values.get("stages", 1))
-        plan = Plan(find_mechanism("all-reduce"), replicas, coarse=True)
+        plan = TrainingPlan(find_mechanism("all-reduce"), replicas, coarse=True)
         idle = {"update": 0, "loading": 0, "per_node": 1}
         return plan.with_params({**INSTANT, **idle, "accumulation": passes})
 
@@ -154,7 +154,7 @@ def list_candidates(
                 yield Candidate(
                     basis=basis,
                     cluster=cluster,
-                    plan=Plan(mechanism, devices).with_params(settings),
+                    plan=TrainingPlan(mechanism, devices).with_params(settings),
                     values=values,
                     memory=estimate_memory(inputs, mechanism, values),
                     length=length,
@@ -167,13 +167,13 @@ def _list_defaults(
 ) -> dict[Mechanism, dict[str, float]]:
     """Return the workload and the network as each mechanism sees them, with an unsharded update."""
 
-    common = read_values(inputs, Plan(find_mechanism("all-reduce"), devices))
+    common = read_values(inputs, TrainingPlan(find_mechanism("all-reduce"), devices))
     common["reshard"] = inputs.settings.reshard is not False
     defaults = dict.fromkeys(mechanisms, common)
     for mechanism in mechanisms:
         if changed := mechanism.own_names & common.keys():
             with suppress(ModelError):  # The search reports an invalid plan.
-                own = read_values(inputs, Plan(mechanism, devices))
+                own = read_values(inputs, TrainingPlan(mechanism, devices))
                 # The weights follow the size, unless they are declared too.
                 defaults[mechanism] = common | {
                     n: own[n] for n in own.keys() & {*changed, "weights"}

@@ -26,7 +26,7 @@ from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
-from spn.sgd.model.scenario import Plan, list_parameters, try_plans
+from spn.sgd.model.scenario import TrainingPlan, list_parameters, try_plans
 from spn.sgd.model.settings import is_sequence, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
@@ -370,9 +370,14 @@ def _fit_profile(
             runs = [_keep_recorded_passes(run, inputs) for run in runs]
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
     warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
-    plans = [Plan(m, n) for m in unstaged for n in counts]
+    plans = [TrainingPlan(m, n) for m in unstaged for n in counts]
     return fit_basis(
-        inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, [*warnings], context
+        inputs,
+        plans or [TrainingPlan(mechanisms[0], counts[0])],
+        params,
+        runs,
+        [*warnings],
+        context,
     )
 
 

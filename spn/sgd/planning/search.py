@@ -17,7 +17,7 @@ from spn.sgd.mechanism import Trait
 from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import (
     ROW,
-    Plan,
+    TrainingPlan,
     add_scaling_loss,
     parameter_values,
     simulate_configurations,
@@ -29,7 +29,7 @@ from spn.sgd.prediction.run import Basis
 SCREENING_PRECISION = 0.02
 FRONT_TOLERANCE = 0.05  # gain that is not worth a simulation unless it can change the choice
 MAX_FRONT_PASSES = 512  # stages times micro-batches, likewise
-Case = tuple[Basis, Plan]
+Case = tuple[Basis, TrainingPlan]
 
 
 @dataclass(slots=True)

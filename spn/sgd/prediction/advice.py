@@ -21,11 +21,11 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import Configuration, configure, find_unequal_inputs
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import Plan, parameter_values
+from spn.sgd.model.scenario import TrainingPlan, parameter_values
 from spn.sgd.prediction.frameworks import find_framework_name
 from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
 
-Simulate = Callable[[Sequence[Plan]], list[Result | None]]  # None if invalid
+Simulate = Callable[[Sequence[TrainingPlan]], list[Result | None]]  # None if invalid
 MIN_GAIN = 0.02
 MAX_CHANGES = {"fault": 3, "setting": 3, "optimisation": 2}
 SMALL_DEVICE = 16e9  # bytes of memory that advice relies on if the device is unknown
@@ -52,7 +52,10 @@ class Trial(NamedTuple):
 
 
 def try_changes(
-    inputs: Inputs, prediction: Prediction, results: Mapping[Plan, Result], simulate: Simulate
+    inputs: Inputs,
+    prediction: Prediction,
+    results: Mapping[TrainingPlan, Result],
+    simulate: Simulate,
 ) -> Iterator[Trial]:
     """Simulate repairs and common changes of the prediction's focus, one at a time."""
     job = inputs.job
@@ -67,7 +70,7 @@ def try_changes(
         return
     if job and job.lacks_no_sync and focus.follows_schedule:
         # Given the accumulation, the library's net replaces the recorded collectives.
-        once = Plan(
+        once = TrainingPlan(
             focus.requested, focus.workers, (("accumulation", inputs.get_count("accumulation")),)
         )
         change = Change("exchange gradients only in the last pass", 0, setting="no_sync()")
@@ -94,7 +97,7 @@ def _try_repairs(
     inputs: Inputs, focus: Configuration, result: Result, simulate: Simulate
 ) -> Iterator[Trial]:
     def run(name: str, value: Setting) -> Result | None:
-        return simulate([Plan(focus.requested, focus.workers, ((name, value),))])[0]
+        return simulate([TrainingPlan(focus.requested, focus.workers, ((name, value),))])[0]
 
     fault = partial(Change, gain=0, kind="fault")
     if inputs.job and "workers" in focus.tables:
@@ -146,7 +149,7 @@ def _try_parameters(
     result: Result,
     simulate: Simulate,
 ) -> Iterator[Trial]:
-    base = Plan(focus.requested, focus.workers)
+    base = TrainingPlan(focus.requested, focus.workers)
     plans = [base.with_params({name: value}) for name, value, _ in candidates]
     baselines: dict[object, Result | None] = {base.configure(inputs).model: result}
     for (name, _, change), plan, after in zip(candidates, plans, simulate(plans), strict=True):
@@ -187,7 +190,7 @@ def _try_mechanisms(
         unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
         if unequal or configure(inputs, other, focus.workers).omissions != focus.omissions:
             continue
-        after = known.get(other) or simulate([Plan(other, focus.workers)])[0]
+        after = known.get(other) or simulate([TrainingPlan(other, focus.workers)])[0]
         if after and _is_affordable(inputs, mechanism, before, other, after):
             change = Change(f"use {other}", 0, setting=find_framework_name(inputs, other))
             if Trait.SYNCHRONOUS not in traits & other_traits:

@@ -24,7 +24,7 @@ from spn.sgd.model.configuration import (
 )
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import find_optimizer_ratio
-from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.prediction.posterior import Tuning
@@ -46,7 +46,9 @@ _NEUTRAL = {
 }  # fmt: skip
 
 
-def list_assumptions(inputs: Inputs, plans: Sequence[Plan], tuning: Tuning) -> Iterator[Assumption]:
+def list_assumptions(
+    inputs: Inputs, plans: Sequence[TrainingPlan], tuning: Tuning
+) -> Iterator[Assumption]:
     """Yield the inputs of the models with their origins and uncertainties.
 
     An input that differs between the mechanisms has one entry for each of its values.
@@ -107,7 +109,7 @@ def _merge_entries(
 
 
 def _list_values(
-    inputs: Inputs, plan: Plan, fitted: Mapping[str, str], is_sharded: bool
+    inputs: Inputs, plan: TrainingPlan, fitted: Mapping[str, str], is_sharded: bool
 ) -> dict[str, Assumption]:
     """Return the inputs of one plan. `is_sharded` says whether any plan shards its optimizer."""
     job = inputs.job
@@ -158,7 +160,7 @@ def _list_values(
     return listed
 
 
-def _has_default_buffer(plan: Plan, listed: Mapping[str, Assumption]) -> bool:
+def _has_default_buffer(plan: TrainingPlan, listed: Mapping[str, Assumption]) -> bool:
     uses_tcp = "sharing" in listed and listed["sharing"].value == "tcp"
     is_stated = "switch_buffer" in {*listed, *plan.mechanism.own_declarations}
     return plan.is_contended and uses_tcp and not is_stated

@@ -24,7 +24,7 @@ from spn.sgd.model.configuration import Configuration, find_own_means
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
     MAX_TRIAL_FIRINGS,
-    Plan,
+    TrainingPlan,
     list_throughputs,
     local_time,
     parameter_values,
@@ -52,7 +52,7 @@ MAX_UNFOLDED_NODES = 100_000
 def explain_prediction(
     inputs: Inputs,
     prediction: Prediction,
-    results: Mapping[Plan, Result],
+    results: Mapping[TrainingPlan, Result],
     context: Context,
     *,
     percentiles: bool,
@@ -91,7 +91,7 @@ def explain_prediction(
 
 def break_down(
     inputs: Inputs,
-    cases: Mapping[Plan, Result],
+    cases: Mapping[TrainingPlan, Result],
     simulate: Simulate,
     context: Context,
     *,
@@ -135,7 +135,7 @@ def break_down(
     return tuple(breakdowns)
 
 
-def _find_lost_time(inputs: Inputs, plan: Plan, result: Result) -> float:
+def _find_lost_time(inputs: Inputs, plan: TrainingPlan, result: Result) -> float:
     """Return the seconds that the scaling loss has added to a predicted step."""
     if not (loss := inputs.settings.scaling_loss):
         return 0.0
@@ -143,7 +143,7 @@ def _find_lost_time(inputs: Inputs, plan: Plan, result: Result) -> float:
 
 
 def _split_step(
-    inputs: Inputs, plan: Plan, result: Result, instant: float, simulate: Simulate
+    inputs: Inputs, plan: TrainingPlan, result: Result, instant: float, simulate: Simulate
 ) -> tuple[dict[str, float], str]:
     """Return the parts of a step and its bottleneck, given its time on an `instant` network."""
     step_time = result["step_time"]

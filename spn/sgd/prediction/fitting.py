@@ -43,7 +43,7 @@ from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
-    Plan,
+    TrainingPlan,
     evaluate,
     list_parameters,
     list_throughputs,
@@ -85,7 +85,7 @@ SMALL_INPUT_CHANGE = 0.15
 
 
 def compare_variants(
-    inputs: Inputs, trials: Sequence[tuple[Plan, Values]], context: Context
+    inputs: Inputs, trials: Sequence[tuple[TrainingPlan, Values]], context: Context
 ) -> Floats:
     """Return the factor by which each change of values lengthens the step of its plan.
 
@@ -438,7 +438,7 @@ class _Fit:
 
     # --- the net ----------------------------------------------------------------------------------
 
-    def _build_plan(self, i: int, scores: Scores) -> Plan:
+    def _build_plan(self, i: int, scores: Scores) -> TrainingPlan:
         """Return the configuration of run i, with ``compute`` scaled to the batch of that run."""
         run = self.runs[i]
         plan = run.plan.with_params(convert_scores(self.priors_by_run[i], scores))
@@ -601,7 +601,9 @@ def _to_demand(prior: Prior, value: float) -> float:
     return 1 / value if prior.is_rate else value
 
 
-def _choose_difference_factor(prior: Prior, value: float, plan: Plan, outcome: Outcome) -> float:
+def _choose_difference_factor(
+    prior: Prior, value: float, plan: TrainingPlan, outcome: Outcome
+) -> float:
     """Return the factor on a demand from which its derivative is measured.
 
     Two simulations of a server do not share random numbers. If the update takes 2 % of a step, a
@@ -664,7 +666,7 @@ def find_logged_run(
     facts = f"the steps are of a run with {workers} workers and already contain communication"
     if inputs.settings.bandwidth is not None or inputs.cluster.network:
         # If the transfers alone take longer than the logged step, no `compute` can fit.
-        idle = Plan(mechanism, workers).with_params({"compute": 1e-6 * seconds})
+        idle = TrainingPlan(mechanism, workers).with_params({"compute": 1e-6 * seconds})
         network = workers / list_throughputs(try_plans(inputs, [idle], context))[0]
         if network > (1 + RUN_ERROR) * seconds:
             return None, [
@@ -672,7 +674,7 @@ def find_logged_run(
                 f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
                 "slow: give the size, --bandwidth and -p per_node of that run, or -p compute=TIME"
             ]
-    return Run(Plan(mechanism, workers), workers / seconds), [
+    return Run(TrainingPlan(mechanism, workers), workers / seconds), [
         f"{facts}, so compute is fitted as if that run had used {mechanism} with the inputs "
         "below: to predict a change of these, also give the fitted value as -p compute=TIME"
     ]
@@ -682,6 +684,6 @@ def _has_same_values(inputs: Inputs, run: Run) -> bool:
     """Return whether a run has the parameter values of the prediction, however written."""
     if not run.params:
         return True
-    predicted = Plan(run.plan.mechanism, run.workers)
+    predicted = TrainingPlan(run.plan.mechanism, run.workers)
     measured = predicted.with_params(dict(run.params))
     return run.work == 1 and read_values(inputs, predicted) == read_values(inputs, measured)

@@ -9,7 +9,7 @@ from spn.core.immutable import immutable
 from spn.core.table import Column, Table
 from spn.sgd.mechanism import ZERO_STAGES, Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan
+from spn.sgd.model.scenario import TrainingPlan
 
 _MECHANISMS = {
     "PyTorch": {
@@ -117,7 +117,7 @@ def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
     )
 
 
-def describe_launch(inputs: Inputs, plan: Plan, values: Mapping[str, float]) -> Launch:
+def describe_launch(inputs: Inputs, plan: TrainingPlan, values: Mapping[str, float]) -> Launch:
     """Return the settings of a plan whose net has these parameter `values`."""
     framework = find_framework(inputs, plan.mechanism)
     settings: dict[str, float | str] = {}
@@ -143,7 +143,7 @@ def describe_launch(inputs: Inputs, plan: Plan, values: Mapping[str, float]) -> 
 
 
 def _list_settings(
-    inputs: Inputs, plan: Plan, values: Mapping[str, float]
+    inputs: Inputs, plan: TrainingPlan, values: Mapping[str, float]
 ) -> Iterator[tuple[str, float]]:
     yield "nodes", math.ceil(plan.workers / inputs.per_node)
     yield "processes per node", min(plan.workers, inputs.per_node)

@@ -44,7 +44,7 @@ from spn.sgd.job.variation import (
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, find_efficiency, parameter_values
+from spn.sgd.model.scenario import TrainingPlan, find_efficiency, parameter_values
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -80,7 +80,7 @@ class Outcome:
     derivatives: dict[str, float]
 
 
-def summarise_result(inputs: Inputs, plan: Plan, result: Result) -> Outcome:
+def summarise_result(inputs: Inputs, plan: TrainingPlan, result: Result) -> Outcome:
     """Reduce the simulation of a plan to what its errors depend on."""
     mechanism = plan.mechanism
     workers = plan.workers

@@ -25,7 +25,7 @@ from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
 from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.inputs import Inputs, JobSources, list_sources
-from spn.sgd.model.scenario import Plan, list_parameters, read_values
+from spn.sgd.model.scenario import TrainingPlan, list_parameters, read_values
 from spn.sgd.model.terms import expand_suffix
 from spn.sgd.reading.read import list_paths, read_profile
 from spn.traces.files import open_sources
@@ -70,7 +70,7 @@ Row = dict[str, Any]
 class Run:
     """A measured throughput in worker steps per second, and what was run."""
 
-    plan: Plan
+    plan: TrainingPlan
     value: float
     is_comparable: bool = True  # whether the prediction has the same parameter values
     work: float = 1.0  # of a pass, relative to the predicted one
@@ -149,7 +149,7 @@ def read_runs(
                 continue
             _check_terms(where, row, inputs)
             params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
-            plan = Plan(mechanism, _read_workers(where, row), params)
+            plan = TrainingPlan(mechanism, _read_workers(where, row), params)
             repeats[plan].append(_read_rate(where, row, plan, inputs))
             if not isinstance(source, Profile):
                 assumed[plan] = find_changed_passes(plan, inputs)
@@ -170,7 +170,7 @@ def read_runs(
     return runs, warnings
 
 
-def find_changed_passes(plan: Plan, inputs: Inputs) -> int | None:
+def find_changed_passes(plan: TrainingPlan, inputs: Inputs) -> int | None:
     """Return the passes per step that the request gives to a run, unless the trace has as many."""
     job = inputs.job
     if job is None or job.logged_workers or "accumulation" in dict(plan.params):
@@ -316,7 +316,7 @@ def _undo_changes(job: Profile, modelled: Profile, inputs: Inputs) -> Row:
     """Return the recorded values where the request has others, since it did not change that run."""
     row: Row = {}
     if changed := [name for name in ("compute", "update", "size") if name in inputs.params]:
-        plan = Plan(find_mechanism(modelled.mechanism), modelled.layout.devices)
+        plan = TrainingPlan(find_mechanism(modelled.mechanism), modelled.layout.devices)
         traced = list_parameters(inputs.with_only({}), [plan])
         row = {
             name: float(traced[name].value) for name in changed if name != "size" or modelled.size
@@ -406,7 +406,7 @@ def _read_workers(where: str, row: Row) -> int:
     return int(workers)
 
 
-def _read_rate(where: str, row: Row, plan: Plan, inputs: Inputs) -> float:
+def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the worker steps per second of a run, on which all its columns must agree."""
     rates = {name: _read_number(where, row, name) for name in THROUGHPUT_COLUMNS if name in row}
     for name in (name for name in TIME_COLUMNS if name in row):
@@ -433,7 +433,7 @@ def _read_rate(where: str, row: Row, plan: Plan, inputs: Inputs) -> float:
     return rates[first]
 
 
-def _count_per_step(column: str, plan: Plan, inputs: Inputs) -> float:
+def _count_per_step(column: str, plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the samples or tokens of one worker's step, or 0 if they are unknown."""
     terms = inputs.terms
     if terms.batch is None:
@@ -445,11 +445,11 @@ def _count_per_step(column: str, plan: Plan, inputs: Inputs) -> float:
     return samples * (terms.sequence or 0) if column == "tokens_per_s" else samples
 
 
-def _read_batch(plan: Plan, default: float) -> float:
+def _read_batch(plan: TrainingPlan, default: float) -> float:
     return parse_quantity(dict(plan.params).get("batch", default), "batch", "number in 1..1e15")
 
 
-def _compare_work(plan: Plan, inputs: Inputs) -> float:
+def _compare_work(plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the batch of a run relative to the predicted one, unless the net accounts for it."""
     own = dict(plan.params)
     if "batch" not in own or "compute" in own or "batch" in plan.mechanism.mentions:

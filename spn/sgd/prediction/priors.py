@@ -30,7 +30,7 @@ from spn.sgd.job.workload import find_contention
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import DEFAULT_BANDWIDTH
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.measured import Run
@@ -121,7 +121,7 @@ class Prior:
         highest = 1 if p.kind == "probability" else math.inf
         return float(max(p.low or 0, min(value, p.high or highest)))
 
-    def affects(self, plan: Plan) -> bool:
+    def affects(self, plan: TrainingPlan) -> bool:
         """Return whether the parameter can change the step time of a plan."""
         mechanism = plan.mechanism
         if self.name not in mechanism.parameters and self.name not in CORRECTIONS:
@@ -135,14 +135,14 @@ class Prior:
 
 def list_priors(
     inputs: Inputs,
-    plans: Sequence[Plan],
+    plans: Sequence[TrainingPlan],
     runs: Sequence[Run],
     unknown: Collection[str],
 ) -> list[Prior]:
     """Return the uncertain inputs. Only the runs can give a value to those in `unknown`."""
     # One configuration of each mechanism shows its parameters. The smallest is the quickest to load.
     examples = {plan.mechanism: plan for plan in sorted(plans, key=lambda plan: -plan.workers)}
-    examples |= {run.plan.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
+    examples |= {run.plan.mechanism: TrainingPlan(run.plan.mechanism, run.workers) for run in runs}
     parameters = _list_shared_parameters(inputs, list(examples.values()))
     parameters |= {name: Parameter(name=name, kind="probability", value=0) for name in CORRECTIONS}
 
@@ -185,7 +185,7 @@ def list_priors(
     return list(priors.values())
 
 
-def _list_shared_parameters(inputs: Inputs, plans: Sequence[Plan]) -> dict[str, Parameter]:
+def _list_shared_parameters(inputs: Inputs, plans: Sequence[TrainingPlan]) -> dict[str, Parameter]:
     """Return the parameters for which one prior can serve all mechanisms.
 
     If the user compares two mechanisms that each set their own bandwidth, a common fitted value

@@ -16,7 +16,7 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import find_mechanism
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, evaluate, try_plans
+from spn.sgd.model.scenario import TrainingPlan, evaluate, try_plans
 from spn.sgd.model.terms import Terms
 from spn.sgd.prediction.intervals import sampling_error
 
@@ -187,7 +187,7 @@ def check_count(
     )
 
 
-def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
+def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, TrainingPlan]:
     """Drop the user's changes, but keep the given values that the trace does not determine."""
     missing = {"activation"} - job.settings.keys()
     if job.schedule and not job.shows_mechanism:  # No gradients were sent, whatever their size.
@@ -199,7 +199,7 @@ def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
     params = {name: value for name, value in inputs.params.items() if name in missing}
     cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
     traced = replace(inputs.with_only(params), cluster=cluster, given_terms=Terms())
-    return traced, Plan(find_mechanism(job.mechanism), job.layout.devices)
+    return traced, TrainingPlan(find_mechanism(job.mechanism), job.layout.devices)
 
 
 def configure_traced(inputs: Inputs, job: Profile) -> Configuration:
@@ -255,7 +255,9 @@ def _replay(inputs: Inputs, context: Context) -> Replay | None:
     )
 
 
-def _try_network(traced: Inputs, given: Inputs, plan: Plan, context: Context) -> float | None:
+def _try_network(
+    traced: Inputs, given: Inputs, plan: TrainingPlan, context: Context
+) -> float | None:
     """Return the step time of the traced job on the given network, if that is another one."""
     params = {name: given.params[name] for name in _NETWORK if name in given.params}
     if not params and given.cluster.network == traced.cluster.network:

@@ -30,7 +30,7 @@ from spn.sgd.model.configuration import (
     is_traced_bucket,
 )
 from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
-from spn.sgd.model.scenario import Plan, list_parameters, read_values
+from spn.sgd.model.scenario import TrainingPlan, list_parameters, read_values
 from spn.sgd.model.settings import CORRECTIONS, convert_value, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
 from spn.sgd.prediction.measured import Run
@@ -80,7 +80,7 @@ def complete_inputs(
             raise make_error(ModelError, "E0212", message, help=help)
         mechanism = find_mechanism(terms.peak_mechanism) if terms.peak_mechanism else mechanisms[0]
         at_peak = inputs.with_terms(batch=terms.peak_batch or terms.batch)
-        values = read_values(at_peak, Plan(mechanism, int(terms.peak_workers)))
+        values = read_values(at_peak, TrainingPlan(mechanism, int(terms.peak_workers)))
         require("weights" in values, "peak_mechanism", "a model of training", mechanism.name)
         inputs = replace(inputs, peak_setup=(mechanism, values))
     is_timed = inputs.job or measured is not None or params.keys() & {"compute", "step"}
@@ -491,7 +491,7 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator
         return
     for mechanism in mechanisms:
         with suppress(ModelError):  # The table reports an invalid configuration.
-            parameters = list_parameters(inputs, [Plan(mechanism, inputs.tensor)])
+            parameters = list_parameters(inputs, [TrainingPlan(mechanism, inputs.tensor)])
             yield from [
                 f"{mechanism} has {p.value} workers in a node, but measurements are used for the "
                 f"links within nodes only if you give -p per_node={p.value}"

@@ -29,7 +29,13 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import LINK_LOADS, align_means
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import Plan, add_scaling_loss, evaluate, parameter_values, read_values
+from spn.sgd.model.scenario import (
+    TrainingPlan,
+    add_scaling_loss,
+    evaluate,
+    parameter_values,
+    read_values,
+)
 from spn.sgd.model.settings import SETTINGS, split_values
 from spn.sgd.model.terms import (
     check_terms,
@@ -182,7 +188,7 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
 
 def _report(
     basis: Basis,
-    plans: list[Plan],
+    plans: list[TrainingPlan],
     rates: list[float],
     context: Context,
     preview: Callable[[Prediction], None] | None,
@@ -213,7 +219,7 @@ def _predict_memory(
     counts = request.resolve_workers(inputs, mechanisms, workers, ())
     counts = request.keep_global_batch(inputs, mechanisms, counts, workers is None)
     return verdicts.predict_memory(
-        inputs, list(starmap(Plan, product(mechanisms, counts))), warnings
+        inputs, list(starmap(TrainingPlan, product(mechanisms, counts))), warnings
     )
 
 
@@ -357,7 +363,7 @@ def with_unknowns(inputs: Inputs, given: Mapping[str, Setting]) -> dict[str, Set
 
 def fit_basis(
     inputs: Inputs,
-    plans: Sequence[Plan],
+    plans: Sequence[TrainingPlan],
     params: Mapping[str, Setting],
     runs: list[Run],
     warnings: list[Note],
@@ -409,7 +415,7 @@ def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
 
 
 def _add_bandwidths(
-    first: Prediction, basis: Basis, plans: list[Plan], rates: list[float], context: Context
+    first: Prediction, basis: Basis, plans: list[TrainingPlan], rates: list[float], context: Context
 ) -> Prediction:
     """Extend the prediction for the first rate by the rows of the others."""
     if len(rates) == 1:
@@ -436,7 +442,7 @@ def _list_plans(
     workers: int | Iterable[int] | None,
     params: Mapping[str, Setting],
     measured: Measured | None,
-) -> tuple[list[Plan], list[Run], list[Note]]:
+) -> tuple[list[TrainingPlan], list[Run], list[Note]]:
     """Check the request, and return the plans to predict, the measured runs and warnings."""
     job = inputs.job
     if job is None and measured is None and not (params or any(m.presets for m in mechanisms)):
@@ -457,12 +463,15 @@ def _list_plans(
             warnings += caveats
             counts = asked
     warnings += request.check_models(inputs, mechanisms, counts, runs)
-    return list(starmap(Plan, product(mechanisms, counts))), runs, warnings
+    return list(starmap(TrainingPlan, product(mechanisms, counts))), runs, warnings
 
 
 def predict_plans(
-    basis: Basis, plans: Sequence[Plan], context: Context, simulated: ResultTable | None = None
-) -> tuple[Prediction, dict[Plan, Result]]:
+    basis: Basis,
+    plans: Sequence[TrainingPlan],
+    context: Context,
+    simulated: ResultTable | None = None,
+) -> tuple[Prediction, dict[TrainingPlan, Result]]:
     """Return the plans with prediction intervals, and the simulations behind them.
 
     The summary, the assumptions and the warnings describe the last plan of each mechanism.
@@ -480,7 +489,7 @@ def predict_plans(
     warnings = list(basis.posterior.warnings)
     with budget.suspended():
         summaries = {p: intervals.summarise_result(inputs, p, x) for p, x in results.items()}
-    effects: dict[Plan, Effects] = {}
+    effects: dict[TrainingPlan, Effects] = {}
     if table.complete:
         # A nested limit turns the deadline into an error.
         with suppress(budget.TimeLimitError), budget.limit(None):
@@ -532,7 +541,7 @@ def _is_unsettled(result: Result, outcome: intervals.Outcome) -> bool:
     return bool(result.details.get("may_drift")) and outcome.load > MIN_LOAD
 
 
-def _warn_unsettled(plan: Plan) -> Caveat:
+def _warn_unsettled(plan: TrainingPlan) -> Caveat:
     message = (
         f"{plan.mechanism} with {count(plan.workers, 'worker')} had not settled when its short "
         "simulation ended, so its throughput may be overestimated by a few percent, and the gains of "
@@ -541,7 +550,7 @@ def _warn_unsettled(plan: Plan) -> Caveat:
     return Caveat(message)
 
 
-def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
+def _match_rows(plans: Sequence[TrainingPlan], table: ResultTable) -> dict[TrainingPlan, Row]:
     """Return the row of each finished plan. An interrupted table lacks some."""
     remaining = iter(plans)
     rows = {}
@@ -558,7 +567,7 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
     return rows
 
 
-def add_interval(basis: Basis, plan: Plan, result: Result, effects: Effects) -> Result:
+def add_interval(basis: Basis, plan: TrainingPlan, result: Result, effects: Effects) -> Result:
     """Return a simulation's result in the user's terms, with prediction intervals."""
     inputs = basis.inputs
     misfit = max(basis.posterior.misfit, basis.replay.misfit if basis.replay else 0.0)
@@ -631,7 +640,7 @@ def _measure_run(
     return measures
 
 
-def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[Caveat]:
+def _check_memory(inputs: Inputs, rows: Mapping[TrainingPlan, Row]) -> list[Caveat]:
     needs = {plan: r.measures["memory"] for plan, r in rows.items() if "memory" in r.measures}
     largest = {plan.mechanism: plan for plan, size in needs.items() if size.value > inputs.capacity}
     return [
@@ -648,7 +657,7 @@ def _describe_excess(peak: Estimate, inputs: Inputs) -> str:
     return "does not fit in memory" if peak.low > inputs.capacity else "may not fit in memory"
 
 
-def _summarise(plan: Plan, row: Row, inputs: Inputs) -> str:
+def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
     workers = plan.workers
     steps = row.measures["steps"]
     name, unit = find_rate(row.measures)

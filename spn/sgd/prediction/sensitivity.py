@@ -21,7 +21,7 @@ from spn.core.formatting import count
 from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait, find_mechanism
-from spn.sgd.model.scenario import Plan
+from spn.sgd.model.scenario import TrainingPlan
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.prediction.fitting import SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.intervals import Outcome
@@ -43,8 +43,8 @@ Effects = dict[Prior, Floats]
 
 
 def measure_effects(
-    tuning: Tuning, outcomes: Mapping[Plan, Outcome], context: Context
-) -> dict[Plan, Effects]:
+    tuning: Tuning, outcomes: Mapping[TrainingPlan, Outcome], context: Context
+) -> dict[TrainingPlan, Effects]:
     """Evaluate the net at the extremes of each input, for a few sizes of each mechanism."""
     # Effects jump where a job outgrows one node, so the sizes on each side form their own series.
     series = defaultdict(list)
@@ -55,7 +55,7 @@ def measure_effects(
                 series[prior, plan.mechanism, spans_nodes].append(plan)
 
     # The changes of the log step time. The 0 keeps the estimate itself within the range.
-    shifts = defaultdict[tuple[Prior, Plan], list[float]](lambda: [0.0])
+    shifts = defaultdict[tuple[Prior, TrainingPlan], list[float]](lambda: [0.0])
     to_simulate = []
     for (prior, *_), plans in series.items():
         for plan in _select_sizes(prior, plans):
@@ -70,7 +70,7 @@ def measure_effects(
     for (prior, plan, _), slowdown in zip(to_simulate, slowdowns, strict=True):
         shifts[prior, plan].append(math.log(slowdown))
 
-    effects: dict[Plan, Effects] = {plan: {} for plan in outcomes}
+    effects: dict[TrainingPlan, Effects] = {plan: {} for plan in outcomes}
     for (prior, *_), plans in series.items():
         evaluated = _select_sizes(prior, plans)
         log_sizes = np.log([plan.workers for plan in evaluated])
@@ -83,7 +83,7 @@ def measure_effects(
     return effects
 
 
-def _may_matter(tuning: Tuning, prior: Prior, plan: Plan, outcome: Outcome) -> bool:
+def _may_matter(tuning: Tuning, prior: Prior, plan: TrainingPlan, outcome: Outcome) -> bool:
     if prior.name == "compute" and prior.name not in tuning.fitted and tuning.inputs.job:
         return False  # `recording_error` covers it, together with the error of the waiting.
     if prior.name == "bandwidth" and _is_traced(tuning, plan) and not tuning.inputs.params:
@@ -95,7 +95,7 @@ def _may_matter(tuning: Tuning, prior: Prior, plan: Plan, outcome: Outcome) -> b
     return prior.affects(plan)
 
 
-def _is_traced(tuning: Tuning, plan: Plan) -> bool:
+def _is_traced(tuning: Tuning, plan: TrainingPlan) -> bool:
     """Return whether a plan has the mechanism, the size and the network of the trace."""
     inputs = tuning.inputs
     job = inputs.job
@@ -107,7 +107,7 @@ def _is_traced(tuning: Tuning, plan: Plan) -> bool:
     return is_same and plan.workers == job.layout.devices and not plan.params
 
 
-def _select_sizes(prior: Prior, plans: Sequence[Plan]) -> Sequence[Plan]:
+def _select_sizes(prior: Prior, plans: Sequence[TrainingPlan]) -> Sequence[TrainingPlan]:
     """Return the plans between which an effect can be interpolated.
 
     The effect of a server's queue peaks at the size that nearly fills the link, so it needs all sizes.
@@ -162,7 +162,7 @@ def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
     return shift - (1 - outcome.efficiency) * max(rates, key=abs, default=0.0)
 
 
-def estimate_drift(tuning: Tuning, plan: Plan, outcome: Outcome, observed: int) -> float:
+def estimate_drift(tuning: Tuning, plan: TrainingPlan, outcome: Outcome, observed: int) -> float:
     """Return the error of the log step time from using inputs beyond the `observed` workers.
 
     Inputs that fit 8 workers need not hold for 512. They are taken to follow a random walk, so that the
@@ -198,7 +198,7 @@ def describe_range(tuning: Tuning, prior: Prior) -> str:
 
 
 def suggest_measurement(
-    tuning: Tuning, effects: Mapping[Plan, Effects], runs: Sequence[Run]
+    tuning: Tuning, effects: Mapping[TrainingPlan, Effects], runs: Sequence[Run]
 ) -> str:
     """Name the input that widens an interval most, and the smallest run that would show it."""
     causes = {plan: prior for plan in effects if (prior := find_dominant(effects[plan]))}
@@ -226,7 +226,9 @@ def suggest_measurement(
     workers = min(plan.workers, max(workers, devices_per_replica))
     if prior.name in ("compute", "fixed_share"):  # A run without communication isolates these.
         workers = inputs.tensor
-    elif _is_traced(tuning, Plan(plan.mechanism, workers)):  # Repeating the trace adds nothing.
+    elif _is_traced(
+        tuning, TrainingPlan(plan.mechanism, workers)
+    ):  # Repeating the trace adds nothing.
         workers = min(plan.workers, 2 * workers)
     run = f"{plan.mechanism} on {count(workers, 'worker')}"
     if workers >= inputs.per_node > 1 or prior.name == "bandwidth":

@@ -22,7 +22,7 @@ from spn.sgd.model.memory import (
     find_optimizer_ratio,
     list_parts,
 )
-from spn.sgd.model.scenario import Plan, read_values
+from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.prediction.assumptions import list_terms
 from spn.sgd.prediction.result import Prediction, format_peak, tabulate
 
@@ -88,7 +88,7 @@ def _format_range(peak: Estimate | Memory) -> str:
 
 
 def predict_memory(
-    inputs: Inputs, plans: Sequence[Plan], warnings: Sequence[Note]
+    inputs: Inputs, plans: Sequence[TrainingPlan], warnings: Sequence[Note]
 ) -> MemoryPrediction:
     """Estimate the memory of each plan, without simulating it."""
     terms = inputs.terms
@@ -143,7 +143,7 @@ def check_shape(inputs: Inputs) -> Iterator[str]:
         )
 
 
-def describe_memory(inputs: Inputs, plan: Plan, memory: Memory, capacity: float) -> str:
+def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: float) -> str:
     """Return lines with the verdict, and with what fills a device at each peak."""
     if not memory.peak:
         return ""

@@ -14,7 +14,7 @@ from spn.core.result_table import Row
 from spn.sgd.caveat import Caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import Plan, build_model
+from spn.sgd.model.scenario import TrainingPlan, build_model
 from spn.solvers.verification.verdicts import property_results, scale_work
 from spn.statespace.space import Limits
 
@@ -23,9 +23,11 @@ _HELP = "`spn prove MODEL --for-all workers` shows how"
 LIMITS = Limits(states=20_000)
 
 
-def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row], list[Caveat]]:
+def check_plans(
+    inputs: Inputs, plans: Sequence[TrainingPlan]
+) -> tuple[dict[TrainingPlan, Row], list[Caveat]]:
     """Return failed rows for the plans that can deadlock, and warnings about other properties."""
-    rows: dict[Plan, Row] = {}
+    rows: dict[TrainingPlan, Row] = {}
     check = cache(partial(_check_plan, inputs))
     warnings: dict[tuple[str, str], Caveat] = {}
     plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
@@ -53,13 +55,13 @@ def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row],
     return rows, list(warnings.values())
 
 
-def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, Verdict]:
+def _check_plan(inputs: Inputs, plan: TrainingPlan) -> dict[str, Verdict]:
     with suppress(budget.WorkLimitError, ModelError), budget.allow(0.4 * budget.remaining_work()):
         return property_results(build_model(inputs, replace(plan, coarse=True)), LIMITS)
     return {}
 
 
-def _may_fail(plan: Plan) -> bool:
+def _may_fail(plan: TrainingPlan) -> bool:
     """Exempt the bundled servers and collectives, whose properties the tests prove for every size."""
     mechanism = plan.mechanism
     return not (mechanism.is_standard and mechanism.traits & {Trait.SERVER, Trait.COLLECTIVES})
