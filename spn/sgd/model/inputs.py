@@ -85,6 +85,12 @@ class Inputs:
         """The number of devices that act as one worker."""
         return self.job.layout.tensor if self.job else int(self.given_terms.tensor or 1)
 
+    @property
+    def gradient_bytes(self) -> float:
+        """The given or else the traced size of all gradients. If unknown, the least valid size."""
+        traced = self.job.size if self.job else None
+        return self.settings.size or traced or 1.0
+
     @cached_property
     def terms(self) -> Terms:
         """The given terms of the run, and where they are silent the recorded ones."""

@@ -24,8 +24,9 @@ from spn.core.result_table import ResultTable
 from spn.experiments.runner import Context, run
 from spn.io.loading import Setting
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import Configuration, configure, find_own_means
+from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.means import find_own_means
 from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.simulation.estimators.batch_means import GROUPS
 from spn.simulation.estimators.short_runs import ShortRuns

@@ -18,6 +18,7 @@ from spn.lang.file_settings import FileSetting
 from spn.sgd.hardware.cluster import parse_parameter
 from spn.simulation.options import require
 
+MEANS = {"step": "compute", "apply": "update"}  # the parameter that is each distribution's mean
 NODES = "nodes"  # as the value of `shards`, one server for each node
 # These are given and fitted like parameters, but act outside the net. See docs/theory/prediction.md.
 CORRECTIONS = {

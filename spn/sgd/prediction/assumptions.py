@@ -15,18 +15,14 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.job.workload import find_contention, time_other_collectives
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import (
-    NEGLIGIBLE,
-    Configuration,
-    choose_graph,
-    find_own_means,
-    is_traced_bucket,
-)
+from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.means import find_own_means
 from spn.sgd.model.memory import find_optimizer_ratio
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
+from spn.sgd.model.variants import NEGLIGIBLE, choose_graph, is_traced_bucket
 from spn.sgd.prediction.posterior import Tuning
 from spn.sgd.prediction.priors import Prior
 from spn.sgd.prediction.result import Assumption, format_quantity, format_time

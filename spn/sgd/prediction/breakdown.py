@@ -20,8 +20,9 @@ from spn.io.loading import Setting
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Trait
-from spn.sgd.model.configuration import Configuration, find_own_means
+from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.means import find_own_means
 from spn.sgd.model.scenario import (
     MAX_TRIAL_FIRINGS,
     TrainingPlan,

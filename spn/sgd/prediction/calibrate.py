@@ -25,9 +25,11 @@ from spn.sgd.job.profile import Profile, reduces_every_pass
 from spn.sgd.job.variation import find_loader, list_loader_waits
 from spn.sgd.job.workload import build_workload, has_other_traffic
 from spn.sgd.mechanism import Trait, find_mechanism
-from spn.sgd.model.configuration import MEANS, NEGLIGIBLE, configure, format_scaled
+from spn.sgd.model.configuration import configure
+from spn.sgd.model.export import format_scaled
 from spn.sgd.model.inputs import Inputs, JobSources, read_inputs
-from spn.sgd.model.settings import Settings
+from spn.sgd.model.settings import MEANS, Settings
+from spn.sgd.model.variants import NEGLIGIBLE
 from spn.sgd.prediction.result import format_time
 from spn.sgd.reading.collectives import UNKNOWN_WORLD
 

@@ -14,8 +14,9 @@ from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_v
 from spn.sgd.job.workload import build_workload, has_other_traffic, time_other_collectives
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.compute import estimate_compute
-from spn.sgd.model.configuration import Configuration, needs_schedule
+from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.variants import needs_schedule
 from spn.sgd.prediction.assumptions import ONE_LAYER
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
 from spn.sgd.prediction.result import Assumption, format_time

@@ -28,10 +28,10 @@ from spn.sgd import empirical
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.job.workload import find_contention
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import DEFAULT_BANDWIDTH
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
+from spn.sgd.model.variants import DEFAULT_BANDWIDTH
 from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.measured import Run
 

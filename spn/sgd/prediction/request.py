@@ -21,18 +21,21 @@ from spn.lang.file_settings import FileSetting
 from spn.sgd.caveat import UNKNOWN_PASSES, Caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
-from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, list_mechanisms
-from spn.sgd.model.compute import advise_step_time, estimate_compute
-from spn.sgd.model.configuration import (
-    Configuration,
-    configure,
-    find_unequal_inputs,
-    is_traced_bucket,
+from spn.sgd.mechanism import (
+    Mechanism,
+    MechanismSource,
+    Trait,
+    find_mechanism,
+    list_mechanisms,
+    read_bundled,
 )
+from spn.sgd.model.compute import advise_step_time, estimate_compute
+from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs, JobSource, JobSources, list_sources
 from spn.sgd.model.scenario import TrainingPlan, list_parameters, read_values
 from spn.sgd.model.settings import CORRECTIONS, convert_value, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, TERMS, Dtype, Terms
+from spn.sgd.model.variants import is_traced_bucket
 from spn.sgd.prediction.measured import Run
 from spn.simulation.options import require
 
@@ -51,6 +54,8 @@ _FRAMEWORK_TERMS = {
     "max_length": "sequence",
     "seq_length": "sequence",
 }
+# Parameters of the workload in which mechanisms can differ without running another job.
+_MECHANISM_CHOICES = frozenset({"batch", "compression"})
 _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
@@ -509,3 +514,24 @@ def _describe_unused_declarations(configuration: Configuration) -> list[str]:
     reported = replaced | {w.span.text for w in unused if w.span}
     unused += override_warnings([o] for o in model.overrides if o.name not in reported)
     return [w.headline() for w in unused]
+
+
+def find_unequal_inputs(
+    inputs: Inputs, pair: tuple[Mechanism, Mechanism], workers: int
+) -> list[str]:
+    """Return the values of the workload and the network that two mechanisms set differently."""
+    names = pair[0].list_changes(pair[1]) & pair[0].parameters & pair[1].parameters
+    if names:
+        library = map(read_bundled, ("library/worker.spn", "library/network.spn"))
+        names &= {name for file in library for name in file.parameters} - _MECHANISM_CHOICES
+    if not names:
+        return []
+    first, second = (configure(inputs, mechanism, workers) for mechanism in pair)
+    presets = {*pair[0].presets, *pair[1].presets}
+    names -= (first.replaced_names & second.replaced_names) - presets
+    # Distributions and arrays are compared as they were written.
+    values: list[dict[str, object]] = [{**m.own_declarations, **m.presets} for m in pair]
+    for own, configuration in zip(values, (first, second), strict=True) if names else ():
+        with suppress(ModelError):  # The table reports an invalid configuration.
+            own.update({name: p.value for name, p in configuration.read_parameters().items()})
+    return sorted(name for name in names if values[0].get(name) != values[1].get(name))

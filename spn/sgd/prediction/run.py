@@ -26,8 +26,9 @@ from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
-from spn.sgd.model.configuration import LINK_LOADS, align_means
+from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
+from spn.sgd.model.means import align_means
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import (
     TrainingPlan,
