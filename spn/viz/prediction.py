@@ -19,8 +19,8 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.planning.result import Recommendation, describe_plan
 from spn.sgd.prediction.breakdown import can_unfold
+from spn.sgd.prediction.memory_only import MemoryPrediction
 from spn.sgd.prediction.result import Prediction, find_cost, find_rate
-from spn.sgd.prediction.verdicts import MemoryPrediction
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series

@@ -1,4 +1,12 @@
-"""What a user knows about a training run beyond one step: its length, price, memory and failures."""
+"""What a user knows about a training run beyond one step: its length, price, memory and failures.
+
+These *terms* are given with ``-p`` like parameters, but the net does not see them. They convert its
+step time to the quantities that the user wants. For example, with ``batch=32``, ``samples=1M`` and
+``price=2``, 8 workers need 3,906 steps. At 0.5 s each, that is 0.54 hours and costs 8.68.
+
+This module separates the terms from the parameters, checks that they are consistent, and computes
+the length of the run.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +39,7 @@ _EXPONENTS = {"K": 3, "M": 6, "B": 9, "G": 9, "T": 12}
 LENGTHS = ("steps", "epochs", "samples", "tokens")  # of a run
 MAX_PASSES = 10_000  # of a step, as in library/workload.spn
 MAX_BATCH_TOKENS = 2**28  # four times the largest batch of DeepSeek-V3
+# Pairs that must not both be given, with the reason.
 _ALTERNATIVES = {
     **{("steps", other): "each is the length of the run" for other in LENGTHS[1:]},
     ("samples", "tokens"): "sequence converts between them",
@@ -146,8 +155,8 @@ class Terms:
 TERMS = list_kinds(Terms)
 
 
-def parse_request(
-    given: Mapping[str, object], mechanisms: Sequence[Mechanism]
+def parse_params(
+    arguments: Mapping[str, object], mechanisms: Sequence[Mechanism]
 ) -> tuple[Terms, Settings]:
     """Convert text, numbers and arrays. A name that a mechanism declares is not a term.
 
@@ -156,39 +165,59 @@ def parse_request(
     SpnError
         If a value is invalid, or two of them contradict each other.
     """
-    params = {name: convert_value(value) for name, value in given.items()}
+    params = {name: convert_value(value) for name, value in arguments.items()}
     declared = {name for mechanism in mechanisms for name in mechanism.parameters}
     if not any("batch" in mechanism.mentions for mechanism in mechanisms):
         declared.discard("batch")  # The library's steps do not depend on it.
-    # The library leaves this name to mechanisms that buffer gradients.
+    # buffer is short for switch_buffer, unless a mechanism declares a buffer of its own.
     if "buffer" in params.keys() - declared and "switch_buffer" not in params:
         params["switch_buffer"] = params.pop("buffer")
-    for (first, second), help in _ALTERNATIVES.items():
-        if first in params and second in params and first not in declared:
-            raise make_error(
-                ModelError, "E0212", f"give either {first} or {second}, not both", help=help
-            )
-    if re.fullmatch(r"(?!1 B)\d{1,3}(\.\d+)? ?B", size := str(params.get("size"))):
-        help = f"for billions of parameters, give -p parameters={size} -p dtype=bf16"
-        raise make_error(ModelError, "E0212", f"size={size} means only a few bytes", help=help)
-    if batches := parse_numbers(params.get("batch"), "batch"):
-        factors = parse_numbers(params.get("slowdown"), "slowdown") or [1.0] * len(batches)
-        require(len(factors) == len(batches), "slowdown", "as long as batch", factors)
-        params["slowdown"] = convert_value(np.multiply(factors, batches) / batches[0])
-        params["batch"] = float(np.mean(batches))
+    _reject_conflicts(params, declared)
+    params |= _convert_unequal_batches(params)
+
     names = [name for name in params if name in TERMS and name not in declared]
     values: dict[str, Any] = {}
     with_unit = re.fullmatch(r"(.+?)[ _]?(tokens|samples)", str(params.get("global_batch")))
     if with_unit and "global_batch" in names:
         params["global_batch"], values["batch_unit"] = with_unit.groups()
     values |= {name: _parse_term(name, params.pop(name)) for name in names}
-    if "batch" in params:
+    if "batch" in params:  # A mechanism uses it, so it is both a parameter and a term.
         values["batch"] = _parse_term("batch", params["batch"])
     terms = Terms(**values)
     if terms.parameters and terms.dtype:
         params["size"] = terms.parameters * terms.dtype.bytes / (terms.tensor or 1)
     redefined = frozenset(name for mechanism in mechanisms for name in mechanism.own_declarations)
     return terms, Settings(redefined=redefined).with_params(params)
+
+
+def _reject_conflicts(params: Mapping[str, object], declared: set[str]) -> None:
+    """Reject two values for one quantity, and a size that was meant as a number of parameters."""
+    for (first, second), help in _ALTERNATIVES.items():
+        if first in params and second in params and first not in declared:
+            raise make_error(
+                ModelError, "E0212", f"give either {first} or {second}, not both", help=help
+            )
+    # In "size=7B", B means bytes. "1 B" is allowed as the least size, for a job without transfers.
+    if re.fullmatch(r"(?!1 B)\d{1,3}(\.\d+)? ?B", size := str(params.get("size"))):
+        help = f"for billions of parameters, give -p parameters={size} -p dtype=bf16"
+        raise make_error(ModelError, "E0212", f"size={size} means only a few bytes", help=help)
+
+
+def _convert_unequal_batches(params: Mapping[str, object]) -> dict[str, Setting]:
+    """Express a batch for each worker as their mean and a slowdown for each worker.
+
+    The time of a pass is that of the first worker, and proportional to the batch. Thus
+    ``batch=[32, 16]`` becomes ``batch=24`` and ``slowdown=[1, 0.5]``.
+    """
+    batches = parse_numbers(params.get("batch"), "batch")
+    if not batches:
+        return {}
+    factors = parse_numbers(params.get("slowdown"), "slowdown") or [1.0] * len(batches)
+    require(len(factors) == len(batches), "slowdown", "as long as batch", factors)
+    return {
+        "slowdown": convert_value(np.multiply(factors, batches) / batches[0]),
+        "batch": float(np.mean(batches)),
+    }
 
 
 def expand_suffix(value: Setting) -> Setting:
@@ -198,6 +227,7 @@ def expand_suffix(value: Setting) -> Setting:
 
 
 def _parse_term(name: str, value: Setting) -> Any:
+    """Convert a term to its declared type. Counts may have a suffix, as in "7B"."""
     if TERMS[name] == "name":
         return str(value)
     if name == "sequence" and (context := re.fullmatch(r"(\d+) ?[kK]", str(value))):
@@ -211,16 +241,17 @@ def _parse_term(name: str, value: Setting) -> Any:
 
 
 def check_terms(given: Terms, terms: Terms) -> None:
-    """Reject a `given` term that has no effect without another one."""
-    known = terms.to_dict()
+    """Reject a `given` term that has no effect without another. `terms` include the recorded ones."""
+    available = terms.to_dict()
     for name, value in given.to_dict().items():
-        others = _NEEDS.get(name, ())
+        needed = _NEEDS.get(name, ())
+        # A value of 0 turns its feature off, and a config.json supplies the parameters.
         is_exempt = not value or (name == "dtype" and terms.shape)
-        if others and known.keys().isdisjoint(others) and not is_exempt:
-            help = f"add -p {others[0]}=VALUE"
+        if needed and available.keys().isdisjoint(needed) and not is_exempt:
+            help = f"add -p {needed[0]}=VALUE"
             if name == "epochs":
                 help += " for the size of one epoch"
-            raise make_error(ModelError, "E0212", f"{name} needs {' or '.join(others)}", help=help)
+            raise make_error(ModelError, "E0212", f"{name} needs {' or '.join(needed)}", help=help)
         if name in ("recompute", "flash_attention", "fused_loss") and not terms.shape:
             help = "add the model's config.json to the files"
             raise make_error(ModelError, "E0212", f"{name} needs the shape of the model", help=help)
@@ -228,6 +259,9 @@ def check_terms(given: Terms, terms: Terms) -> None:
         raise make_error(
             ModelError, "E0212", "peak_batch needs peak_memory", help="add -p peak_memory=SIZE"
         )
+    if terms.counts_tokens and given.batch is None:  # A recorded batch counts samples.
+        help = "give the tokens in a sample, as in -p sequence=2048"
+        raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
 
 
 def convert_global_batch(terms: Terms) -> float | None:
@@ -252,8 +286,11 @@ def convert_global_batch(terms: Terms) -> float | None:
         help = "give the tokens in a sample, as in -p sequence=2048"
         raise make_error(ModelError, "E0212", "a global_batch in tokens needs sequence", help=help)
     passes = size / (terms.sequence * terms.batch)
-    readings = (round(passes * factor, 9) for factor in (1, 2**20 / 1e6, 2**10 / 1e3))
-    return terms.batch * next(filter(float.is_integer, readings), max(1, round(passes)))
+    for factor in (1, 2**20 / 1e6, 2**10 / 1e3):  # as written, with a binary M, with a binary K
+        reading = round(passes * factor, 9)
+        if reading.is_integer():
+            return terms.batch * reading
+    return terms.batch * max(1, round(passes))
 
 
 def solve_failures(terms: Terms, workers: int) -> Result:
@@ -282,7 +319,12 @@ class RunLength(NamedTuple):
 
 
 def measure_length(terms: Terms, workers: int, global_batch: float) -> RunLength:
-    """Return the length of the run, which has no steps if it is unknown."""
+    """Return the length of the run, which has no steps if it is unknown.
+
+    The *goodput* is the share of the time that is not lost to checkpoints and failures. With a
+    goodput of 0.8, a run of 1,000 steps takes as long as 1,250. Pauses, as for evaluation, come
+    after a number of steps, or of samples if they follow the epochs.
+    """
     samples = terms.samples or (terms.tokens or 0) / (terms.sequence or 1)
     steps = terms.steps or (terms.epochs or 1) * samples / global_batch
     if steps and terms.lifetime is not None:

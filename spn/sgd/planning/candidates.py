@@ -17,8 +17,8 @@ from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
 from spn.sgd.prediction.advice import list_other_buckets
+from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.breakdown import INSTANT
-from spn.sgd.prediction.run import Basis
 
 MAX_STAGES = 32
 

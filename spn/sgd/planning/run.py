@@ -16,7 +16,6 @@ import numpy as np
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count, format_memory
-from spn.core.keywords import convert_mapping
 from spn.core.result import Result
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
@@ -32,27 +31,27 @@ from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
 from spn.sgd.planning.result import Goal, Recommendation, describe_plan, get_time_and_cost
 from spn.sgd.planning.search import FRONT_TOLERANCE, SCREENING_PRECISION, Search
-from spn.sgd.prediction import request
 from spn.sgd.prediction.advice import SMALL_DEVICE
+from spn.sgd.prediction.basis import Basis, fit_basis
 from spn.sgd.prediction.breakdown import break_down
+from spn.sgd.prediction.checks import check_effects, check_parameters, check_size, require_step_time
 from spn.sgd.prediction.frameworks import describe_launch
 from spn.sgd.prediction.intervals import summarise_result
 from spn.sgd.prediction.measured import Run, find_changed_passes, read_runs
+from spn.sgd.prediction.plans import resolve_workers
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import Assumption, format_quantity
-from spn.sgd.prediction.run import (
-    Basis,
-    add_interval,
-    fit_basis,
-    merge_bandwidth,
-    parse_rates,
-    pop_workers,
-    predict_plans,
+from spn.sgd.prediction.request import (
+    Mechanisms,
+    Request,
+    list_declared,
+    parse_request,
     read_request,
     split_options,
     with_unknowns,
 )
+from spn.sgd.prediction.result import Assumption, format_quantity
 from spn.sgd.prediction.sensitivity import find_dominant, measure_effects
+from spn.sgd.prediction.solve import add_interval, predict_plans
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.options import require
 
@@ -81,7 +80,7 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
     *,
     deadline: float | str | None = None,
     budget: float | str | None = None,
-    mechanism: request.Mechanisms | None = None,
+    mechanism: Mechanisms | None = None,
     workers: int | Iterable[int] | None = None,
     cluster: ClusterSource | Sequence[ClusterSource] | None = None,
     bandwidth: float | str | Iterable[float | str] | None = None,
@@ -136,47 +135,45 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
     >>> spn.plan(deadline="1 h", workers=[2, 4, 8], bandwidth="100 Gbps", params=job).focus.workers
     4
     """
-    reading = split_options(plan, detail, options)
-    params = convert_mapping(params)
-    rates = parse_rates(bandwidth)
-    mechanisms, presets = request.read_mechanisms(mechanism, merge_bandwidth(params, rates[0]))
-    counts = pop_workers(presets, workers)
-    params = presets | params
-    goal = _read_goal(deadline, budget, params)
-    networks = list(product(split_values(cluster), rates))
-    require(bool(networks), "cluster", "at least one cluster", cluster)
+    reader_options = split_options(plan, detail, options)
+    request = parse_request(mechanism, workers, bandwidth, params, detail, reader_options)
+    goal = _read_goal(deadline, budget, request.params)
+    clusters = split_values(cluster)
+    require(bool(clusters), "cluster", "at least one cluster", cluster)
     with Context.from_options("simulate", options).session() as context:
-        profiles = []
-        for files, own in _list_profiles(traces, params):
-            variants: dict[str, Inputs] = {}
-            job = None
-            for (source, rate), values in zip(
-                networks, _distribute(own, _PER_CLUSTER, len(networks)), strict=True
-            ):
-                given = merge_bandwidth(values, rate)
-                inputs = read_request(
-                    files, mechanisms, given, source, detail, reading | {"job": job}
-                )
-                inputs = request.complete_inputs(inputs, mechanisms, params, measured)
-                if inputs.job is None and measured is None:
-                    request.require_step_time(
-                        inputs, mechanisms or choose_mechanisms(inputs), given
-                    )
-                job = inputs.job
-                variants[_name_network(inputs.cluster, rate)] = inputs
-            require(
-                len(variants) == len(networks), "clusters", "of different names", list(variants)
-            )
-            profiles.append(variants)
+        profiles = [
+            _read_variants(replace(request, params=values), files, clusters, measured is not None)
+            for files, values in _list_profiles(traces, request.params)
+        ]
         candidates = _list_all_candidates(
-            _keep_recorded_batch(profiles), mechanisms, counts, params, measured, context
+            _keep_recorded_batch(profiles), request, measured, context
         )
         plans = _recommend(candidates, goal, context, explain, percentiles)
-    recorded = {"global_batch"} - params.keys()
+    recorded = {"global_batch"} - request.params.keys()
     assumptions = (
         replace(a, origin="measured") if a.name in recorded else a for a in plans.assumptions
     )
     return replace(plans, assumptions=tuple(assumptions))
+
+
+def _read_variants(
+    request: Request, files: JobSources, clusters: Sequence[ClusterSource | None], has_runs: bool
+) -> dict[str, Inputs]:
+    """Return the inputs of one profile for each cluster and rate, by the name of that network."""
+    networks = list(product(clusters, request.rates))
+    values = _distribute(request.params, _PER_CLUSTER, len(networks))
+    variants = {}
+    job = None  # The trace is read once, for the first network.
+    for (cluster, rate), params in zip(networks, values, strict=True):
+        reader_options = request.reader_options | {"job": job}
+        variant = replace(request, params=params, rates=[rate], reader_options=reader_options)
+        inputs = read_request(variant, files, cluster, has_runs=has_runs)
+        job = inputs.job
+        if job is None and not has_runs:
+            require_step_time(inputs, request.mechanisms or choose_mechanisms(inputs), params)
+        variants[_name_network(inputs.cluster, rate)] = inputs
+    require(len(variants) == len(networks), "clusters", "of different names", list(variants))
+    return variants
 
 
 def _read_goal(
@@ -278,9 +275,7 @@ def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, In
 
 def _list_all_candidates(
     profiles: Sequence[Mapping[str, Inputs]],
-    mechanisms: list[Mechanism],
-    workers: int | list[int] | None,
-    params: Mapping[str, Setting],
+    request: Request,
     measured: Measured | None,
     context: Context,
 ) -> list[Candidate]:
@@ -291,9 +286,9 @@ def _list_all_candidates(
     candidates: list[Candidate] = []
     for variants in profiles:
         first = next(iter(variants.values()))
-        searched = mechanisms or choose_mechanisms(first)
-        counts = list(_list_batches(first, reference, workers)) or [first.tensor]
-        basis = _fit_profile(first, searched, counts, params, measured, context)
+        searched = request.mechanisms or choose_mechanisms(first)
+        counts = list(_list_batches(first, reference, request.workers)) or [first.tensor]
+        basis = _fit_profile(first, searched, counts, request.params, measured, context)
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
             cluster = inputs.cluster
@@ -303,7 +298,7 @@ def _list_all_candidates(
             own = replace(basis.move(given), assumes_memory=inputs.capacity == math.inf)
             if inputs is first:
                 own = replace(own, posterior=basis.posterior)
-            if batches := _list_batches(inputs, reference, workers):
+            if batches := _list_batches(inputs, reference, request.workers):
                 candidates += list_candidates(own, name, searched, batches)
     if not candidates:
         size = reference.terms.global_batch
@@ -332,7 +327,7 @@ def _list_batches(
                 n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if round(most, 6) % n == 0
             ]
         workers = len(inputs.settings.slowdown) * inputs.tensor or workers
-    counts = request.resolve_workers(Inputs(), [], workers, ())
+    counts = resolve_workers(Inputs(), [], workers, ())
     sharing = reference.tensor * (
         reference.job.layout.pipeline if reference.job else reference.get_count("stages")
     )
@@ -354,14 +349,14 @@ def _fit_profile(
         is_usable = "accumulation" in mechanism.parameters
         require(is_usable, "a mechanism in a plan", "built on library/workload.spn", mechanism.name)
     # A search expects that some mechanisms lack a parameter, so only the errors matter.
-    list(request.check_parameters(inputs, mechanisms, params))
+    list(check_parameters(inputs, mechanisms, params))
     if "size" not in params:
-        request.check_size(inputs, mechanisms, counts)
+        check_size(inputs, mechanisms, counts)
     default = find_mechanism(inputs.job.mechanism) if inputs.job else mechanisms[0]
     runs: list[Run] = []
     warnings: list[str] = []
     if measured is not None:
-        declared = request.list_declared(mechanisms)
+        declared = list_declared(mechanisms)
         if "global_batch" in given:
             runs, warnings = read_runs(measured, [default], declared, inputs)
         else:  # Only the plans keep the recorded global batch. The runs are read as in a prediction.
@@ -369,14 +364,14 @@ def _fit_profile(
             runs, warnings = read_runs(measured, [default], declared, requested)
             runs = [_keep_recorded_passes(run, inputs) for run in runs]
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
-    warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
+    warnings += check_effects(inputs, unstaged, [max(counts)], runs)
     plans = [TrainingPlan(m, n) for m in unstaged for n in counts]
     return fit_basis(
         inputs,
         plans or [TrainingPlan(mechanisms[0], counts[0])],
         params,
         runs,
-        [*warnings],
+        warnings,
         context,
     )
 

@@ -24,7 +24,7 @@ from spn.sgd.model.scenario import (
 )
 from spn.sgd.planning.candidates import Candidate
 from spn.sgd.planning.result import Goal
-from spn.sgd.prediction.run import Basis
+from spn.sgd.prediction.basis import Basis
 
 SCREENING_PRECISION = 0.02
 FRONT_TOLERANCE = 0.05  # gain that is not worth a simulation unless it can change the choice

@@ -22,8 +22,8 @@ from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, parameter_values
+from spn.sgd.prediction.checks import find_unequal_inputs
 from spn.sgd.prediction.frameworks import find_framework_name
-from spn.sgd.prediction.request import find_unequal_inputs
 from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
 
 Simulate = Callable[[Sequence[TrainingPlan]], list[Result | None]]  # None if invalid

@@ -1,61 +1,16 @@
-"""Whether plans fit in memory, in words and as a table of their own."""
+"""Whether a plan fits in memory, as measures of its result and in words."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 
-from spn.core.errors import ModelError
 from spn.core.formatting import count, format_memory
-from spn.core.immutable import immutable
 from spn.core.result import Estimate, Result
-from spn.core.result_table import Row
-from spn.core.table import Table
-from spn.sgd.caveat import Note
-from spn.sgd.model.compute import advise_step_time
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.memory import (
-    Memory,
-    MemoryVerdict,
-    estimate_memory,
-    find_optimizer_ratio,
-    list_parts,
-)
-from spn.sgd.model.scenario import TrainingPlan, read_values
-from spn.sgd.prediction.assumptions import list_terms
-from spn.sgd.prediction.result import Prediction, format_peak, tabulate
-
-MEMORY_MECHANISMS = ("all-reduce", "zero1", "zero2", "fsdp")  # compared unless one is asked for
-NO_STEP_TIME = "The time of a step is unknown, so only memory is estimated."
-
-
-@immutable(kw_only=True, repr=False, enforced=True)
-class MemoryPrediction(Prediction):
-    """A prediction for a job without a step time, whose only measures are those of memory."""
-
-    def to_table(self) -> Table:
-        """Tabulate the peaks and their verdicts."""
-        rows = []
-        for row in self.rows:
-            cells = {name: str(value) for name, value in row.coordinates.items()}
-            if row.result:
-                cells["backward pass"] = format_peak(row.measures["backward_memory"])
-                cells["update"] = format_peak(row.measures["update_memory"])
-                if (peak := row.measures["memory"]).high < math.inf:
-                    cells["range of the peak"] = _format_range(peak)
-                cells["verdict"] = row.result.details["memory_verdict"]
-                if other := row.measures.get("recomputed_memory"):
-                    cells["with recomputation"] = format_peak(other)
-                    cells["verdict then"] = row.result.details["recomputed_verdict"]
-            rows.append(cells)
-        return tabulate(rows)
-
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
-        """Yield the table, the parts of one row and the inputs."""
-        yield from self.leading_blocks(verbose)
-        yield from self.memory.splitlines()
-        yield from self._input_blocks(verbose)
+from spn.sgd.model.memory import Memory, MemoryVerdict, find_optimizer_ratio, list_parts
+from spn.sgd.model.scenario import TrainingPlan
 
 
 def add_memory(result: Result, memory: Memory, capacity: float) -> Result:
@@ -63,7 +18,7 @@ def add_memory(result: Result, memory: Memory, capacity: float) -> Result:
     if not memory.peak:
         return result
     measures = {
-        "memory": _estimate_peak(memory),
+        "memory": estimate_peak(memory),
         "backward_memory": _estimate(sum(memory.backward.values()), memory.missing > 0),
         "update_memory": _estimate(sum(memory.update.values()), False),
     }
@@ -77,59 +32,16 @@ def _estimate(size: float, is_lower_bound: bool) -> Estimate:
     return Estimate(value=size, unit="B", kind="approximate", method="predict", note=note)
 
 
-def _estimate_peak(memory: Memory) -> Estimate:
+def estimate_peak(memory: Memory) -> Estimate:
+    """Return the peak in bytes, with its range as the interval."""
     return replace(
         _estimate(memory.peak, memory.is_lower_bound), interval=(memory.low, memory.high)
     )
 
 
-def _format_range(peak: Estimate | Memory) -> str:
+def format_range(peak: Estimate | Memory) -> str:
+    """Format the range of a peak."""
     return f"{format_memory(peak.low)} to {format_memory(peak.high)}"
-
-
-def predict_memory(
-    inputs: Inputs, plans: Sequence[TrainingPlan], warnings: Sequence[Note]
-) -> MemoryPrediction:
-    """Estimate the memory of each plan, without simulating it."""
-    terms = inputs.terms
-    recomputing = inputs.with_terms(recompute=True)
-    rows = []
-    memories = {}
-    for plan in plans:
-        coordinates = {"mechanism": plan.mechanism.name, "workers": plan.workers}
-        try:
-            values = read_values(inputs, plan)
-        except ModelError as error:
-            rows.append(Row(coordinates, error=error))
-            continue
-        memory = memories[plan] = estimate_memory(inputs, plan.mechanism, values)
-        result = add_memory(
-            Result(measures={}, method="predict", reason="no step time"), memory, inputs.capacity
-        )
-        if terms.estimates_activations and terms.recompute is None and not memory.missing:
-            other = estimate_memory(recomputing, plan.mechanism, values)
-            result = replace(
-                result,
-                measures={**result.measures, "recomputed_memory": _estimate_peak(other)},
-                details={
-                    **result.details,
-                    "recomputed_verdict": other.judge(inputs.capacity).value,
-                },
-            )
-        rows.append(Row(coordinates, result))
-    if not memories:
-        raise next(row.error for row in rows if row.error)
-    smallest = min(memories, key=lambda plan: memories[plan].peak)
-    prediction = MemoryPrediction(
-        rows=tuple(rows),
-        measure="memory",
-        summary=(f"{NO_STEP_TIME} For speed, {advise_step_time(inputs)}.",),
-        focus=smallest.configure(inputs, editable=True),
-        memory=describe_memory(inputs, smallest, memories[smallest], inputs.capacity),
-        capacity=inputs.capacity,
-        assumptions=tuple({a.name: a for a in list_terms(inputs, smallest.workers)}.values()),
-    )
-    return prediction.with_notes(*warnings, *check_shape(inputs))
 
 
 def check_shape(inputs: Inputs) -> Iterator[str]:
@@ -149,7 +61,7 @@ def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity
         return ""
     size = format_memory(memory.peak)
     if memory.high < math.inf:
-        size += f" ({_format_range(memory)})"
+        size += f" ({format_range(memory)})"
     if capacity < math.inf:
         size += f" of {format_memory(capacity)}"
     if memory.is_lower_bound and not inputs.has_guessed_size:

@@ -1,0 +1,151 @@
+"""Stage 3 of a prediction: calibrate the inputs against everything that was measured.
+
+There are two kinds of evidence. The *replay* simulates the traced job as it ran and compares the
+result with the recorded step time (:mod:`spn.sgd.prediction.replay`). A *run* is the measured
+throughput of some number of workers. Runs update the priors of the uncertain inputs, such as the
+rate that a link really delivers, to a posterior (:mod:`spn.sgd.prediction.fitting`).
+
+The result is a :class:`Basis`, from which any plan can be predicted. The command ``spn calibrate``,
+which writes a parameter file, is in :mod:`spn.sgd.prediction.calibrate`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from spn.core.errors import ModelError, make_error
+from spn.core.formatting import count, format_memory
+from spn.core.immutable import immutable
+from spn.experiments.runner import Context
+from spn.io.loading import Setting
+from spn.sgd.caveat import Caveat, Note
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.means import align_means
+from spn.sgd.model.memory import estimate_memory
+from spn.sgd.model.scenario import TrainingPlan, read_values
+from spn.sgd.prediction.fitting import find_logged_run, fit_runs
+from spn.sgd.prediction.measured import Run, check_passes
+from spn.sgd.prediction.posterior import Posterior, Tuning
+from spn.sgd.prediction.priors import list_priors
+from spn.sgd.prediction.replay import Count, Replay, check_count, replay_job
+from spn.simulation.options import require
+
+
+@immutable(eq=False)
+class Basis:
+    """What predictions rest on: the fitted inputs, and the measurements that check them.
+
+    Attributes
+    ----------
+    given : Inputs
+        The inputs before the fit.
+    posterior : Posterior
+        What the priors and the runs say about the uncertain inputs.
+    tuning : Tuning
+        The posterior applied to `given`: the fitted values and the ends of their intervals.
+    replay, count : optional
+        Comparisons of the model with the traced step time, and with the samples per second that
+        ``spn record`` counted.
+    assumes_memory : bool
+        Whether the memory of a device is only the default of ``spn plan``.
+    """
+
+    given: Inputs
+    posterior: Posterior
+    tuning: Tuning
+    replay: Replay | None = None
+    warnings: Sequence[Note] = ()
+    count: Count | None = None
+    assumes_memory: bool = False
+
+    @property
+    def capacity(self) -> float:
+        """The bytes of a device on which a verdict may rest; infinite if they are only assumed."""
+        return math.inf if self.assumes_memory else self.inputs.capacity
+
+    @property
+    def inputs(self) -> Inputs:
+        """The inputs with their fitted values."""
+        return self.tuning.inputs
+
+    @property
+    def runs(self) -> list[Run]:
+        """The measured runs."""
+        return [run for run, _ in self.posterior.runs]
+
+    def move(self, given: Inputs) -> Basis:
+        """Return the basis for the same job on another network, on which nothing was measured."""
+        given = replace(given, timed_workers=self.given.timed_workers)
+        posterior = replace(self.posterior, runs=())
+        return replace(self, given=given, posterior=posterior, tuning=posterior.tune(given))
+
+
+def fit_basis(
+    inputs: Inputs,
+    plans: Sequence[TrainingPlan],
+    params: Mapping[str, Setting],
+    runs: list[Run],
+    warnings: Sequence[Note],
+    context: Context,
+) -> Basis:
+    """Replay the trace, and update the uncertain inputs with the runs.
+
+    `params` has the values of the inputs and the names that are to be fitted. The `warnings` of
+    earlier stages are kept in the result.
+    """
+    unknown = [name for name in params if name not in inputs.params]
+    require(bool(runs) or not unknown, "measured runs", "given to fit a parameter", "none")
+    if "fixed_share" in params and all(run.work == 1 for run in runs):
+        message = "fixed_share needs a measured run with another batch"
+        raise make_error(ModelError, "E0212", message, help="add a column batch to --measured")
+    warnings = [*warnings, *_warn_impossible_runs(inputs, runs)]
+
+    # The steps in a log of several workers include communication. If the size of the gradients is
+    # known, the log counts as a run, so that the fit separates the two.
+    logged = None
+    if "size" in params or inputs.recording.sizes:
+        compared = () if "compute" in unknown else runs
+        logged, remarks = find_logged_run(inputs, plans[0].mechanism, compared, context)
+        warnings += remarks
+    inputs = align_means(inputs, plans[0].mechanism, plans[0].workers)
+    runs = [logged, *runs] if logged else runs
+
+    # The time of a pass is fitted even without compute=fit if only the runs can give it.
+    given_names = {*inputs.params, *(name for run in runs for name, _ in run.params)}
+    lacks_time = inputs.job is None and given_names.isdisjoint({"compute", "step"})
+    has_parameter = any("compute" in run.plan.mechanism.parameters for run in runs)
+    if (logged or lacks_time) and has_parameter:
+        unknown.append("compute")
+    # That time already includes the scaling loss of the job in which it was measured.
+    timed_workers = inputs.job.devices if inputs.job else inputs.tensor
+    if "compute" in unknown:
+        timed_workers = min(run.workers for run in runs)
+    inputs = replace(inputs, timed_workers=timed_workers)
+
+    inputs, replay = replay_job(inputs, context)
+    counted = check_count(inputs, replay, context, fits_time="compute" in unknown)
+    if counted and counted.disagreement:
+        warnings.append(Caveat(counted.disagreement, "W0801"))
+
+    priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
+    posterior = fit_runs(inputs, runs, priors, context)
+    if inputs.job:
+        warnings += check_passes(runs, inputs.job, are_explained=not posterior.warnings)
+    return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings, counted)
+
+
+def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
+    """Warn about a run that would not have fitted in memory, and so had another mechanism."""
+    if inputs.capacity == math.inf:
+        return
+    for run in runs:
+        values = read_values(inputs, run.plan)
+        if (peak := estimate_memory(inputs, run.plan.mechanism, values).peak) > inputs.capacity:
+            yield (
+                f"the run with {count(run.workers, 'worker')} is taken for {run.mechanism}, which "
+                f"would need {format_memory(peak)}: if it was sharded, say so, as in --measured "
+                f"fsdp:{run.workers}=TIME"
+            )

@@ -1,0 +1,322 @@
+"""Stage 4 of a prediction: simulate the plans, and give each a 90 % prediction interval.
+
+The net of a plan yields the steps per second of all workers. The interval combines independent
+relative errors in quadrature, separately for its two sides; see :func:`_find_interval` and
+docs/theory/prediction.md. The throughput is then converted to samples, tokens, time and cost.
+
+A time limit or Ctrl-C must not lose the plans that have finished. Only the simulations are
+therefore subject to the limit, and the table is built from whatever they return.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+
+from spn.core import budget
+from spn.core.errors import ModelError, make_error
+from spn.core.expr.dimensions import BANDWIDTH
+from spn.core.formatting import count, format_memory
+from spn.core.result import Estimate, Result
+from spn.core.result_table import ResultTable, Row
+from spn.experiments.runner import Context
+from spn.sgd.caveat import Caveat
+from spn.sgd.model.configuration import LINK_LOADS
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.memory import estimate_memory
+from spn.sgd.model.scenario import TrainingPlan, add_scaling_loss, evaluate, parameter_values
+from spn.sgd.model.terms import measure_length, solve_failures
+from spn.sgd.prediction import intervals, verdicts
+from spn.sgd.prediction.assumptions import list_assumptions
+from spn.sgd.prediction.basis import Basis
+from spn.sgd.prediction.caveats import find_caveats
+from spn.sgd.prediction.replay import configure_traced
+from spn.sgd.prediction.result import (
+    Prediction,
+    describe_run,
+    find_rate,
+    format_amount,
+    format_quantity,
+    format_time,
+)
+from spn.sgd.prediction.sensitivity import (
+    MIN_LOAD,
+    Effects,
+    estimate_drift,
+    measure_effects,
+    suggest_measurement,
+)
+from spn.sgd.prediction.violations import check_plans
+
+# The share of the remaining time for the plans themselves. It is a judgement, which leaves some time
+# to report on those that finish.
+SIMULATION_SHARE = 0.8
+
+
+def predict_plans(
+    basis: Basis,
+    plans: Sequence[TrainingPlan],
+    context: Context,
+    simulated: ResultTable | None = None,
+) -> tuple[Prediction, dict[TrainingPlan, Result]]:
+    """Return the plans with prediction intervals, and the simulations behind them.
+
+    The plans of each mechanism are in ascending order of size. The summary, the assumptions and the
+    warnings describe the largest. ``spn plan`` passes the table that its search has `simulated`.
+    """
+    tuning = basis.tuning
+    inputs = tuning.inputs
+    deadlocked, violations = check_plans(inputs, plans)
+    plans = [plan for plan in plans if plan not in deadlocked]
+    if not plans:
+        raise next(row.error for row in deadlocked.values() if row.error)
+    with budget.share(SIMULATION_SHARE):
+        table = simulated or evaluate(inputs, plans, context)
+    rows = _match_rows(plans, table) | deadlocked
+    results = {p: add_scaling_loss(inputs, p, row.result) for p, row in rows.items() if row.result}
+
+    # Further simulations show how much each uncertain input can change each plan.
+    warnings = list(basis.posterior.warnings)
+    with budget.suspended():
+        summaries = {p: intervals.summarise_result(inputs, p, x) for p, x in results.items()}
+    effects: dict[TrainingPlan, Effects] = {}
+    if table.complete:
+        # A nested limit turns the deadline into an error.
+        with suppress(budget.TimeLimitError), budget.limit(None):
+            effects = measure_effects(tuning, summaries, context)
+    if not effects:
+        warnings.append(
+            Caveat("no time was left to widen the intervals for uncertain inputs", effect=1)
+        )
+
+    with budget.suspended():
+        for plan, result in results.items():
+            predicted = add_interval(basis, plan, result, effects.get(plan, {}))
+            rows[plan] = replace(rows[plan], result=predicted)
+        largest = list({plan.mechanism: plan for plan in results}.values())
+        focus = largest[0]
+        outcomes = {p.configure(inputs): summaries[p] for p in largest}
+        assumptions = tuple(list_assumptions(inputs, largest, tuning))
+        caveats = find_caveats(inputs, assumptions, outcomes)
+        warnings += [_warn_unsettled(p) for p in largest if _is_unsettled(results[p], summaries[p])]
+        memory = estimate_memory(inputs, focus.mechanism, parameter_values(results[focus]))
+        prediction = Prediction(
+            rows=tuple(rows.values()),
+            measure="steps",
+            summary=tuple(_summarise(plan, rows[plan], inputs) for plan in largest),
+            notes=table.notes,
+            seed=table.seed,
+            complete=table.complete,
+            interrupted=table.interrupted,
+            seconds=table.seconds,
+            focus=focus.configure(inputs, editable=True),
+            job=inputs.job,
+            replay=basis.replay,
+            count=basis.count,
+            memory=verdicts.describe_memory(inputs, focus, memory, basis.capacity),
+            capacity=inputs.capacity,
+            replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
+            assumptions=assumptions,
+            runs=basis.posterior.runs,
+            next_measurement=suggest_measurement(tuning, effects, basis.runs),
+        )
+    notes = *basis.warnings, *_check_memory(inputs, rows), *verdicts.check_shape(inputs), *warnings
+    return prediction.with_notes(*notes, *caveats, *violations), results
+
+
+def _match_rows(plans: Sequence[TrainingPlan], table: ResultTable) -> dict[TrainingPlan, Row]:
+    """Return the row of each finished plan. An interrupted table lacks some."""
+    remaining = iter(plans)
+    rows = {}
+    for row in table.rows:
+        key = tuple(row.coordinates.values())
+        plan = next(plan for plan in remaining if (plan.mechanism.name, plan.workers) == key)
+        rows[plan] = row
+    for plan, row in rows.items():
+        if row.result and not row.result["steps"] > 0:
+            help = "look for a deadlock with spn prove"
+            error = make_error(ModelError, "E0404", "the model completes no steps", help=help)
+            rows[plan] = Row(row.coordinates, error=error)
+    if not any(row.result for row in rows.values()):
+        raise next(row.error for row in rows.values() if row.error)
+    return rows
+
+
+def add_interval(basis: Basis, plan: TrainingPlan, result: Result, effects: Effects) -> Result:
+    """Return a simulation's result in the user's terms, with prediction intervals."""
+    inputs = basis.inputs
+    outcome = intervals.summarise_result(inputs, plan, result)
+    simulated = result.measures["steps"]
+    shortest, longest = _find_interval(basis, plan, simulated, outcome, effects)
+    highest_rate = plan.workers / shortest if shortest else math.inf
+    rates = plan.workers / longest, highest_rate
+    estimate = partial(
+        Estimate, kind="statistical", confidence=intervals.CONFIDENCE, method="predict"
+    )
+    approximate = partial(Estimate, kind="approximate", method="predict")
+    # The baseline is a single worker, whose optimizer is not sharded.
+    efficiency = outcome.efficiency + plan.configure(inputs).saved_update / outcome.step_time
+    measures = {
+        "steps": estimate(value=simulated.value, interval=rates, unit="1/s"),
+        "step_time": estimate(value=outcome.step_time, interval=(shortest, longest), unit="s"),
+        "efficiency": approximate(value=efficiency or math.nan),
+    }
+    if result.measures.keys() & LINK_LOADS:
+        measures["link_load"] = approximate(value=outcome.load)
+    values = parameter_values(result)
+    measures |= _measure_run(inputs, plan.workers, values, measures)
+    # The other notes concern the simulator.
+    notes = tuple(n for n in result.notes if n.startswith("warning[") or not result.converged)
+    memory = estimate_memory(inputs, plan.mechanism, values)
+    return verdicts.add_memory(
+        replace(result, measures=measures, notes=notes), memory, basis.capacity
+    )
+
+
+def _find_interval(
+    basis: Basis,
+    plan: TrainingPlan,
+    simulated: Estimate,
+    outcome: intervals.Outcome,
+    effects: Effects,
+) -> tuple[float, float]:
+    """Return the shortest and the longest plausible time of a step, in seconds.
+
+    Three errors apply to both sides: the *misfit* of the model to the replay or the runs, the
+    *drift* of the inputs beyond the largest observed job, and the *noise* of the simulation. The
+    first two are standard deviations, which Z converts to half-widths. `effects` has an error for
+    each side and each uncertain input.
+    """
+    inputs = basis.inputs
+    misfit = max(basis.posterior.misfit, basis.replay.misfit if basis.replay else 0.0)
+    largest_run = max((run.workers for run in basis.runs), default=0)
+    observed = max(largest_run, inputs.job.layout.devices if inputs.job else 1)
+    drift = estimate_drift(basis.tuning, plan, outcome, observed)
+    noise = (simulated.half_width or 0.0) / simulated.value
+    common = math.hypot(intervals.Z * misfit, intervals.Z * drift, noise)
+    errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)
+    # Up to the size of a measured run, the limits of the recording no longer matter.
+    job = inputs.job if plan.workers > largest_run else None
+    return intervals.bound_step_time(job, outcome, errors)
+
+
+def _measure_run(
+    inputs: Inputs, workers: int, values: Mapping[str, float], step: Mapping[str, Estimate]
+) -> dict[str, Estimate]:
+    """Convert the measures of a `step` to samples, tokens, time and money."""
+    terms = inputs.terms
+    measures = {}
+    samples_per_step = 1.0
+    if terms.batch is not None:
+        samples_per_step = inputs.count_samples(values)
+        rate = step["steps"].scaled(samples_per_step)
+        measures["global_batch"] = Estimate(value=round(samples_per_step * workers))
+        if not terms.counts_tokens:
+            measures["samples_per_second"] = rate
+        if terms.sequence or terms.tokens:
+            measures["tokens_per_second"] = rate.scaled(terms.sequence or 1)
+    length = measure_length(terms, workers, samples_per_step * workers)
+    if not length.steps:
+        return measures
+    seconds = step["step_time"]
+    interval = length.time(seconds.low), length.time(seconds.high)
+    measures["duration"] = replace(seconds, value=length.time(seconds.value), interval=interval)
+    measures["device_hours"] = replace(measures["duration"].scaled(workers / 3600), unit="")
+    if terms.price is not None:
+        measures["cost"] = measures["device_hours"].scaled(terms.price)
+    if length.pauses:
+        measures["pauses"] = Estimate(value=length.pauses, unit="s")
+    if terms.lifetime is not None:
+        failures = solve_failures(terms, workers)
+        measures["goodput"] = failures.measures["goodput"]
+        measures["checkpoint_interval"] = Estimate(
+            value=parameter_values(failures)["interval"], unit="s"
+        )
+    return measures
+
+
+def add_bandwidths(
+    first: Prediction, basis: Basis, plans: list[TrainingPlan], rates: list[float], context: Context
+) -> Prediction:
+    """Extend the prediction for the first rate by the rows of the others."""
+    if len(rates) == 1:
+        return first
+    rows: list[Row] = []
+    summary: list[str] = []
+    for rate in dict.fromkeys(rates):
+        part = first
+        if rate != rates[0]:
+            moved = basis.move(basis.given.with_params({"bandwidth": rate}))
+            part, _ = predict_plans(moved, plans, context)
+        rows += [replace(r, coordinates={**r.coordinates, "bandwidth": rate}) for r in part.rows]
+        summary.append(f"At {format_quantity(rate, BANDWIDTH)}, {part.summary[0]}")
+        if part.interrupted:
+            first = replace(first, complete=False, interrupted=True)
+            break
+    units = {"bandwidth": ("Gbit/s", 1.25e8)}
+    return replace(first, rows=tuple(rows), summary=tuple(summary), units=units)
+
+
+def _is_unsettled(result: Result, outcome: intervals.Outcome) -> bool:
+    """Return whether the workers may yet fall into a slower pattern on a server's link.
+
+    With SSP on a busy link that takes thousands of steps. On an idle link, the leads of the workers
+    wander too, but the throughput hardly changes.
+    """
+    return bool(result.details.get("may_drift")) and outcome.load > MIN_LOAD
+
+
+def _warn_unsettled(plan: TrainingPlan) -> Caveat:
+    message = (
+        f"{plan.mechanism} with {count(plan.workers, 'worker')} had not settled when its short "
+        "simulation ended, so its throughput may be overestimated by a few percent, and the gains of "
+        "changes underestimated: add --precision 1% for a long simulation"
+    )
+    return Caveat(message)
+
+
+def _check_memory(inputs: Inputs, rows: Mapping[TrainingPlan, Row]) -> list[Caveat]:
+    """Warn about the largest plan of each mechanism whose peak exceeds the memory of a device."""
+    peaks = {plan: row.measures["memory"] for plan, row in rows.items() if "memory" in row.measures}
+    largest = {plan.mechanism: plan for plan, size in peaks.items() if size.value > inputs.capacity}
+    return [
+        Caveat(
+            f"{mechanism} with {count(plan.workers, 'worker')} {_describe_excess(peaks[plan], inputs)}: it "
+            f"needs {format_memory(peaks[plan].value)} of {format_memory(inputs.capacity)}",
+            "W0808",
+        )
+        for mechanism, plan in largest.items()
+    ]
+
+
+def _describe_excess(peak: Estimate, inputs: Inputs) -> str:
+    return "does not fit in memory" if peak.low > inputs.capacity else "may not fit in memory"
+
+
+def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
+    """Return the sentences about one plan with which the output begins."""
+    workers = plan.workers
+    steps = row.measures["steps"]
+    name, unit = find_rate(row.measures)
+    rate = row.measures[name]
+    summary = (
+        f"{plan.mechanism} with {count(workers, 'worker')}: {format_amount(rate.value)} {unit} "
+        f"({format_amount(rate.low)} to {format_amount(rate.high)}), "
+        f"{format_time(workers / steps.value)} per step."
+    )
+    if "memory" in row.measures and row.measures["memory"].value > inputs.capacity:
+        return f"{summary} It {_describe_excess(row.measures['memory'], inputs)}."
+    if "duration" in row.measures:
+        summary += f" {describe_run(row.measures)}"
+    # Without this, a pipeline would seem faster than data parallelism by the number of its stages.
+    stages = parameter_values(row.result).get("stages", 1) if row.result else 1
+    if (group := int(stages * inputs.tensor)) > 1 and name == "steps":
+        summary += (
+            f" {group} workers share each batch: {format_amount(steps.value / group)} batches/s."
+        )
+    return summary
