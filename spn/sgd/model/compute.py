@@ -1,4 +1,13 @@
-"""The time of a pass that has never run, from the model's shape and the device's peak rate."""
+"""The time of a pass that has never run, from the model's shape and the device's peak rate.
+
+The method is to count floating-point operations. A device achieves only a share of its peak rate,
+the *model FLOPs utilisation* (``mfu``), so::
+
+    seconds = tokens * operations per token / (devices * peak_flops * mfu)
+
+A dense transformer needs about 6 operations per parameter and token. With 7 billion parameters,
+4,096 tokens, 312 TFLOP/s and an mfu of 0.45, a pass takes about 1.2 s.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +26,7 @@ def advise_step_time(inputs: Inputs) -> str:
 
 
 def _find_missing(inputs: Inputs) -> str:
+    """Name the first input that the estimate lacks, or return "" if it has all."""
     terms = inputs.terms
     if not (terms.shape and terms.shape.is_understood):
         return "the config.json of a known architecture"
@@ -45,19 +55,24 @@ def estimate_compute(inputs: Inputs) -> Inputs:
     shape = terms.shape
     peak_flops = terms.peak_flops or inputs.cluster.peak_flops
     assert shape and peak_flops and terms.sample_tokens
-    trained = (terms.parameters or shape.parameters) / shape.parameters
-    products = 2 * shape.active * max(1, trained)
-    attention = 2 * shape.layers * shape.queries * terms.sample_tokens
-    operations = (2 + min(1, trained)) * products + 3 * attention
+    trained_share = (terms.parameters or shape.parameters) / shape.parameters
+    # Of a mixture of experts, only the active parameters compute. A share above 1 means that the
+    # user counts more parameters than the shape shows.
+    forward_products = 2 * shape.active * max(1, trained_share)
+    forward_attention = 2 * shape.layers * shape.queries * terms.sample_tokens
+    operations = (2 + min(1, trained_share)) * forward_products + 3 * forward_attention
     mfu = terms.mfu or inputs.cluster.mfu or empirical.MFU
     if terms.recompute and not terms.mfu:  # By its definition, mfu does not count repeated work.
-        mfu *= operations / (operations + products + attention)
+        mfu *= operations / (operations + forward_products + forward_attention)
     seconds = inputs.batch * terms.sample_tokens * operations / (inputs.tensor * peak_flops * mfu)
+
     # A tensor-parallel layer waits for two all-reduces in each direction (arXiv:1909.08053).
+    # Recomputation repeats the forward ones. A ring of n devices sends 2 (1 - 1/n) of the bytes.
     all_reduces = shape.layers * (6 if terms.recompute else 4)
     rate = inputs.cluster.node.bandwidth if inputs.cluster.node else DEFAULT_LOCAL_BANDWIDTH
-    sent = all_reduces * 2 * (1 - 1 / inputs.tensor) * terms.hidden_bytes
-    seconds += sent / (inputs.settings.local_bandwidth or rate)
+    sent_bytes = all_reduces * 2 * (1 - 1 / inputs.tensor) * terms.hidden_bytes
+    seconds += sent_bytes / (inputs.settings.local_bandwidth or rate)
+
     derived = {"compute", "mfu", "peak_flops"} - terms.to_dict().keys()
     inputs = inputs.with_params({"compute": seconds}).with_terms(mfu=mfu, peak_flops=peak_flops)
     return replace(inputs, derived=inputs.derived | derived)

@@ -1,4 +1,13 @@
-"""The inputs of a prediction: traces, network benchmarks and the user's parameters."""
+"""The inputs of a prediction: traces, network benchmarks and the user's parameters.
+
+:class:`Inputs` keeps what was recorded apart from what was given, because the output states the
+origin of every value. Its properties combine the two, and a given value always wins. Fits, advice
+and searches try other values on copies, which the ``with_`` methods make.
+
+A *pass* is one forward and backward computation on ``batch`` samples. A *replica* is the devices
+that share a pass: the tensor degree times the stages of a pipeline. The *global batch* is the
+samples of one step, which is the batch times the passes per step times the replicas.
+"""
 
 from __future__ import annotations
 
@@ -30,11 +39,24 @@ ClusterSource = Cluster | str | os.PathLike[str]
 
 @immutable(kw_only=True, slots=False, eq=False)
 class Inputs:
-    """A traced job, if any, with a cluster and given parameter values.
+    """A traced job, if any, with a cluster and given values.
 
-    ``slow_link`` is the parameter of a link that was measured at under half its nominal rate, with
-    these two rates. ``peak_setup`` is the mechanism and the parameter values with which a given
-    peak of memory was measured on several devices.
+    Attributes
+    ----------
+    settings, given_terms
+        The user's values: parameters of the net, and other facts of the run.
+    slow_link : (str, float, float) or None
+        The parameter of a link that was measured at under half its nominal rate, and the two rates.
+    coarse : bool
+        Whether models get only the total time and bytes of a step, and not its operations.
+    exact : frozenset of str
+        The inputs of which the user is certain.
+    timed_workers : int
+        The devices of the trace or the run from which ``compute`` is known.
+    derived : frozenset of str
+        The values that were not given, but follow from a transformer's config.json.
+    peak_setup : (Mechanism, dict) or None
+        The mechanism and the parameter values with which a given peak of memory was measured.
     """
 
     job: Profile | None = None
@@ -43,9 +65,9 @@ class Inputs:
     given_terms: Terms = field(default_factory=Terms)
     slow_link: tuple[str, float, float] | None = None
     coarse: bool = False
-    exact: frozenset[str] = frozenset()  # inputs of which the user is certain
-    timed_workers: int = 1  # devices of the trace or the run from which `compute` is known
-    derived: frozenset[str] = frozenset()  # values that follow from the model's shape
+    exact: frozenset[str] = frozenset()
+    timed_workers: int = 1
+    derived: frozenset[str] = frozenset()
     peak_setup: tuple[Mechanism, dict[str, float]] | None = None
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
@@ -93,51 +115,53 @@ class Inputs:
 
     @cached_property
     def terms(self) -> Terms:
-        """The given terms of the run, and where they are silent the recorded ones."""
-        given = self.given_terms
+        """The given terms of the run, completed by those that ``spn record`` saved."""
+        given_terms = self.given_terms
         recorded: dict[str, Any] = {
-            n: v for n, v in self._list_recorded_terms().items() if getattr(given, n) is None
+            name: value
+            for name, value in self._list_recorded_terms().items()
+            if getattr(given_terms, name) is None
         }
-        return replace(given, **recorded) if recorded else given
+        return replace(given_terms, **recorded) if recorded else given_terms
 
     def _list_recorded_terms(self) -> dict[str, float | None]:
+        """Return the terms that ``spn record`` saved, as far as they apply to this request."""
         recording = self.recording
-        given = self.given_terms
+        given_terms = self.given_terms
         if self.job is None or not recording.facts:
             return {}
         terms = {"batch": recording.batch, "update_memory": recording.sizes.get("temporary_bytes")}
         terms["recompute"] = recording.facts.get("recompute")
         if recording.tokens and recording.samples:
             terms["sequence"] = recording.tokens / recording.samples
-            if given.batch and recording.batch and self.settings.compute is None:
+            if given_terms.batch and recording.batch and self.settings.compute is None:
                 # The user counts the same tokens as another number of samples.
                 terms["sequence"] = (
-                    recording.tokens / given.batch / self.job.settings["accumulation"]
+                    recording.tokens / given_terms.batch / self.job.settings["accumulation"]
                 )
         epoch = recording.facts.get("dataset_size", 0)
-        if epoch and given.epochs and not given.tokens:
+        if epoch and given_terms.epochs and not given_terms.tokens:
             terms["samples"] = epoch
         if recording.pause:
-            terms |= {"pause": recording.pause, "pause_every": recording.pause_every}
-            per_step = recording.samples * self.job.replicas
-            if 0 < per_step <= epoch and not given.pause_every:
-                # The last batch of an epoch may be dropped, or be short.
-                for steps in (math.floor(epoch / per_step), math.ceil(epoch / per_step)):
-                    if recording.pause_every % steps == 0:
-                        terms["pause_samples"] = epoch * recording.pause_every / steps
-        is_timed_anew = self.settings.compute is not None
-        has_other_length = is_timed_anew and given.sequence not in (
-            None,
-            terms.get("sequence", given.sequence),
-        )
-        is_same_job = self.settings.size is None and not (
-            has_other_length or self.changes_recompute or given.fused_loss is not None
-        )
-        if is_same_job and given.peak_memory is None:
+            terms["pause"] = recording.pause
+            terms["pause_every"] = recording.pause_every
+            if not given_terms.pause_every:
+                terms["pause_samples"] = _count_samples_per_pause(self.job, epoch)
+        if given_terms.peak_memory is None and self._keeps_recorded_memory(terms.get("sequence")):
             terms["peak_memory"] = recording.sizes.get("peak_memory_bytes") or None
-            if is_timed_anew:  # Then `batch` may be another one.
+            if self.settings.compute is not None:  # The user may have timed another batch.
                 terms["peak_batch"] = recording.batch
         return terms
+
+    def _keeps_recorded_memory(self, recorded_sequence: float | None) -> bool:
+        """Return whether the request keeps the model and the activations that were recorded."""
+        terms = self.given_terms
+        if self.settings.size is not None or self.changes_recompute or terms.fused_loss is not None:
+            return False
+        # Without a new time of a pass, a given sequence only describes the recorded samples.
+        if self.settings.compute is None or recorded_sequence is None:
+            return True
+        return terms.sequence in (None, recorded_sequence)
 
     @property
     def changes_recompute(self) -> bool:
@@ -201,7 +225,10 @@ class Inputs:
         return self.batch * passes / (self.tensor * values.get("stages", 1))
 
     def specialise(self, mechanism: Mechanism, workers: int) -> Inputs:
-        """Add the values that follow from the mechanism and from the global batch."""
+        """Add the values that follow from the mechanism and the number of workers, unless given.
+
+        For example, a global batch of 512 with a batch of 8 means 4 passes per step on 16 workers.
+        """
         inputs = self.with_defaults(mechanism.presets)
         if inputs.params.get("shards") == NODES:
             inputs = inputs.with_params({"shards": math.ceil(workers / self.per_node)})
@@ -213,6 +240,7 @@ class Inputs:
             values |= inputs._find_shards(mechanism, workers // self.tensor)
         if global_batch := self.terms.global_batch:
             passes = max(1, round(inputs.count_passes(mechanism, workers, global_batch)))
+            # Setting even the traced accumulation would rule out the recorded schedule.
             if not self.job or passes != self.job.settings["accumulation"]:
                 values["accumulation"] = passes
             if Trait.PIPELINE in mechanism.traits:
@@ -223,7 +251,11 @@ class Inputs:
         return inputs.with_defaults(values)
 
     def _find_shards(self, mechanism: Mechanism, workers: int) -> dict[str, int]:
-        """Return the traced number of shards, or else that which the mechanism declares."""
+        """Return the traced number of shards, or else that which the mechanism declares.
+
+        Hybrid sharding shards the state within a group of devices, usually a node, and replicates
+        it across the groups.
+        """
         if self.job and "shards" in self.job.settings:
             return {"shards": min(self.get_count("shards"), workers)}
         nodes = {"per_node": self.group_devices().per_node} if self.per_node > 1 else {}
@@ -259,8 +291,24 @@ class Inputs:
         return bool(network and network.is_local)
 
 
+def _count_samples_per_pause(job: Profile, epoch: float) -> float | None:
+    """Return the samples between two recorded pauses, if these came after whole epochs.
+
+    An evaluation after each epoch of `epoch` samples comes after fewer steps with more workers.
+    """
+    recording = job.recording
+    per_step = recording.samples * job.replicas
+    if 0 < per_step <= epoch:
+        # The last batch of an epoch may be short, or be dropped.
+        for steps in (math.ceil(epoch / per_step), math.floor(epoch / per_step)):
+            if recording.pause_every % steps == 0:
+                return epoch * recording.pause_every / steps
+    return None
+
+
 def list_sources(sources: Any) -> list[JobSource]:
     """Return the files, traces and profiles of a request, or raise TypeError."""
+    # A DataFrame and a Trace are single objects, even if one can iterate over them.
     is_several = is_sequence(sources) and not hasattr(sources, "columns")
     items = list(sources) if is_several and not isinstance(sources, Trace) else [sources]
     for item in items:
@@ -283,11 +331,11 @@ def read_inputs(
     A folder stands for the files in it. ``options`` go to :func:`spn.read_profile`, unless the
     `job` has already been read. `has_server` says whether a parameter server is asked for.
     """
-    base = None
+    nominal = None
     if isinstance(cluster, Cluster):
-        base = replace(cluster, name=cluster.name or "the cluster")
+        nominal = replace(cluster, name=cluster.name or "the cluster")
     elif cluster is not None:
-        base = read_cluster(cluster)
+        nominal = read_cluster(cluster)
     items = list_sources(sources)
     traces: list[JobSource] = [item for item in items if isinstance(item, Trace | Profile)]
     paths = list_paths([item for item in items if not isinstance(item, Trace | Profile)])
@@ -298,24 +346,31 @@ def read_inputs(
         job = attribute_pauses(job, has_server, settings.size)
     per_node = settings.per_node
     # Processes on the CPUs of one host usually stand in for machines.
-    if job and job.uses_gpu and not base:
+    if job and job.uses_gpu and not nominal:
         per_node = per_node or _find_node_size(job, benchmarks)
-    assembled = assemble_cluster(base, job.link if job else None, benchmarks, per_node)
+    assembled = assemble_cluster(nominal, job.link if job else None, benchmarks, per_node)
     inputs = Inputs(job=job, cluster=assembled, settings=settings)
-    return replace(inputs, slow_link=_find_slow_link(inputs, base or Cluster(), benchmarks))
+    return replace(inputs, slow_link=_find_slow_link(inputs, nominal or Cluster(), benchmarks))
 
 
 def _find_node_size(job: Profile, benchmarks: tuple[Level, ...]) -> int | None:
     """Return the GPUs of a node. A job that ran on one machine fills it before it takes another."""
     used: int = job.recording.facts.get("local_world_size", 1) * job.process_devices
-    if used < job.devices or any(level.per_node > 1 and not level.is_local for level in benchmarks):
+    spans_machines = used < job.devices
+    benchmark_shows_nodes = any(level.per_node > 1 and not level.is_local for level in benchmarks)
+    if spans_machines or benchmark_shows_nodes:
         return used if used > 1 else None
+    # Only whole tensor-parallel groups can use the machine's other GPUs.
     return max(used, job.machine_devices - job.machine_devices % job.layout.tensor)
 
 
 def _find_slow_link(
     inputs: Inputs, nominal: Cluster, benchmarks: tuple[Level, ...]
 ) -> tuple[str, float, float] | None:
+    """Find a link that is so far below its nominal rate that the advice reports it as a fault.
+
+    The limit of one half is a judgement: healthy links also fall somewhat short of their rate.
+    """
     traced = inputs.job.link if inputs.job else None
     measured = assemble_cluster(None, traced, benchmarks, inputs.per_node)
     rates = nominal.list_rates()
@@ -328,6 +383,7 @@ def _find_slow_link(
 
 
 def _read_job(traces: list[Any], size: float | None, options: dict[str, Any]) -> Profile | None:
+    """Return the profile of the traces, if there are any. `size` is the given bytes of gradients."""
     profiles = [trace for trace in traces if isinstance(trace, Profile)]
     if profiles and len(traces) > 1:
         message = "a profile describes a whole job, so it cannot be joined with other recordings"

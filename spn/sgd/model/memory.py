@@ -1,4 +1,23 @@
-"""Memory per device. The state is that of Rajbhandari et al. (2020), arXiv:1910.02054."""
+"""The peak memory of a device, and whether a job fits.
+
+The *state* is the parameters, the gradients and the optimizer's tensors. It is counted as for ZeRO
+by Rajbhandari et al. (2020), arXiv:1910.02054: mixed-precision Adam needs 2 + 2 + 12 bytes per
+parameter, so 7 billion parameters need 112 GB, or 14 GB on each of 8 shards. The *activations* are
+what the forward pass keeps for the backward pass.
+
+A step has two peaks. The backward pass holds the state and the activations. The update holds the
+state, with all gradients, and the optimizer's temporary tensors.
+
+The activations come from the first of these sources that exists:
+
+1. a given ``activation_memory``;
+2. a measured peak, less the state of the run in which it was measured;
+3. the shape of a transformer (:mod:`spn.sgd.job.transformer`).
+
+Without any, the peak is a lower bound. The verdict rests on a range around the peak, whose margins
+and their sources are in :mod:`spn.sgd.empirical`. Throughout this module, `values` are the
+parameters of a plan's model, in base units.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +37,11 @@ from spn.sgd.job.transformer import Activations
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 
-PEAK_TOLERANCE = 0.02  # A measured peak that is so close to the update's is taken for it.
-_AVOIDABLE = ("temporaries", "buckets")  # by a fused optimizer, and by gradient_as_bucket_view
+# Two peaks that differ by less than this share count as equal. It is a judgement. With none, a few
+# uncounted buffers would make a peak of the update look like one of the backward pass.
+PEAK_TOLERANCE = 0.02
+# Parts that a job avoids with a fused optimizer, and with DDP's gradient_as_bucket_view.
+_AVOIDABLE = ("temporaries", "buckets")
 
 
 class MemoryVerdict(StrEnum):
@@ -70,15 +92,18 @@ class Memory:
         """Return the verdict for a device of so many bytes, which are infinite if unknown."""
         if self.low > capacity:
             return MemoryVerdict.DOES_NOT_FIT
-        is_open = self.is_lower_bound and self.upper_bound > capacity
-        if is_open or math.inf in (capacity, self.high):
+        depends_on_activations = self.is_lower_bound and self.upper_bound > capacity
+        if depends_on_activations or math.inf in (capacity, self.high):
             return MemoryVerdict.UNKNOWN
         if self.high <= (1 - HEADROOM) * capacity:
             return MemoryVerdict.FITS
         return MemoryVerdict.TIGHT
 
     def has_room(self, capacity: float) -> bool:
-        """Return whether the job fits, or else leaves half of a device to unknown activations."""
+        """Return whether the job fits, or else leaves half of a device to unknown activations.
+
+        Advice and plans have to choose even if the verdict is unknown. The half is a judgement.
+        """
         if self.judge(capacity) is MemoryVerdict.UNKNOWN:
             leaves_half = sum(self.backward.values()) <= capacity / 2
             return leaves_half and (1 + MEMORY_MARGIN) * self.peak <= (1 - HEADROOM) * capacity
@@ -86,9 +111,8 @@ class Memory:
 
     def add_to_both(self, name: str, size: float) -> Memory:
         """Return a copy with more bytes of a part that is held throughout."""
-        backward, update = (
-            {**x, name: x.get(name, 0) + size} for x in (self.backward, self.update)
-        )
+        backward = self.backward | {name: self.backward.get(name, 0) + size}
+        update = self.update | {name: self.update.get(name, 0) + size}
         return replace(self, backward=backward, update=update)
 
 
@@ -108,24 +132,29 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, f
     terms = inputs.terms
     if terms.peak_memory is not None:
         memory = largest = _calibrate(inputs, terms.peak_memory, state, values)
+        # The margin applies to the activations, so the range never falls below the update.
         low = max((1 - MEMORY_MARGIN) * memory.peak, sum(memory.update.values()))
     else:
         activations = _find_activations(inputs)
         memory = largest = _add_activations(state, activations, values)
         low = memory.peak
         if activations and terms.estimates_activations:
+            # Implementations differ, so the range runs from a frugal one to a wasteful one.
             largest = _add_activations(state, _find_activations(inputs, at_most=True), values)
             if terms.update_memory is None:
                 state = reduce(_remove_part, _AVOIDABLE, state)
             least = activations.scale(*empirical.LEAST_ACTIVATIONS)
             low = _add_activations(state, least, values).peak
     if inputs.has_guessed_size:
-        return memory  # Its range is unlimited.
+        return memory  # With its default range of 0 to infinity, the verdict is unknown.
     return replace(memory, low=low, high=(1 + MEMORY_MARGIN) * largest.upper_bound)
 
 
 def _find_activations(inputs: Inputs, *, at_most: bool = False) -> Activations | None:
-    """Return the given activations of a pass, or those that follow from the model's shape."""
+    """Return the given activations of a pass, or those that follow from the model's shape.
+
+    With `at_most`, the estimate is that for the upper end of the range.
+    """
     terms = inputs.terms
     if terms.activation_memory is not None:
         return Activations(terms.activation_memory)
@@ -139,6 +168,7 @@ def _find_activations(inputs: Inputs, *, at_most: bool = False) -> Activations |
     sample = shape.estimate_activations(
         terms.sample_tokens, terms.dtype.bytes, inputs.tensor, recompute=recompute, flash=flash
     )
+    # Weights besides the trained ones mean adapters.
     if at_most and "weights" in inputs.params and not recompute:
         sample = sample.scale(*empirical.MOST_WITH_ADAPTERS)
     elif at_most:
@@ -149,17 +179,20 @@ def _find_activations(inputs: Inputs, *, at_most: bool = False) -> Activations |
 def _add_activations(
     state: Memory, activations: Activations | None, values: Mapping[str, float]
 ) -> Memory:
+    """Add the activations of a pass to the backward peak of the fullest device."""
     if activations is None:
         return state
     # A pipeline's first stage keeps the most micro-batches, and its last computes the loss of one.
     microbatch = _find_microbatch(values)
-    first = Activations(activations.kept * _count_held_passes(values))
-    last = activations._replace(kept=activations.kept / values.get("stages", 1))
-    fullest = max(first, last.scale(microbatch, microbatch), key=attrgetter("peak"))
+    first_stage = Activations(activations.kept * _count_held_passes(values))
+    last_stage = activations._replace(kept=activations.kept / values.get("stages", 1))
+    fullest = max(first_stage, last_stage.scale(microbatch, microbatch), key=attrgetter("peak"))
+    # The logits and a recomputed layer are not held at once, so only the larger counts.
     logits = fullest.logits if fullest.logits > fullest.recomputed else 0.0
     size = fullest.peak
     backward = state.backward | {"activations": size - logits, "logits": logits}
-    if not backward["gradients"] and size < state.update["gradients"]:  # The pass peaks at its end.
+    # Gradients appear as activations are freed. If they are larger, the pass peaks at its end.
+    if not backward["gradients"] and size < state.update["gradients"]:
         backward = state.backward | {"gradients": state.update["gradients"]}
     return replace(state, backward=backward, missing=0.0)
 
@@ -184,10 +217,15 @@ def _describe_measured(
 
 
 def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, float]) -> Memory:
-    """Complete the `state` of a plan so that the same rules reproduce a measured `peak`."""
+    """Complete the `state` of a plan so that the same rules reproduce a measured `peak`.
+
+    If the measured run held 30 GB of state in its backward pass and peaked at 50 GB, its
+    activations took 20 GB. They grow in proportion to the batch, and do not depend on sharding.
+    """
     terms = inputs.terms
-    mechanism, traced = inputs.peak_setup or _describe_measured(inputs, values)
-    measured = _divide_state(inputs, mechanism, traced)
+    mechanism, measured_values = inputs.peak_setup or _describe_measured(inputs, values)
+    measured = _divide_state(inputs, mechanism, measured_values)
+    # If the state alone exceeds the peak, the job must have avoided some of its parts.
     for name in _AVOIDABLE:
         if sum(measured.update.values()) > (1 + PEAK_TOLERANCE) * peak and measured.update[name]:
             measured = _remove_part(measured, name)
@@ -203,22 +241,27 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
             "-p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
         )
         raise make_error(ModelError, "E0212", message, help=help)
-    growth = inputs.batch / terms.peak_batch if terms.peak_batch else 1.0
+    batch_ratio = inputs.batch / terms.peak_batch if terms.peak_batch else 1.0
     if terms.activation_memory is not None:
+        # With known activations, the rest of the peak is a constant overhead.
         explained = _add_activations(
-            measured, Activations(terms.activation_memory / growth), traced
+            measured, Activations(terms.activation_memory / batch_ratio), measured_values
         )
         state = state.add_to_both("reserved", max(0.0, peak - explained.peak))
         return _add_activations(state, Activations(terms.activation_memory), values)
-    most = growth * max(0.0, peak - sum(measured.backward.values())) / _count_held_passes(traced)
+    remainder = (
+        batch_ratio
+        * max(0.0, peak - sum(measured.backward.values()))
+        / _count_held_passes(measured_values)
+    )
     if peak > (1 + PEAK_TOLERANCE) * update:
-        return _add_activations(state, Activations(most), values)
+        return _add_activations(state, Activations(remainder), values)
     # The peak was that of the update, so it only limits the activations.
     if estimated := _find_activations(inputs):
         return _add_activations(
-            state, min(estimated, Activations(most), key=attrgetter("peak")), values
+            state, min(estimated, Activations(remainder), key=attrgetter("peak")), values
         )
-    return replace(state, missing=most * _count_held_passes(values))
+    return replace(state, missing=remainder * _count_held_passes(values))
 
 
 def _remove_part(memory: Memory, name: str) -> Memory:
@@ -236,7 +279,8 @@ def find_optimizer_ratio(inputs: Inputs, size: float) -> float | None:
     terms = inputs.terms
     if terms.optimizer_memory is not None:
         return terms.optimizer_memory / size
-    if terms.parameters is not None or terms.master_weights is not None:  # another precision
+    # The user may be describing another precision than the recorded one.
+    if terms.parameters is not None or terms.master_weights is not None:
         return None
     traits = inputs.job.traits if inputs.job else frozenset()
     # Under ZeRO-1, spn 0.3 recorded a shard of only one of the two sizes.
@@ -247,19 +291,21 @@ def find_optimizer_ratio(inputs: Inputs, size: float) -> float | None:
 
 
 def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]) -> Memory:
-    """Return everything but the activations."""
+    """Return everything but the activations, divided among the stages and the shards."""
     traits = mechanism.traits
     terms = inputs.terms
     stages = values.get("stages", 1)
     shards = values.get("shards", values["workers"])
+    # With mixed precision, FSDP stores 32 bits although the trace shows transfers of 16.
     storage = inputs.job.storage_ratio if inputs.job and terms.parameters is None else 1
     parameters = storage * values["weights"] / stages
     gradients = storage * values["size"] / stages
     optimizer, temporaries = _size_optimizer(inputs, storage * values["size"])
-    share = 0.0 if Trait.SERVER in traits else 1 / stages
+    # A parameter server runs the optimizer in place of the workers.
+    optimizer_share = 0.0 if Trait.SERVER in traits else 1 / stages
     if Trait.SHARDED_OPTIMIZER in traits:
-        share /= shards
-    gathered = buckets = 0.0
+        optimizer_share /= shards
+    gathered = 0.0
     if Trait.SHARDED_PARAMETERS in traits and shards > 1:
         gradients /= shards
         layer, outside = _find_layer_shares(inputs, values["weights"])
@@ -269,7 +315,9 @@ def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, flo
             gathered += min(1, outside + 2 * layer) * values["weights"]  # One is prefetched.
     # DDP copies the gradients to its buckets. ZeRO-1 keeps them there from step to step.
     has_buckets = Trait.BUCKETS in traits and values["workers"] > 1
+    # Only a pass that adds to the gradients of an earlier one starts with them in memory.
     keeps_gradients = max(values.get("accumulation", 1), values.get("microbatches", 1)) > 1
+    buckets = 0.0
     if has_buckets and Trait.SHARDED_OPTIMIZER in traits:
         keeps_gradients = True
     elif has_buckets:
@@ -277,14 +325,14 @@ def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, flo
     held = {
         "parameters": parameters,
         "gradients": gradients,
-        "optimizer": share * optimizer,
+        "optimizer": optimizer_share * optimizer,
         "buckets": buckets,
         "other models": inputs.recording.sizes.get("other_bytes", 0),
         "reserved": terms.reserved_memory or 0.0,
     }
     return Memory(
         backward=held | {"gradients": gradients if keeps_gradients else 0.0, "gathered": gathered},
-        update=held | {"temporaries": share * temporaries},
+        update=held | {"temporaries": optimizer_share * temporaries},
     )
 
 
@@ -301,13 +349,18 @@ def _size_optimizer(inputs: Inputs, gradients: float) -> tuple[float, float]:
 
 
 def _frees_parameters(mechanism: Mechanism, values: Mapping[str, float]) -> bool:
+    """Return whether gathered parameters are freed after use, as in ZeRO-3 but not in ZeRO-2."""
     if "reshard" in values:
         return bool(values["reshard"])
     return "reshard" not in mechanism.parameters or bool(mechanism.read_default("reshard"))
 
 
 def _find_layer_shares(inputs: Inputs, weights: float) -> tuple[float, float]:
-    """Return the share of the parameters in a unit that is gathered, and that outside all units."""
+    """Return the share of the parameters in a unit that is gathered, and that outside all units.
+
+    FSDP usually wraps each transformer layer as a unit, which leaves the embeddings outside. A
+    model of unknown shape is taken for a transformer of the usual proportions.
+    """
     if shape := inputs.terms.shape:
         outside = shape.embeddings / shape.parameters
         return (1 - outside) / (inputs.settings.layers or shape.layers), outside
@@ -326,7 +379,10 @@ def _find_microbatch(values: Mapping[str, float]) -> float:
 
 
 def _count_held_passes(values: Mapping[str, float]) -> float:
-    """Return the activations on the first stage, relative to a pass through the whole model."""
+    """Return the activations on the first stage, relative to a pass through the whole model.
+
+    Under 1F1B with 4 stages, the first holds 4 micro-batches for a quarter of the layers each.
+    """
     if "stages" not in values:
         return 1.0
     stages = values["stages"]

@@ -1,8 +1,12 @@
-"""Ways to run a job, and their evaluation. Scaling, fitting and advice only generate plans.
+"""Training plans, and the simulation of their throughput.
+
+A *plan* is one way to run a job, such as FSDP on 64 devices with 8 shards. The table of a
+prediction, the fit, the advice and the search all describe what they need as plans, and this module
+configures and simulates them. docs/theory/prediction.md explains the lengths of the simulations.
 
 A plan is simulated either as a *row*, whose throughput is printed, or as a *trial*. A trial is a
-shorter simulation that answers a side question: a slope of the fit, an end of an interval, or the
-gain of a piece of advice. No configuration is simulated as a trial twice in one request.
+shorter simulation that gives an auxiliary value: a derivative for the fit, an end of an interval, or
+the gain of a piece of advice. No configuration is simulated as a trial twice in one request.
 """
 
 from __future__ import annotations
@@ -56,6 +60,7 @@ class Effort:
         return self.precision * (1 + (SATURATED_ERROR_FACTOR - 1) * load)
 
 
+# The inputs are uncertain by 10 % or more, so a precision beyond 1 % would gain nothing.
 ROW = Effort(runs=4, precision=PRECISION)
 TRIAL = Effort(runs=1, precision=3 * PRECISION)
 
@@ -103,7 +108,11 @@ def build_model(inputs: Inputs, plan: TrainingPlan) -> Model:
 
 
 def list_parameters(inputs: Inputs, plans: Sequence[TrainingPlan]) -> dict[str, Parameter]:
-    """Return the parameters of the mechanisms' own models. The first plan takes precedence."""
+    """Return the parameters of the mechanisms' own models. The first plan takes precedence.
+
+    The plans are made coarse so that no variant replaces a mechanism. In a recorded schedule, for
+    example, ``compute`` would be the time of a whole cycle.
+    """
     parameters: dict[str, Parameter] = {}
     for plan in reversed(plans):
         parameters |= replace(plan, coarse=True).configure(inputs).read_parameters()
@@ -131,15 +140,22 @@ def try_plans(
         configurations = [plan.configure(inputs) for plan in plans]
     except ModelError:
         return [None for _ in plans]
-    missing = {x.key: x for x in configurations if x.key not in context.solved}
+    missing = {
+        configuration.key: configuration
+        for configuration in configurations
+        if configuration.key not in context.solved
+    }
     if missing:
         limited = replace(context, options={"max_firings": max_firings, **context.options})
         with suppress(ModelError):  # All of them are invalid.
             if simulate_configurations(list(missing.values()), TRIAL, limited).interrupted:
                 raise make_error(RunInterruptedError, "E0690", "interrupted")
         budget.check()
-    results = [context.solved.get(x.key) for x in configurations]
-    return [x and add_scaling_loss(inputs, plan, x) for plan, x in zip(plans, results, strict=True)]
+    results = []
+    for plan, configuration in zip(plans, configurations, strict=True):
+        result = context.solved.get(configuration.key)
+        results.append(add_scaling_loss(inputs, plan, result) if result else None)
+    return results
 
 
 def add_scaling_loss(inputs: Inputs, plan: TrainingPlan, result: Result) -> Result:
@@ -147,8 +163,8 @@ def add_scaling_loss(inputs: Inputs, plan: TrainingPlan, result: Result) -> Resu
 
     With a ``scaling_loss`` of 0.02, eight times the timed workers add 6 % of the computing time.
     """
-    own = {name: value for name, value in plan.params if name == "scaling_loss"}
-    loss = inputs.settings.with_params(own).scaling_loss
+    overrides = {name: value for name, value in plan.params if name == "scaling_loss"}
+    loss = inputs.settings.with_params(overrides).scaling_loss
     if not loss:
         return result
     lost_share = loss * inputs.count_doublings(plan.workers) * find_efficiency(inputs, plan, result)
@@ -160,7 +176,8 @@ def add_scaling_loss(inputs: Inputs, plan: TrainingPlan, result: Result) -> Resu
 def find_efficiency(inputs: Inputs, plan: TrainingPlan, result: Result) -> float:
     """Return the share of a step in which a worker computes, or 0 if that is unknown."""
     values = parameter_values(result) | find_own_means(inputs, plan.mechanism, plan.workers)
-    return min(float(np.nan_to_num(local_time(values))) * result["steps"] / plan.workers, 1.0)
+    computing = float(np.nan_to_num(local_time(values)))
+    return min(computing * result["steps"] / plan.workers, 1.0)
 
 
 def simulate_configurations(
@@ -189,6 +206,7 @@ def simulate_configurations(
 
 
 def _choose_min_steps(configuration: Configuration) -> int:
+    """Return how many steps of all workers together one short run has to measure."""
     per_worker = MIN_STEPS_PER_WORKER
     if Trait.BARRIER in configuration.model.traits:
         # Each round starts afresh, so one round is enough for each batch of the estimate.
@@ -207,7 +225,10 @@ def parameter_values(result: Result) -> dict[str, float]:
 
 
 def local_time(values: Mapping[str, float]) -> float:
-    """Return the mean seconds that a worker computes in a step, or NaN if that is unknown."""
-    get = values.get
-    work = get("compute", math.nan) * get("accumulation", 1) + get("update", 0)
-    return work / get("steps_per_cycle", 1) / get("stages", 1)
+    """Return the mean seconds that a worker computes in a step, or NaN if that is unknown.
+
+    In a recorded schedule, ``compute`` covers a cycle of several steps. In a pipeline, it covers
+    all stages.
+    """
+    work = values.get("compute", math.nan) * values.get("accumulation", 1) + values.get("update", 0)
+    return work / values.get("steps_per_cycle", 1) / values.get("stages", 1)

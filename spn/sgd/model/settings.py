@@ -1,4 +1,10 @@
-"""The model parameters that a user gives, converted from text, numbers and arrays."""
+"""The model parameters that a user gives, converted from text, numbers and arrays.
+
+Most values are passed on to the model unread. A few also decide how the model is configured: for
+example, ``bucket`` determines how many layers it needs. :class:`Settings` parses those with the
+model language's own parser, so ``bucket="25 MB"`` is available as ``settings.bucket == 25e6``.
+Values that are no parameters of a net are in :mod:`spn.sgd.model.terms`.
+"""
 
 from __future__ import annotations
 
@@ -82,13 +88,14 @@ class Settings:
             if name == "slowdown":
                 parsed[name] = parse_numbers(value, name)
             elif name == "shards" and value == NODES:
-                parsed[name] = None
+                parsed[name] = None  # The number depends on the workers of each plan.
             elif name in SETTINGS and name in self.redefined:
                 with suppress(ModelError):
                     parsed[name] = _parse_setting(name, value)
             elif name in SETTINGS:
                 parsed[name] = _parse_setting(name, value)
-                if not isinstance(value, FileSetting):  # That has fallbacks for simpler models.
+                # A value from a calibration has to keep its fallback for simpler models.
+                if not isinstance(value, FileSetting):
                     params[name] = parsed[name]
         return replace(self, params=params, **parsed)
 
@@ -97,8 +104,10 @@ SETTINGS = list_kinds(Settings)
 
 
 def _parse_setting(name: str, value: Setting) -> float:
+    """Return a value in base units, or raise ModelError if it does not have the field's type."""
     kind = SETTINGS[name]
-    # Searches set many numbers, whose ranges the models check.
+    # Fits and searches set many plain numbers. These skip the parser to save time, and the model
+    # checks their ranges later.
     if not isinstance(value, int | float) or value <= 0 or type_problem(value, kind):
         value = parse_parameter(value, name, kind).value
     if kind == "bool":
@@ -113,7 +122,10 @@ def is_sequence(value: object) -> bool:
 
 
 def split_values(value: Any) -> list[Any]:
-    """Return the items of a sequence or of a text such as "10Gbps,25Gbps", or the value alone."""
+    """Return the items of a sequence or of a text such as "10Gbps,25Gbps", or the value alone.
+
+    A text with brackets is one value, as in "uniform(1 s, 2 s)".
+    """
     if isinstance(value, str) and "," in value and not set(value) & set("(["):
         return [part.strip() for part in value.split(",")]
     return list(value) if is_sequence(value) else [value]
@@ -125,7 +137,8 @@ def convert_value(value: Any) -> Any:
         return value
     if is_sequence(value):
         items = tuple(map(convert_value, value))
-        if any(isinstance(item, str) for item in items):
+        # Items with units, as in ["1 ms", "2 ms"], become one list of the model language.
+        if any(isinstance(item, str | FileSetting) for item in items):
             return f"[{', '.join(map(str, items))}]"
         return items
     if isinstance(value, np.timedelta64):
