@@ -329,3 +329,16 @@ def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: flo
     (breakdown,) = spn.predict(table, workers=4, params=JOB, **QUICK | {"explain": True}).breakdowns
     expected = np.nan if shared > 0.1 else np.quantile(times.max(axis=1), 0.99)
     assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)
+
+
+def test_calibration_in_a_folder_with_the_name_of_a_parameter(tmp_path: Path) -> None:
+    folder = tmp_path / "compute"
+    folder.mkdir()
+    (folder / "passes.csv").write_text("time_s\n1\n2\n3\n")
+    (folder / "params.spn").write_text(
+        "param recorded_steps : count = 3  param accumulation : count = 2  "
+        'dist step = empirical("passes.csv")'
+    )
+    text = "dist step = det(1 s)  place ready = 1  timed work : ready -> ready ~ step"
+    model = spn.parse(text, params=read_settings(folder / "params.spn"))
+    assert model.net.transitions[0].distribution.mean() == pytest.approx(4)

@@ -100,7 +100,10 @@ class Calibration:
     given: frozenset[str] = frozenset()
 
     def settings(self) -> dict[str, Setting]:
-        """Return the values as overrides for :func:`spn.load`."""
+        """Return the values as overrides for :func:`spn.load`.
+
+        Each value adapts itself to models with fewer parameters, and ``str()`` gives its text.
+        """
         return _parse_settings(Source("<calibration>", str(self)))
 
     @property

@@ -73,7 +73,8 @@ def list_plans(
 
 def _choose_mechanism(inputs: Inputs) -> Mechanism:
     """Return the mechanism for a request that names none."""
-    if "compute" in inputs.derived:  # Few models with only a config.json fit without sharding.
+    if "compute" in inputs.derived:
+        # The job is known only from a transformer's config.json. Few of those fit without sharding.
         return find_mechanism("fsdp")
     return find_default_mechanism(inputs.job)
 
