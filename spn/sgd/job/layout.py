@@ -1,4 +1,9 @@
-"""How a job is divided among its devices."""
+"""How a job is divided among its devices.
+
+For example, ``tensor=2,pipeline=4,data=8`` uses 64 *devices*. The two devices of a tensor-parallel
+group run in lockstep, so a net treats them as one *worker*, and has 32 workers. Four workers in
+sequence form one of the 8 *replicas*, each of which processes its own batch.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""What the traces of a training job show."""
+"""The profile of a training job: everything that a prediction needs from its traces.
+
+:mod:`spn.sgd.reading` builds a `Profile`, which no longer depends on the format of the files. It
+holds the measured steps and what was inferred from them, such as the mechanism, the layout and the
+network. A `Recording` adds the facts that ``spn record`` writes beside a trace.
+
+A *step* ends with an update of the parameters. It has one forward and backward *pass* for each
+micro-batch, so several if gradients are accumulated. A *run* is the sequence of one worker's steps.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +27,14 @@ from spn.sgd.caveat import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import Schedule, is_gradient
-from spn.sgd.job.steps import Step
+from spn.sgd.job.steps import MeasuredStep
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.traces.records import Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
-MIN_UNEXPLAINED = 0.1  # of a step; any Python program spends some time between its operators
+# Pauses below this share of a step do not suggest a hidden server, since any Python program spends
+# some time between its operators. The value is a judgement.
+MIN_UNEXPLAINED = 0.1
 RECORDED_SIZES = {
     "trainable_bytes": "trainable parameters",
     "frozen_bytes": "frozen parameters",
@@ -144,7 +154,7 @@ class OperationGraph:
     tensors : list of str
         The name of the first parameter of each pull.
     reader, writer : ndarray, shape (k,)
-        The operation that waits for each pull, and for which each push waits.
+        The operation that waits for each pull, and the one for which each push waits.
     reads, writes : ndarray, shape (k,)
         Their bytes.
     position : ndarray, shape (k,), or None
@@ -173,7 +183,7 @@ class Profile:
 
     Attributes
     ----------
-    steps : list of Step
+    steps : list of MeasuredStep
         Complete steps of all traced workers.
     mechanism : str
         Name of the traced mechanism. A single process counts as ``all-reduce`` with one worker.
@@ -219,7 +229,7 @@ class Profile:
         If ``size`` is unknown, analyses the trace again for the given bytes of all gradients.
     """
 
-    steps: list[Step]
+    steps: list[MeasuredStep]
     mechanism: str = "all-reduce"
     layout: Layout = field(default_factory=Layout)
     logged_workers: int = 0
@@ -300,7 +310,7 @@ class Profile:
         return self.size and self.size + self.frozen
 
     @property
-    def stages(self) -> list[list[Step]]:
+    def stages(self) -> list[list[MeasuredStep]]:
         """The steps of each pipeline stage, by replica and then by time."""
         return [[s for s in self.steps if s.stage == i] for i in range(self.layout.pipeline)]
 
@@ -316,8 +326,8 @@ class Profile:
 
         With mixed precision, FSDP keeps 32 bits and sends 16.
         """
-        kept = self.recording.sizes.get("trainable_bytes", 0)
-        return 2 if self.size and math.isclose(kept, 2 * self.size, rel_tol=0.05) else 1
+        stored_bytes = self.recording.sizes.get("trainable_bytes", 0)
+        return 2 if self.size and math.isclose(stored_bytes, 2 * self.size, rel_tol=0.05) else 1
 
     @property
     def lacks_no_sync(self) -> bool:
@@ -349,18 +359,22 @@ class Profile:
         return any(step.gradient_times.size or step.transfers for step in self.steps)
 
     @property
-    def runs(self) -> list[list[Step]]:
+    def runs(self) -> list[list[MeasuredStep]]:
         """The steps of each traced worker."""
         return [list(run) for _, run in groupby(self.steps, key=lambda step: step.worker)]
 
 
-def select_training(steps: Sequence[Step]) -> list[Step]:
+def select_training(steps: Sequence[MeasuredStep]) -> list[MeasuredStep]:
     """Return the steps that compute gradients, or all if the recording shows none."""
     return [step for step in steps if step.gradient_times.size] or list(steps)
 
 
-def select_typical(steps: Sequence[Step]) -> list[Step]:
-    """Return the steps with the mean number of passes and the most common number of gradients."""
+def select_typical(steps: Sequence[MeasuredStep]) -> list[MeasuredStep]:
+    """Return the steps with the mean number of passes and the most common number of gradients.
+
+    These steps supply the structure of a job whose steps differ, as with LayerDrop or a varying
+    accumulation. The number of passes is the recorded one that is nearest to the mean.
+    """
     shapes = Counter(step.gradient_times.shape for step in select_training(steps))
     mean = np.mean([passes for passes, _ in shapes.elements()])
     shape = min(shapes, key=lambda shape: (abs(shape[0] - mean), -shapes[shape]))
@@ -368,7 +382,11 @@ def select_typical(steps: Sequence[Step]) -> list[Step]:
 
 
 def reduces_every_pass(schedule: Schedule) -> bool:
-    """Return whether a job that accumulates gradients already reduces them in its first pass."""
+    """Return whether a job that accumulates gradients already reduces them in its first pass.
+
+    DistributedDataParallel does so without ``no_sync()``. At least half of the bytes are then
+    reduced before the last backward pass. The test requires a third, which leaves a margin.
+    """
     step = schedule.cycles[0][0]
     early = [t for t in step.transfers if is_gradient(t, step) and t.issued < step.backward[-1]]
     return bool(early) and 3 * sum(max(t.size, 0) for t in early) >= count_reduced_bytes(schedule)

@@ -1,4 +1,19 @@
-"""The recurring sequence of collectives in a job: what waits for each, and what each costs."""
+"""The recurring sequence of collectives in a job: what waits for each, and what each costs.
+
+A training job issues the same collectives again and again. The shortest repeating sequence of steps
+is a *cycle*: one step for DistributedDataParallel (DDP), or four for local SGD that averages after
+every fourth. For each collective, a `Schedule` says after how much local work it is *issued*, and
+where it is *awaited*, which means that work cannot continue without its result.
+
+The trace shows the second point only if the worker did wait, so there are three cases:
+
+- A *blocking* collective, such as an all-gather of FSDP on CPUs, is awaited where work stopped.
+- *Deferred* reductions, such as DDP's buckets, are awaited together where the last one finished.
+- Any other collective is taken to be needed at the next collective, update or end of a step.
+
+`estimate_costs` fits the latency-bandwidth (alpha-beta) model of a link to the recorded durations.
+See "The network" in docs/theory/prediction.md.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +30,19 @@ from numpy.typing import ArrayLike, NDArray
 from spn.core.arrays import Flags, Floats
 from spn.core.immutable import immutable
 from spn.sgd.hardware.network import Level, collective_cost, fit_link, weighted_rate
-from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, Step, Transfer
+from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, MeasuredStep, Transfer
 from spn.traces.records import Collective
 
 REDUCTIONS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER, Collective.REDUCE)
-MAX_SCALAR_BYTES = 256  # smaller reductions are of losses and norms
-MIN_BLOCKED_SHARE = 0.25  # of a reduction's duration; shorter stalls are contention for the device
+# Messages up to this size are losses, norms or counters. This and the next value are judgements.
+MAX_SCALAR_BYTES = 256
+# Work that stops for less than this share of a reduction only competes with it for the device.
+MIN_BLOCKED_SHARE = 0.25
+ONE_SIGMA_LEVELS = (
+    0.16,
+    0.84,
+)  # quantiles one standard deviation from a normal distribution's mean
+# The pattern of models/library/costs.spn whose cost stands for each collective, unless all-reduce.
 _PATTERNS = {
     Collective.ALL_GATHER: "all_gather",
     Collective.GATHER: "all_gather",
@@ -40,7 +62,7 @@ class Schedule:
 
     Attributes
     ----------
-    cycles : list of tuple of Step
+    cycles : list of tuple of MeasuredStep
         The observations.
     patterns : list of str
         Names as in ``models/library/costs.spn``.
@@ -55,7 +77,7 @@ class Schedule:
     """
 
     period: int
-    cycles: list[tuple[Step, ...]]
+    cycles: list[tuple[MeasuredStep, ...]]
     patterns: list[str]
     payloads: Floats
     is_gradient: Flags
@@ -74,14 +96,18 @@ class Schedule:
         return self.deferred & np.isin(self.patterns, "all_reduce") & (self.period == 1)
 
 
-def is_gradient(transfer: Transfer, step: Step) -> bool:
-    """Return whether a transfer reduces gradients or averages parameters."""
+def is_gradient(transfer: Transfer, step: MeasuredStep) -> bool:
+    """Return whether a transfer reduces gradients or averages parameters.
+
+    Reductions in the forward pass carry activations or batch statistics instead. A transfer of
+    unknown kind or size is assumed to carry gradients.
+    """
     in_forward = step.gradient_times.size and transfer.issued < step.backward[0]
     reduces = transfer.pattern in REDUCTIONS or transfer.pattern is Collective.NONE
     return reduces and not in_forward and not 0 <= transfer.size <= MAX_SCALAR_BYTES
 
 
-def find_schedule(steps: Sequence[Step], world: int) -> Schedule:
+def find_schedule(steps: Sequence[MeasuredStep], world: int) -> Schedule:
     """Find the cycle of collectives that most steps follow."""
     period, cycles = _find_cycles(steps)
     first = [(t, step) for step in cycles[0] for t in step.transfers]
@@ -89,21 +115,22 @@ def find_schedule(steps: Sequence[Step], world: int) -> Schedule:
     sizes = np.median([[max(t.size, 0) for t in row] for row in transfers], axis=0)
     patterns = [_name_pattern(t) for t, _ in first]
     gradient = np.array([is_gradient(*pair) for pair in first], dtype=bool)
-    blocks = (
-        np.mean(
-            [[_is_blocking(t, s, world) for s in c for t in s.transfers] for c in cycles], axis=0
-        )
-        >= 0.5
-    )
-    early = np.mean(
-        [[t.finished <= s.optimizer[0] for s in c for t in s.transfers] for c in cycles], axis=0
-    )
-    deferred = gradient & ~blocks & (early >= 0.5)
+    # Timing varies, so each collective is classified by the majority of the cycles.
+    blocking_votes = []
+    early_votes = []
+    for cycle in cycles:
+        pairs = [(t, step) for step in cycle for t in step.transfers]
+        blocking_votes.append([_is_blocking(t, step, world) for t, step in pairs])
+        early_votes.append([t.finished <= step.optimizer[0] for t, step in pairs])
+    blocks = np.mean(blocking_votes, axis=0) >= 0.5
+    ends_before_update = np.mean(early_votes, axis=0) >= 0.5
+    deferred = gradient & ~blocks & ends_before_update
     times = np.array([_time_issue_and_wait(cycle, blocks, deferred) for cycle in cycles])
     return Schedule(
         period=period,
         cycles=cycles,
         patterns=patterns,
+        # An all-gather records the size of one rank's part.
         payloads=sizes * [world if p == "all_gather" else 1 for p in patterns],
         is_gradient=gradient,
         deferred=deferred,
@@ -118,11 +145,12 @@ def _name_pattern(transfer: Transfer) -> str:
     return _PATTERNS.get(transfer.pattern, "all_reduce")
 
 
-def _list_patterns(step: Step) -> tuple[Collective, ...]:
+def _list_patterns(step: MeasuredStep) -> tuple[Collective, ...]:
     return tuple(t.pattern for t in step.transfers)
 
 
-def _find_cycles(steps: Sequence[Step]) -> tuple[int, list[tuple[Step, ...]]]:
+def _find_cycles(steps: Sequence[MeasuredStep]) -> tuple[int, list[tuple[MeasuredStep, ...]]]:
+    """Return the period in steps, and all occurrences of the most common cycle."""
     runs = [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]
     signatures = [_list_patterns(step) for step in runs[0]]
     reducing = [any(is_gradient(t, step) for t in step.transfers) for step in runs[0]]
@@ -136,38 +164,42 @@ def _find_cycles(steps: Sequence[Step]) -> tuple[int, list[tuple[Step, ...]]]:
         for window in windows
     ]
     counts = Counter(keys)
+    # Among rotations of a cycle, prefer the one that ends with the exchange.
     typical = max(counts, key=lambda key: (counts[key], len(key[-1])))
     return period, [window for window, key in zip(windows, keys, strict=True) if key == typical]
 
 
-def _is_blocking(transfer: Transfer, step: Step, world: int) -> bool:
-    """Return whether work waited for a transfer, other than for gradients at the end of a pass."""
+def _is_blocking(transfer: Transfer, step: MeasuredStep, world: int) -> bool:
+    """Return whether work waited for a transfer, other than for gradients at the end of a pass.
+
+    A single rank never waits. Its collectives are assumed to block, unless they carry gradients.
+    """
     if not is_gradient(transfer, step):
         return transfer.blocked > 0 or world == 1
-    last = max(t.issued for t in step.transfers if is_gradient(t, step))
+    last_issue = max(t.issued for t in step.transfers if is_gradient(t, step))
     if transfer.finished > step.optimizer[0]:
         return transfer.blocked > 0
-    material = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)
-    return world > 1 and material and transfer.finished < last
+    waited_long = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)
+    return world > 1 and waited_long and transfer.finished < last_issue
 
 
-def _time_issue_and_wait(cycle: tuple[Step, ...], blocks: Flags, deferred: Flags) -> Floats:
+def _time_issue_and_wait(cycle: tuple[MeasuredStep, ...], blocks: Flags, deferred: Flags) -> Floats:
     """Return when each collective is issued and awaited, as an array of shape (2, m)."""
     times = np.zeros((2, len(blocks)))
     offset = 0.0
     first = 0
     for step in cycle:
-        own = slice(first, first + len(step.transfers))
+        in_step = slice(first, first + len(step.transfers))
         issued, finished = (
             np.array([(t.issued, t.finished) for t in step.transfers]).reshape(-1, 2).T
         )
         # A collective that was never waited for is needed by the time the next one is issued.
         points = np.sort([*issued, step.optimizer[0], step.local])
-        awaited = np.where(blocks[own], finished, points[np.searchsorted(points, finished)])
-        awaited[deferred[own]] = finished[deferred[own]].max(initial=0.0)
-        times[:, own] = offset + issued, offset + awaited
+        awaited = np.where(blocks[in_step], finished, points[np.searchsorted(points, finished)])
+        awaited[deferred[in_step]] = finished[deferred[in_step]].max(initial=0.0)
+        times[:, in_step] = offset + issued, offset + awaited
         offset = offset + step.local
-        first = own.stop
+        first = in_step.stop
     return times
 
 
@@ -177,32 +209,35 @@ def rebucket(schedule: Schedule, overheads: Floats, bucket: float) -> tuple[Sche
     Returns the schedule and the overheads of its collectives, whose sum is unchanged.
     """
     steps = [cycle[0] for cycle in schedule.cycles]
-    old = schedule.buckets
+    is_bucket = schedule.buckets
     sizes = np.abs(steps[0].gradient_sizes)
     shares = [0.0]
-    closing = []
+    last_tensors = []
     for tensor, share in enumerate(sizes / sizes.sum()):
         shares[-1] += share
         if shares[-1] >= bucket or tensor == len(sizes) - 1:
-            closing.append(tensor)
+            last_tensors.append(tensor)
             shares.append(0.0)
-    new = np.array(shares[:-1])
-    ready = np.array([step.gradient_times[-1, closing] for step in steps])
-    order = np.argsort(np.hstack([schedule.issued[:, ~old], ready]).mean(axis=0), kind="stable")
+    new_shares = np.array(shares[:-1])
+    ready = np.array([step.gradient_times[-1, last_tensors] for step in steps])
+    order = np.argsort(
+        np.hstack([schedule.issued[:, ~is_bucket], ready]).mean(axis=0), kind="stable"
+    )
 
     def splice(recorded: NDArray[Any], values: ArrayLike) -> NDArray[Any]:
-        added = np.broadcast_to(values, (*recorded.shape[:-1], len(new)))
-        return np.concatenate([recorded[..., ~old], added], axis=-1)[..., order]
+        """Replace the old buckets' entries along the last axis by `values`, in order of issue."""
+        added = np.broadcast_to(values, (*recorded.shape[:-1], len(new_shares)))
+        return np.concatenate([recorded[..., ~is_bucket], added], axis=-1)[..., order]
 
     return replace(
         schedule,
         patterns=splice(np.array(schedule.patterns), "all_reduce").tolist(),
-        payloads=splice(schedule.payloads, new * schedule.payloads[old].sum()),
+        payloads=splice(schedule.payloads, new_shares * schedule.payloads[is_bucket].sum()),
         is_gradient=splice(schedule.is_gradient, True),
         deferred=splice(schedule.deferred, True),
         issued=splice(schedule.issued, ready),
-        awaited=splice(schedule.awaited, schedule.awaited[:, old].max(axis=1, keepdims=True)),
-    ), splice(overheads, new * overheads[old].sum())
+        awaited=splice(schedule.awaited, schedule.awaited[:, is_bucket].max(axis=1, keepdims=True)),
+    ), splice(overheads, new_shares * overheads[is_bucket].sum())
 
 
 def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats]:
@@ -211,8 +246,8 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats
     The duration of a collective is not its service time. Concurrent collectives share the links,
     so they are timed together as one burst. Every rank but the last to arrive waits for the others,
     so the shortest duration on any rank is used, which needs no common clock. If some ranks were
-    not traced, waiting for them remains in the durations. The faster bursts then give the bandwidth,
-    and the rest of the time counts as overhead.
+    not traced, waiting for them remains in the durations. The faster bursts then give the
+    bandwidth, and the rest of the time counts as overhead.
     """
     if world == 1 or not schedule.patterns:
         return None, np.zeros(len(schedule.patterns))
@@ -220,48 +255,58 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats
         [collective_cost(p, world) for p in schedule.patterns], dtype=float
     ).T
     volumes *= schedule.payloads
-    rounds = defaultdict(list)
+    spans_by_cycle = defaultdict(list)
     for cycle in schedule.cycles:
-        rounds[cycle[0].number].append(
+        spans_by_cycle[cycle[0].number].append(
             [(s.start + t.start, s.start + t.end) for s in cycle for t in s.transfers]
         )
-    ranks = max(map(len, rounds.values()))
-    bursts = [
-        b for spans in rounds.values() if len(spans) == ranks for b in _find_bursts(np.array(spans))
-    ]
+    traced_ranks = max(map(len, spans_by_cycle.values()))
+    bursts = []
+    for spans in spans_by_cycle.values():
+        if len(spans) == traced_ranks:  # Otherwise the rank that waited least may be missing.
+            bursts += _find_bursts(np.array(spans))
     # The root of a broadcast can return before its bytes have arrived.
     is_mutual = ~np.isin(schedule.patterns, ("broadcast", "tree_broadcast"))
     is_timed = schedule.payloads > MAX_SCALAR_BYTES
-    if ranks < world and (is_timed & is_mutual).any():
+    if traced_ranks < world and (is_timed & is_mutual).any():
         is_timed &= is_mutual
     sized = [
-        (volumes[b].sum(), messages[b].sum(), t.sum())
-        for b, t in bursts
-        if t.sum() > 0 and is_timed[b].any()
+        (volumes[burst].sum(), messages[burst].sum(), service.sum())
+        for burst, service in bursts
+        if service.sum() > 0 and is_timed[burst].any()
     ]
     link = None
     modelled = np.zeros(len(volumes))
     if sized:
         sent, counts, seconds = np.array(sized).T
-        link = fit_link(sent, counts, seconds, f"collectives on {ranks} of {world} ranks")
-        slow, fast = (weighted_rate(sent, seconds, level) for level in (0.16, 0.84))
+        link = fit_link(sent, counts, seconds, f"collectives on {traced_ranks} of {world} ranks")
+        slow, fast = (weighted_rate(sent, seconds, level) for level in ONE_SIGMA_LEVELS)
         scatter = math.log(fast / slow) / 2
-        link = replace(link, size=world, error=scatter / math.sqrt(len(rounds)))
-        if ranks < world:  # More steps do not average out the waiting.
+        link = replace(link, size=world, error=scatter / math.sqrt(len(spans_by_cycle)))
+        if traced_ranks < world:  # More steps do not average out the waiting.
             source = f"{link.source}, which may include waiting"
             link = Level(
                 size=world, bandwidth=fast, error=scatter, origin="estimated", source=source
             )
         modelled = volumes / link.bandwidth + messages * (link.latency or 0.0)
+    return link, _estimate_overheads(bursts, modelled, includes_waiting=traced_ranks < world)
+
+
+def _estimate_overheads(
+    bursts: Sequence[tuple[slice, Floats]], modelled: Floats, *, includes_waiting: bool
+) -> Floats:
+    """Return the median seconds by which each collective exceeds its `modelled` time."""
     excess = []
     for burst, service in bursts:
+        # Only the total of a burst is reliable. Divide its excess among the members that were slow.
         slower = np.maximum(service - modelled[burst], 1e-12)
         excess.append((service - modelled[burst]).sum() * slower / slower.sum())
-    excesses = np.concatenate(excess).reshape(-1, len(volumes))
-    overheads = np.maximum(np.median(excesses, axis=0), 0.0)
-    if ranks < world and overheads.any():  # What one collective gains, a later one waits for.
-        overheads *= max(0.0, np.median(excesses.sum(axis=1))) / overheads.sum()
-    return link, overheads
+    by_cycle = np.concatenate(excess).reshape(-1, len(modelled))
+    overheads: Floats = np.maximum(np.median(by_cycle, axis=0), 0.0)
+    if includes_waiting and overheads.any():
+        # A rank that leaves one collective early waits longer in the next, so keep a cycle's total.
+        overheads *= max(0.0, np.median(by_cycle.sum(axis=1))) / overheads.sum()
+    return overheads
 
 
 def _find_bursts(spans: Floats) -> list[tuple[slice, Floats]]:

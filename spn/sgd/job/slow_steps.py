@@ -1,4 +1,15 @@
-"""Patterns in a series of step times: outliers, periodic work and changes of level."""
+"""Patterns in a series of step times: outliers, periodic work and changes of level.
+
+A net draws step times independently from one distribution. The tests here find where a recording
+contradicts that:
+
+- a lasting change of level, as when a GPU heats up, by change-point detection;
+- a log that prints running means, by the von Neumann ratio;
+- work at fixed intervals, such as a checkpoint in every 100th step, by a binomial test.
+
+The thresholds are judgements. They are strict, because mistaking random slow steps for a pattern
+would understate how long a barrier waits for them.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +20,7 @@ import numpy as np
 from scipy import special
 
 from spn.core.arrays import Flags, Floats, Ints
-from spn.sgd.job.steps import Step
+from spn.sgd.job.steps import MeasuredStep
 
 # A change of level must be significant, large, and explain a part of the variance. The last
 # condition keeps the mild serial correlation of most long runs from counting as one.
@@ -23,8 +34,10 @@ MIN_PERIODS = 3
 MIN_REGULARITY = 0.8
 MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
 MAX_PATTERNS = 16  # combinations of a period and a remainder
-MIN_SMOOTHED_STEPS = 15  # of which independent ones seem smoothed with a probability below 1e-3
-MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
+# This many independent steps seem smoothed with a probability below 1e-3.
+MIN_SMOOTHED_STEPS = 15
+# A step does additional work if it has more operators than this, relative to the step with fewest.
+MAX_USUAL_OPERATORS = 1.02
 
 
 def find_level_change(times: Floats) -> int:
@@ -36,12 +49,13 @@ def find_level_change(times: Floats) -> int:
     n = len(times)
     if n < 2 * MIN_LEVEL_STEPS or times.min() <= 0 or times.max() < MIN_LEVEL_RATIO * times.min():
         return 0
-    x = np.log(times) - np.log(times).mean()
-    k = np.arange(MIN_LEVEL_STEPS, n - MIN_LEVEL_STEPS + 1)
-    shares = np.cumsum(x)[k - 1] ** 2 * n / (k * (n - k)) / (x @ x)
-    split = int(k[shares.argmax()])
-    explained = min(shares.max(), 1.0)
-    p_value = len(k) * special.betainc(n / 2 - 1, 0.5, 1 - explained)
+    centred = np.log(times) - np.log(times).mean()
+    splits = np.arange(MIN_LEVEL_STEPS, n - MIN_LEVEL_STEPS + 1)
+    between_squares = np.cumsum(centred)[splits - 1] ** 2 * n / (splits * (n - splits))
+    r_squared = between_squares / (centred @ centred)
+    split = int(splits[r_squared.argmax()])
+    explained = min(r_squared.max(), 1.0)
+    p_value = len(splits) * special.betainc(n / 2 - 1, 0.5, 1 - explained)
     low, high = sorted(map(np.median, np.split(times, [split])))
     if p_value > LEVEL_SIGNIFICANCE or explained < MIN_EXPLAINED or high < MIN_LEVEL_RATIO * low:
         return 0
@@ -49,16 +63,23 @@ def find_level_change(times: Floats) -> int:
 
 
 def is_smoothed(times: Floats) -> bool:
-    """Return whether the later half of `times` has a correlation above 0.75 between neighbours."""
+    """Return whether the later half of `times` has a correlation above 0.75 between neighbours.
+
+    The mean squared difference of neighbours is 2 (1 - correlation) times the variance. The earlier
+    half is left out, because a running mean still fluctuates there.
+    """
     later = times[len(times) // 2 :]
     return len(later) >= MIN_SMOOTHED_STEPS and bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
 
 
 def find_slow_steps(totals: Floats) -> Flags:
     """Return which steps are four or five standard deviations above the mean of the fast ones."""
-    low, fast, high, median = np.quantile(totals, [0.05, 0.1, 0.15, 0.5])
-    # The second limit also holds if most steps are slow.
-    limit = min(median + 6 * np.median(abs(totals - median)), fast + 10 * (high - low))
+    q05, fast, q15, median = np.quantile(totals, [0.05, 0.1, 0.15, 0.5])
+    # For normal times, six median absolute deviations are 4.0 standard deviations.
+    median_limit = median + 6 * np.median(abs(totals - median))
+    # This limit is 4.8 standard deviations above their mean, and also works if most steps are slow.
+    quantile_limit = fast + 10 * (q15 - q05)
+    limit = min(median_limit, quantile_limit)
     return np.asarray(totals > max(limit, MIN_LEVEL_RATIO * fast))
 
 
@@ -70,15 +91,17 @@ def _find_period(slow: Flags, numbers: Ints) -> tuple[int, int]:
     """
     best = (PERIOD_SIGNIFICANCE, 0, 0)
     n = len(slow)
-    starts = set(numbers[slow].tolist())
+    slow_numbers = set(numbers[slow].tolist())
     for first, second in combinations(numbers[slow][:MAX_PERIOD_CANDIDATES].tolist(), 2):
-        if first == second or starts.isdisjoint((2 * second - first, 3 * second - 2 * first)):
-            continue  # This test is much faster for long logs.
+        # To save time on long logs, require that one of the next two steps of the progression is
+        # slow.
+        if first == second or slow_numbers.isdisjoint((2 * second - first, 3 * second - 2 * first)):
+            continue
         members = (numbers - first) % (second - first) == 0
         size = members.sum()
         hits = slow[members].sum()
         if hits >= max(MIN_PERIODS, MIN_REGULARITY * size):
-            # There are about n^2 / (2 size^2) progressions of that size.
+            # The Bonferroni correction counts about n^2 / (2 size^2) progressions of that size.
             p_value = special.bdtrc(hits - 1, size, slow.mean()) * max(1, (n / size) ** 2 / 2)
             best = min(best, (p_value, second - first, first))
     return best[1:]
@@ -96,7 +119,7 @@ def find_periodic_steps(times: Floats, numbers: Ints) -> Flags:
     return periodic
 
 
-def find_extra_work(steps: Sequence[Step]) -> Ints:
+def find_extra_work(steps: Sequence[MeasuredStep]) -> Ints:
     """Return the numbers of evenly spaced steps with additional operators, such as logging."""
     counts = np.array([step.operators for step in steps])
     numbers = np.array([step.number for step in steps])

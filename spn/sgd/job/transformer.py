@@ -1,4 +1,14 @@
-"""The parameters and activations of a transformer, from its Hugging Face ``config.json``."""
+"""The parameters and activations of a transformer, from its Hugging Face ``config.json``.
+
+This lets a user estimate the memory and the arithmetic of a model that has never run. The model is
+taken to be a stack of equal layers, each with attention and a feed-forward part. With hidden width
+h and inner width 4 h, attention has 4 h^2 weights and the feed-forward part 8 h^2. A *gated*
+feed-forward part, such as Llama's SwiGLU, has three matrices instead of two. A mixture of experts
+has many such parts, of which each token passes through a few.
+
+Model families name the same quantity differently, as ``hidden_size`` in Llama and ``n_embd`` in
+GPT-2, and omit keys that have their default. Hence the lists of names and of model types below.
+"""
 
 from __future__ import annotations
 
@@ -104,11 +114,14 @@ class Transformer:
         or only its input if it is recomputed. Flash attention removes the last term.
         """
         mask_bytes = 1 if self.has_dropout else 0
+        # Each device keeps the inputs of two norms, of attention and of the feed-forward part, and
+        # two dropout masks. The rest is divided among the tensor-parallel devices.
         replicated = self.hidden * (4 * value_bytes + 2 * mask_bytes)
         if self.is_gated:  # Such models have RMSNorm, which also keeps its input in 32 bits.
             replicated += 2 * 4 * self.hidden
         divided: float = value_bytes * (2 * self.queries + 2 * self.keys + self.saved)
         if not flash:
+            # Dropout adds its output and its mask to the output of the softmax.
             score_bytes = 2 * value_bytes + 1 if self.has_dropout else value_bytes
             if self.is_gated and value_bytes == 2:  # Llama also keeps their softmax in 32 bits.
                 score_bytes += 4
@@ -153,17 +166,19 @@ def read_transformer(path: Path) -> Transformer | None:
 
 def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
     def get(*names: str, default: int | None = None) -> int:
+        """Return the first of these synonymous keys that is set."""
         value = next((config[name] for name in names if config.get(name)), default)
         if not isinstance(value, int) or value < 0:
             raise ValueError(f"it has no number {names[0]}")
         return value
 
-    for key in filter(config.get, _OTHER_ARCHITECTURES):
-        raise ValueError(f"it has {key}")
+    for key in _OTHER_ARCHITECTURES:
+        if config.get(key):
+            raise ValueError(f"it has {key}")
     kind = str(config.get("model_type", ""))
     hidden = get("hidden_size", "n_embd", "n_embed", "d_model", "dim")
     heads = get("num_attention_heads", "n_head", "n_heads")
-    head = get("head_dim", default=hidden // heads)
+    head_width = get("head_dim", default=hidden // heads)
     key_heads = get("num_kv_heads", "num_key_value_heads", default=heads)
     if config.get("multi_query") and not config.get("new_decoder_architecture"):
         key_heads = 1
@@ -178,31 +193,31 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
     )
     # These are the inner widths of all layers together, and the part that one token passes through.
     width = active_width = layers * inner
-    routes = get("num_experts_per_tok", default=0)
+    experts_per_token = get("num_experts_per_tok", default=0)
     if experts := get("num_local_experts", "num_experts", "n_routed_experts", default=0):
-        expert = get("moe_intermediate_size", default=inner)
-        shared = expert * get("n_shared_experts", default=0)
+        expert_width = get("moe_intermediate_size", default=inner)
+        shared = expert_width * get("n_shared_experts", default=0)
         shared += get("shared_expert_intermediate_size", default=0)
-        dense = get("first_k_dense_replace", default=0)
-        common = dense * inner + (layers - dense) * shared
-        width = common + (layers - dense) * expert * experts
-        active_width = common + (layers - dense) * expert * routes
+        dense_layers = get("first_k_dense_replace", default=0)
+        common = dense_layers * inner + (layers - dense_layers) * shared
+        width = common + (layers - dense_layers) * expert_width * experts
+        active_width = common + (layers - dense_layers) * expert_width * experts_per_token
     # A file may leave the number of experts to its type's default, or mix in further dense layers.
     mentions_experts = re.search("expert|moe|mixtral|gpt_oss", " ".join([kind, *config]))
     is_irregular = config.get("mlp_only_layers") or get("decoder_sparse_step", default=1) > 1
     has_unread_layers = (
         is_irregular
         or config.get("add_cross_attention")
-        or (mentions_experts and not (experts and routes))
+        or (mentions_experts and not (experts and experts_per_token))
     )
     is_gated = config.get("hidden_act") in ("silu", "swiglu") or "rms_norm_eps" in config
     is_gated |= kind in CHECKED_TYPES and kind not in _UNGATED_TYPES  # A file may omit both keys.
-    tensors = 4 if is_gated else 2
+    saved_tensors = 4 if is_gated else 2
     if "gelu_new" in (config.get("activation_function"), config.get("hidden_act")):
-        tensors += 3  # transformers composes this activation of several operators.
+        saved_tensors += 3  # transformers composes this activation of several operators.
     patches = logits = 0
     if "patch_size" in config:
-        patches = (get("image_size") // get("patch_size")) ** 2 + 1
+        patches = (get("image_size") // get("patch_size")) ** 2 + 1  # with the class token
         embeddings = hidden * (patches + get("num_channels", default=3) * get("patch_size") ** 2)
     else:
         logits = 0 if "Classification" in str(config.get("architectures")) else get("vocab_size")
@@ -214,7 +229,8 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
             embeddings += hidden * logits
         if kind in _LEARNED_POSITIONS:
             embeddings += hidden * get("max_position_embeddings", "n_positions", default=0)
-    attention = 2 * layers * head * (heads + key_heads)
+    # Queries and the output have a matrix for all heads, and keys and values one for the key heads.
+    attention = 2 * layers * head_width * (heads + key_heads)
     matrices = 3 if is_gated else 2
     return Transformer(
         path=path,
@@ -223,11 +239,11 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
         layers=layers,
         heads=heads,
         hidden=hidden,
-        queries=heads * head,
-        keys=key_heads * head,
+        queries=heads * head_width,
+        keys=key_heads * head_width,
         parameters=hidden * (attention + matrices * width) + embeddings,
         active=hidden * (attention + matrices * active_width + logits),
-        saved=tensors * active_width / layers + ROUTED_COPIES * routes * hidden,
+        saved=saved_tensors * active_width / layers + ROUTED_COPIES * experts_per_token * hidden,
         logits=logits,
         embeddings=embeddings,
         patches=patches,

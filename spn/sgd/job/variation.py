@@ -1,9 +1,41 @@
-"""Separation of the variation between recorded steps by its cause.
+"""Decomposition of the variation between recorded steps by its cause.
 
-The workers of a model draw their steps independently, and a barrier waits for the slowest. That is
-right for device work, such as batches of unequal length. Waits for the data loader become a producer
-in the net instead, and time that all workers lose together is spread evenly over the steps.
-See docs/theory/prediction.md.
+The workers of a net draw their steps independently, and a barrier waits for the slowest. That is
+right for batches of unequal length, but not for a checkpoint that all workers write in every 100th
+step. If 64 workers drew that step independently, 47 % of the steps would be slow instead of 1 %. A
+prediction may therefore draw only the independent part of the recorded variation.
+
+The model
+---------
+The local time of rank r in step k, which excludes waiting for communication, is ::
+
+    total[r, k] = slowdown[r] * (shared[k] + independent[r, k])
+                  + loader_waits[r, k] + stalls[r, k] + background[r, k] + scheduled[r, k]
+
+The first line is a two-way layout with an effect of the rank and an effect of the step. Each effect
+is kept only if an analysis of variance finds it significant. `separate_workers` removes the terms
+in this order:
+
+============  ====================================  ==========================================
+term          example                               what the net gets
+============  ====================================  ==========================================
+loader_waits  too few loader processes              a producer with a buffer (`find_loader`)
+stalls        the GPU idles while its host pauses   their mean, in every step
+background    DALI decodes a batch on the GPU       its mean, in every step
+scheduled     a checkpoint, logging                 its mean cost at the barrier, in every step
+slowdown      an older GPU                          a constant factor for each traced rank
+shared        a slow phase of the whole machine     its mean, in every step
+independent   sequences of unequal length           a distribution from which each worker draws
+============  ====================================  ==========================================
+
+`sample_steps` then turns the few recorded steps into a table of equally likely ones, and
+`fit_mixture` smooths the totals of that table. Both aim to preserve the expected maximum of many
+draws, because that is the cost of a barrier.
+
+Throughout, ``times`` has one row for each step of each rank and one column for each operation, in
+seconds, and ``totals`` are its row sums. *Profiled* steps are those in the trace. *Timed* steps are
+the many others, of which ``spn record`` measures only the duration. See also "Variation" in
+docs/theory/prediction.md, and the examples in tests/sgd/test_stragglers.py.
 """
 
 from __future__ import annotations
@@ -21,28 +53,40 @@ from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
-from spn.sgd.job.steps import NS, Step
+from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.fitting.independence import independence
 
-SIGNIFICANCE = 0.01  # of each test that adds structure to the model
-WARM_UP_SIGNIFICANCE = 0.05
-MIN_LOADER_WAIT = 0.05  # of a step; even a batch that is ready takes some time to fetch
-STRAGGLER_LAG = 5  # median lags behind the fastest rank
-SAMPLES = 512  # least rows of a table of steps
-FEW_STEPS = 20  # too few to estimate the variance of a step to better than a third
-TAIL_STEPS = 5  # slowest steps, whose distances give the scale of the tail
-MAX_MISFIT = 0.01  # of a mixture's expected maxima, relative to its mean
-MAX_PARTS = 8  # of that mixture
-DRIFT_STEPS = 21  # whose median follows a drift, but not single slow steps
-MAX_ROWS = 20_000  # of a table of steps
-MIN_WINDOWS = 8  # disjoint runs of steps from which their distribution is estimated
+# These thresholds are judgements, unless a derivation is given.
+
+# The level of the tests for `slowdown` and `shared`. It is strict, because a false finding removes
+# independent variation, and so understates the cost of a barrier.
+SIGNIFICANCE = 0.01
+WARM_UP_SIGNIFICANCE = 0.05  # level of the test that waits for the loader have ended
+MIN_LOADER_WAIT = 0.05  # share of a step; even a batch that is ready takes some time to fetch
+# A rank is a straggler in a step if it lags behind the fastest by this multiple of the median lag.
+STRAGGLER_LAG = 5
+NEGLIGIBLE_CV = 1e-4  # A smaller coefficient of variation is treated as rounding.
+# The variance of n normal values has a relative error of sqrt(2 / (n - 1)), a third for 20 steps.
+FEW_STEPS = 20
+DRIFT_STEPS = 21  # width of a running median that follows a drift, but not single slow steps
+
+# A table of n rows resolves the slowest of up to about n workers. More rows cost time.
+MIN_ROWS = 512
+MAX_ROWS = 20_000
+MIN_WINDOWS = 8  # disjoint runs of consecutive steps needed to estimate their distribution
+TAIL_STEPS = 5  # slowest steps that give the scale of the tail; more would describe the bulk
+DOMINANT_VARIANCE = 0.9  # If one operation has this share, recombining operations adds nothing.
+
+BARRIER_SIZES = (2, 8, 32, 128)  # numbers of workers for whose expected maxima a mixture is fitted
+MAX_MISFIT = 0.01  # error of those maxima, relative to the mean
+MAX_PARTS = 8  # components of the mixture
 
 
 class Separated(NamedTuple):
-    """Seconds of an average worker, shape (steps, operations), and each traced worker's factor."""
+    """The two terms of the model in which the workers of a net differ."""
 
-    times: Floats
-    slowdown: Floats
+    times: Floats  # seconds of an average worker, shape (steps, operations), varying independently
+    slowdown: Floats  # factor on those times for each traced rank
 
 
 class Loader(NamedTuple):
@@ -59,62 +103,82 @@ def find_loader(job: Profile) -> Loader | None:
 
     After a step has waited, the loader's buffer is empty. Between two such steps, it has therefore
     produced exactly what was consumed. A single wait, as at the start of an epoch, shows no rate.
+
+    For example, waits that end 1.6 s and four steps apart give a period of 0.4 s. The estimate uses
+    the rank that waited longest.
     """
     if job.layout.pipeline > 1:
         return None  # The models of pipelines have no loader, so its waits stay in the first stage.
     run = max(job.runs, key=lambda steps: sum(step.loading for step in steps))
     waits = np.array([step.loading for step in run])
     durations = np.array([step.duration for step in run])
+    # Short waits only fetch a batch that was ready, and do not show that the buffer was empty.
     starved = np.flatnonzero(waits > waits.mean() / 2)
     if len(starved) < 2 or waits.sum() < MIN_LOADER_WAIT * durations.sum():
         return None
     batches = np.diff(starved)
     longest_gap = np.diff([0, *starved, len(run) - 1]).max()
     if longest_gap > max(2 * np.median(batches), len(run) / 4):
-        # The chance that waits at random steps would all have come this early.
-        chance = ((starved[-1] + 1) / len(run)) ** len(starved)
-        has_caught_up = bool(chance < WARM_UP_SIGNIFICANCE)
+        # The loader kept up for a long stretch, so its buffer may have filled and its rate is
+        # unknown. The p-value is the probability that waits at random steps would all have come
+        # this early.
+        p_value = ((starved[-1] + 1) / len(run)) ** len(starved)
+        has_caught_up = bool(p_value < WARM_UP_SIGNIFICANCE)
         return Loader(float(durations.mean()), 0.0, is_steady=False, has_caught_up=has_caught_up)
     seconds = np.diff(np.cumsum(durations)[starved])
+    # This is the ratio estimator, with its standard error.
     period = float(seconds.sum() / batches.sum())
     error = float(np.linalg.norm(seconds - period * batches) / seconds.sum())
     return Loader(period, error, is_steady=True)
 
 
-def list_loader_waits(job: Profile, steps: Sequence[Step]) -> Floats:
-    """Return the seconds of each step that the net's data loader stands for."""
+def list_loader_waits(job: Profile, steps: Sequence[MeasuredStep]) -> Floats:
+    """Return the term `loader_waits` in seconds for each step, or zeros if the loader keeps up."""
     if find_loader(job):
         return np.array([step.loading for step in steps])
     return np.zeros(len(steps))
 
 
-def find_host_stalls(job: Profile, steps: Sequence[Step]) -> Floats:
-    """Return the seconds of each step in which the device was idle for unusually long."""
+def find_host_stalls(job: Profile, steps: Sequence[MeasuredStep]) -> Floats:
+    """Return the term `stalls`: the seconds by which each step's idle time is unusually long.
+
+    The profile of one rank cannot show whether other ranks would stall at the same time, or whether
+    the profiler caused the stall. Several ranks or timed steps do show that, so the term is then
+    zero.
+    """
     if len(job.runs) > 1 or has_timed_variation(job):
-        return np.zeros(len(steps))  # The ranks or the timed steps tell more.
-    idle = np.array([step.local - step.work - step.background for step in steps])
-    if not steps[0].work:
+        return np.zeros(len(steps))
+    if steps[0].work:
+        idle = np.array([step.local - step.work - step.background for step in steps])
+    else:  # Without kernels, only waits for the loader can be distinguished from work.
         idle = np.array([step.loading for step in steps])
-    waits = list_loader_waits(job, steps)
-    excess = idle - waits - np.median(idle - waits)
-    usual = np.median([step.local for step in steps] - waits)
-    return np.where(find_slow_steps(usual + excess), excess, 0.0).clip(0)
+    loader_waits = list_loader_waits(job, steps)
+    excess = idle - loader_waits - np.median(idle - loader_waits)
+    usual_total = np.median([step.local for step in steps] - loader_waits)
+    return np.where(find_slow_steps(usual_total + excess), excess, 0.0).clip(0)
 
 
-def find_scheduled_steps(totals: Floats, steps: Sequence[Step]) -> Flags:
-    """Return the steps with work that the program schedules, such as logging or a checkpoint."""
-    numbers, index = np.unique([step.number for step in steps], return_inverse=True)
-    scheduled = find_periodic_steps(_group_maxima(totals, index), numbers)
-    scheduled |= np.isin(numbers, find_extra_work(steps))
-    if _groups_differ(totals, index):  # Steps in which three quarters of the ranks are slow.
-        ranks = np.bincount(index)
-        quartiles = totals[np.lexsort((totals, index))][np.cumsum(ranks) - ranks + ranks // 4]
-        scheduled |= find_slow_steps(quartiles) & (ranks > 1)
-    return np.asarray(scheduled[index] & ~scheduled.all())
+def find_scheduled_steps(totals: Floats, steps: Sequence[MeasuredStep]) -> Flags:
+    """Return which rows contain work that the program schedules, such as a checkpoint.
+
+    Such a step is periodically slow, runs additional operators, or is slow on three quarters of the
+    ranks at once. It is flagged on all ranks, even if only rank 0 writes the checkpoint.
+    """
+    numbers, step_index = np.unique([step.number for step in steps], return_inverse=True)
+    is_scheduled = find_periodic_steps(_group_maxima(totals, step_index), numbers)
+    is_scheduled |= np.isin(numbers, find_extra_work(steps))
+    if _groups_differ(totals, step_index):
+        rank_counts = np.bincount(step_index)
+        sorted_within_steps = totals[np.lexsort((totals, step_index))]
+        first_rows = np.cumsum(rank_counts) - rank_counts
+        lower_quartiles = sorted_within_steps[first_rows + rank_counts // 4]
+        is_scheduled |= find_slow_steps(lower_quartiles) & (rank_counts > 1)
+    # Work that occurs in every step is ordinary work.
+    return np.asarray(is_scheduled[step_index] & ~is_scheduled.all())
 
 
 def separate_workers(
-    job: Profile, times: Floats, steps: Sequence[Step], *, has_barrier: bool = True
+    job: Profile, times: Floats, steps: Sequence[MeasuredStep], *, has_barrier: bool = True
 ) -> Separated:
     """Keep only the variation that is independent between workers.
 
@@ -124,7 +188,7 @@ def separate_workers(
         The traced job.
     times : ndarray, shape (steps, operations)
         Seconds of local time.
-    steps : sequence of Step
+    steps : sequence of MeasuredStep
         The step of each row.
     has_barrier : bool, default True
         Whether workers wait for each other in every step. Scheduled work of one then delays all.
@@ -135,43 +199,77 @@ def separate_workers(
         The mean of the times is unchanged, except for waits for the data loader. If unprofiled
         steps were timed, the rows stand for those, and the mean of the slowest rank is unchanged.
     """
-    waits = list_loader_waits(job, steps)
-    times = add_to_operation(times, int(np.argmax(times.mean(axis=0) >= waits.mean())), -waits)
+    loader_waits = list_loader_waits(job, steps)
+    # A batch is fetched early in a step, so take the first operation that can contain the wait.
+    loading_operation = int(np.argmax(times.mean(axis=0) >= loader_waits.mean()))
+    times = add_to_operation(times, loading_operation, -loader_waits)
     means = times.mean(axis=0)
     if job.logged_workers > 1:  # Each logged step is already that of the slowest worker.
         return Separated(np.tile(means, (len(times), 1)), np.ones(1))
+
+    stalls = find_host_stalls(job, steps)
     background = np.array([step.background for step in steps])
-    times = _spread_evenly(times, find_host_stalls(job, steps) + background)
+    times = _spread_evenly(times, stalls + background)
+
+    independent, slowdown = _separate_scheduled(job, times, steps, has_barrier)
+    independent = _restore_means(independent * _find_independent_share(job, independent), means)
+    if has_timed_variation(job):
+        independent = _vary_as_timed(job, independent, slowdown)
+    return Separated(independent, slowdown.round(6))
+
+
+def _separate_scheduled(
+    job: Profile, times: Floats, steps: Sequence[MeasuredStep], has_barrier: bool
+) -> Separated:
+    """Decompose the steps without scheduled work, and add the cost of that work to `slowdown`.
+
+    If rank 0 alone writes a checkpoint of 2 s in every 100th step, a barrier makes every rank lose
+    20 ms per step. The returned factors apply to the mean of all `times`, so they can average more
+    than 1.
+    """
     totals = times.sum(axis=1)
     numbers = np.array([step.number for step in steps])
     workers = np.array([step.worker for step in steps])
-    usual = ~find_scheduled_steps(totals, steps)
-    own, slowdown = _separate_ranks(times[usual], workers[usual], numbers[usual], has_barrier)
-    extra = totals.mean() - totals[usual].mean()
+    is_scheduled = find_scheduled_steps(totals, steps)
+    is_usual = ~is_scheduled
+
+    def separate(rows: Flags) -> Separated:
+        return _separate_ranks(times[rows], workers[rows], numbers[rows], has_barrier)
+
+    independent, slowdown = separate(is_usual)
     if has_barrier:
-        extra = _group_maxima(totals, numbers).mean()
-        extra -= _group_maxima(totals[usual], numbers[usual]).mean()
-        if len(job.runs) > 1 and not usual.all():
-            pauses = _separate_ranks(times[~usual], workers[~usual], numbers[~usual], has_barrier)
-            delays = _match_quantiles(pauses.times.sum(axis=1) * np.mean(~usual), own.sum(axis=1))
-            own = own * (1 + delays / own.sum(axis=1))[:, None]
-            extra -= expected_wait(delays, len(job.runs))
-    slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
-    own = _restore_means(own * _find_own_share(job, own), means)
-    if has_timed_variation(job):
-        own = _vary_as_timed(job, own, slowdown)
-    return Separated(own, slowdown.round(6))
+        scheduled = _group_maxima(totals, numbers).mean()
+        scheduled -= _group_maxima(totals[is_usual], numbers[is_usual]).mean()
+    else:
+        scheduled = totals.mean() - totals[is_usual].mean()
+
+    if has_barrier and len(job.runs) > 1 and is_scheduled.any():
+        # If all ranks pause together but for random times, the wait for the longest pause grows
+        # with the workers. Move that wait from the constant cost to the independent variation.
+        pauses = separate(is_scheduled).times.sum(axis=1)
+        usual_totals = independent.sum(axis=1)
+        delays = _match_quantiles(pauses * np.mean(is_scheduled), usual_totals)
+        independent = independent * (1 + delays / usual_totals)[:, None]
+        scheduled -= expected_wait(delays, len(job.runs))
+
+    rank_means = slowdown * independent.sum(axis=1).mean() + scheduled
+    return Separated(independent, rank_means / max(totals.mean(), NS))
 
 
 def has_timed_variation(job: Profile) -> bool:
-    """Return whether the unprofiled steps of a recording show how much a worker's steps vary."""
+    """Return whether the unprofiled steps of a recording show how much a worker's steps vary.
+
+    They do not if their durations also vary with the cycle of local SGD, the stages of a pipeline
+    or a slow loader, all of which the net generates itself. A log (``job.source``) has no profiled
+    steps to replace.
+    """
     is_periodic = job.schedule and job.schedule.period > 1
     has_other_causes = is_periodic or job.layout.pipeline > 1 or job.source
     return len(job.recording.times) >= FEW_STEPS and not (has_other_causes or find_loader(job))
 
 
 def count_observed_steps(job: Profile) -> int:
-    """Return the steps of single workers on which the distribution of a step rests."""
+    """Return the sample size behind the distribution of a step, counting each worker's steps."""
     if has_timed_variation(job):
         return len(job.recording.times) * job.workers
     return len(job.steps)
@@ -185,32 +283,34 @@ def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
     """
     recording = job.recording
     timed = recording.times[~find_periodic_steps(recording.times, recording.numbers)]
-    level = ndimage.median_filter(timed, DRIFT_STEPS, mode="reflect")
-    deviations = (timed / level - 1) * np.median(timed) / recording.times.mean() * job.step_time
+    drift = ndimage.median_filter(timed, DRIFT_STEPS, mode="reflect")
+    # Take the deviations from the running median, and rescale them to the job's step time.
+    deviations = (timed / drift - 1) * np.median(timed) / recording.times.mean() * job.step_time
     rng = np.random.default_rng(0)
     if job.workers > 1:
         rows = min(len(timed) * job.workers, MAX_ROWS)
-        levels = (rng.permutation(rows) + 0.5) / rows
-        deviations = np.quantile(deviations, levels**job.workers, method="inverted_cdf")
+        probabilities = (rng.permutation(rows) + 0.5) / rows
+        deviations = np.quantile(deviations, probabilities**job.workers, method="inverted_cdf")
     profiled = times.sum(axis=1)
-    draws = rng.random((MAX_ROWS // len(slowdown) + 1, len(slowdown)))
+    uniforms = rng.random((MAX_ROWS // len(slowdown) + 1, len(slowdown)))
 
-    def find_slowest(totals: Floats) -> float:
+    def estimate_slowest(totals: Floats) -> float:
+        """Estimate the mean time of the slowest traced rank, with common random numbers."""
         if len(slowdown) == 1:
             return float(totals.mean())
-        drawn = np.sort(totals)[(draws * len(totals)).astype(int)]
+        drawn = np.sort(totals)[(uniforms * len(totals)).astype(int)]
         return float((slowdown * drawn).max(axis=1).mean())
 
     # The slowest traced rank must stay as slow, since the recorded step time follows from it.
     totals = (profiled.mean() + deviations - deviations.mean()).clip(NS)
-    totals *= find_slowest(profiled) / find_slowest(totals)
+    totals *= estimate_slowest(profiled) / estimate_slowest(totals)
     # Ranks also wait for each other within a step, so the operations keep their own variation.
     examples = np.arange(len(totals)) % len(times)
     varied = times[examples] * (totals / profiled[examples].clip(NS))[:, None]
     return _restore_means(varied, times.mean(axis=0) * totals.mean() / profiled.mean())
 
 
-def _find_own_share(job: Profile, times: Floats) -> float:
+def _find_independent_share(job: Profile, times: Floats) -> float:
     """Return how much of the variation of a lone traced rank can be independent of its peers.
 
     If they varied independently, it would wait for the slowest. A rank that hardly waits either
@@ -222,42 +322,59 @@ def _find_own_share(job: Profile, times: Floats) -> float:
 
 
 def _separate_ranks(times: Floats, workers: Ints, numbers: Ints, has_barrier: bool) -> Separated:
-    """Divide the times by each rank's lasting slowdown, and remove what a step's ranks share."""
-    labels, rank = np.unique(workers, return_inverse=True)
-    index = np.unique(numbers, return_inverse=True)[1]
+    """Fit ``times = slowdown[rank] * (shared[step] + independent)``.
+
+    `workers` and `numbers` identify the rank and the step of each row. The slowdowns have mean 1.
+    """
+    ranks, rank_index = np.unique(workers, return_inverse=True)
+    step_index = np.unique(numbers, return_inverse=True)[1]
     totals = times.sum(axis=1).clip(NS)
-    relative = totals / _group_means(totals, index)[index]
-    slowdown = np.ones(len(labels))
-    if _groups_differ(relative, rank):
-        slowdown = _group_means(totals, rank)
-        if has_barrier:  # A rank's stalls must stay stalls, instead of slowing all of its steps.
-            slowdown = np.array([np.median(relative[rank == k]) for k in range(len(labels))])
-        slowdown /= slowdown.mean()
-    own = times / slowdown[rank, None]
-    if _groups_differ(own.sum(axis=1), index):
-        own = _remove_shared(own, index)
-    return Separated(own, slowdown)
+    # Ranks are compared within each step, so that shared variation does not hide a slow rank.
+    relative = totals / _group_means(totals, step_index)[step_index]
+    if not _groups_differ(relative, rank_index):
+        slowdown = np.ones(len(ranks))
+    elif has_barrier:
+        # The mean would turn the rare delays of an unreliable rank into a slowdown of all its
+        # steps.
+        slowdown = np.array([np.median(relative[rank_index == k]) for k in range(len(ranks))])
+    else:  # Without a barrier, the throughput of a rank depends on its mean.
+        slowdown = _group_means(totals, rank_index)
+    slowdown /= slowdown.mean()
+    independent = times / slowdown[rank_index, None]
+    if _groups_differ(independent.sum(axis=1), step_index):
+        independent = _remove_shared(independent, step_index)
+    return Separated(independent, slowdown)
 
 
-def _remove_shared(times: Floats, index: Ints) -> Floats:
-    """Keep the differences between the ranks of each step, and their mean wait for the slowest."""
+def _remove_shared(times: Floats, step_index: Ints) -> Floats:
+    """Replace the term `shared`, estimated by the mean over the ranks of a step, by a constant.
+
+    Residuals from an estimated mean are too small, and may still be correlated, as when the ranks
+    of one node stall together. They are therefore scaled so that independent draws reproduce the
+    recorded wait for the slowest rank.
+    """
     totals = times.sum(axis=1)
-    slowest = _group_maxima(totals, index)
-    wait = np.mean(slowest - _group_means(totals, index))
-    lags = totals + _group_maxima(-totals, index)[index]
-    usual_lag = np.median(np.sort(lags)[len(slowest) :])  # Each step has one lag of zero.
-    # A straggler in the mean of its step would lose a part of its delay.
+    slowest = _group_maxima(totals, step_index)
+    fastest = -_group_maxima(-totals, step_index)
+    step_count = len(slowest)
+    lags = totals - fastest[step_index]
+    usual_lag = np.median(np.sort(lags)[step_count:])  # Each step has one lag of zero.
+    # If a straggler counted in the mean of its step, a part of its delay would seem to be shared.
     is_usual = lags <= STRAGGLER_LAG * usual_lag
-    shared = np.column_stack([_group_means(x[is_usual], index[is_usual]) for x in times.T])
-    own = times - shared[index]
-    independent = expected_wait(own.sum(axis=1), len(totals) / len(slowest))
-    return _restore_means(own * wait / max(independent, NS), times.mean(axis=0))
+    shared = np.column_stack(
+        [_group_means(operation[is_usual], step_index[is_usual]) for operation in times.T]
+    )
+    independent = times - shared[step_index]
+    recorded_wait = np.mean(slowest - _group_means(totals, step_index))
+    modelled_wait = expected_wait(independent.sum(axis=1), len(totals) / step_count)
+    return _restore_means(independent * recorded_wait / max(modelled_wait, NS), times.mean(axis=0))
 
 
 def _match_quantiles(sample: Floats, totals: Floats) -> Floats:
     """Return the deviations of a sample from its mean, at the quantile of each total.
 
-    Adding them to the totals adds the waits for the slowest worker, which are linear in quantiles.
+    This is the comonotonic coupling: the largest deviation goes with the largest total. An expected
+    maximum is linear in the quantiles, so `expected_wait` of the sum is the sum of the two waits.
     """
     levels = (totals.argsort().argsort() + 0.5) / len(totals)
     matched = np.quantile(sample, levels, method="inverted_cdf")
@@ -265,7 +382,11 @@ def _match_quantiles(sample: Floats, totals: Floats) -> Floats:
 
 
 def _spread_evenly(times: Floats, seconds: Floats) -> Floats:
-    """Move `seconds` of each step from its unusually long operations to all steps."""
+    """Replace a term of the model, given as `seconds` for each step, by its mean.
+
+    Which operation contains the term is unknown. Each operation therefore gives up a share in
+    proportion to its excess over its shortest recorded time.
+    """
     excess = times - times.min(axis=0) + NS
     shares = excess / excess.sum(axis=1, keepdims=True)
     return _restore_means(times - shares * (seconds - seconds.min())[:, None], times.mean(axis=0))
@@ -279,6 +400,7 @@ def add_to_operation(times: Floats, operation: int, seconds: Floats) -> Floats:
 
 
 def _clip_rows(times: Floats) -> Floats:
+    """Set negative times to zero, and shrink the rest of each row so that its total is kept."""
     positive = times.clip(0)
     factors = times.sum(axis=1).clip(0) / positive.sum(axis=1).clip(NS)
     return np.asarray(positive * factors[:, None])
@@ -302,20 +424,27 @@ def _group_maxima(values: Floats, groups: Ints) -> Floats:
 
 
 def _groups_differ(values: Floats, index: Ints) -> bool:
-    """Compare the means of groups by a one-way analysis of variance."""
+    """Test whether groups have different means, by the F test of a one-way analysis of variance.
+
+    `index` gives the group of each value, numbered from 0 without gaps.
+    """
     means = _group_means(values, index)[index]
-    between = index.max()
-    within = len(values) - between - 1
-    if not (between and within) or means.std() <= 1e-4 * values.mean():
+    df_between = index.max()
+    df_within = len(values) - df_between - 1
+    if not (df_between and df_within) or means.std() <= NEGLIGIBLE_CV * values.mean():
         return False
-    statistic = means.var() / between / max((values - means).var() / within, 1e-300)
-    return bool(special.fdtrc(between, within, statistic) < SIGNIFICANCE)
+    f_statistic = means.var() / df_between / max((values - means).var() / df_within, 1e-300)
+    return bool(special.fdtrc(df_between, df_within, f_statistic) < SIGNIFICANCE)
 
 
 def expected_wait(seconds: Floats, workers: float) -> float:
-    """Return by how much the largest of `workers` draws from a sample exceeds its mean."""
-    below = np.linspace(0, 1, len(seconds) + 1) ** workers
-    return float(np.sort(seconds) @ np.diff(below) - seconds.mean())
+    """Return by how much the largest of `workers` draws from a sample exceeds its mean.
+
+    The maximum of n independent draws from a distribution function F has the distribution function
+    F^n. For the sample (1, 3) and two workers, the mean maximum is 2.5, so the wait is 0.5.
+    """
+    maximum_cdf = np.linspace(0, 1, len(seconds) + 1) ** workers
+    return float(np.sort(seconds) @ np.diff(maximum_cdf) - seconds.mean())
 
 
 def sample_steps(times: Floats, length: float = 1.0) -> Floats:
@@ -336,33 +465,43 @@ def sample_steps(times: Floats, length: float = 1.0) -> Floats:
     """
     means = times.mean(axis=0)
     totals = times.sum(axis=1)
-    if totals.std() <= 1e-4 * totals.mean():
+    if totals.std() <= NEGLIGIBLE_CV * totals.mean():
         return np.asarray(means[None])
     window = 1
     test = independence(totals)
-    if test and test.doubtful:  # Slow steps come in runs, which must stay together.
+    if test and test.doubtful:
+        # Slow steps come in runs, which must stay together, as in the moving-block bootstrap.
         window = max(1, min(int(length), len(times) // MIN_WINDOWS))
         times = np.lib.stride_tricks.sliding_window_view(times, window, axis=0).mean(axis=2)
     rows = _extend_sample(times)
-    draws = int(np.clip(length // window, 1, SAMPLES))
+    # A sum of shuffled copies has the shape of the distribution of several independent windows.
+    draws = int(np.clip(length // window, 1, MIN_ROWS))
     rng = np.random.default_rng(0)
-    mixed = sum((rng.permutation(rows) for _ in range(draws - 1)), rows)
-    deviation = rows.sum(axis=1).std() * np.sqrt(window / length * len(times) / (len(times) - 1))
-    return _restore_means(mixed * deviation / max(mixed.sum(axis=1).std(), NS), means)
+    sums = sum((rng.permutation(rows) for _ in range(draws - 1)), rows)
+    # Scale it to the variance of a mean of length / window of them, with Bessel's correction.
+    target_std = rows.sum(axis=1).std() * np.sqrt(window / length * len(times) / (len(times) - 1))
+    return _restore_means(sums * target_std / max(sums.sum(axis=1).std(), NS), means)
 
 
 def _extend_sample(times: Floats) -> Floats:
-    """Repeat the recorded steps, and add the slower ones that many workers would meet."""
+    """Repeat the steps to fill `MIN_ROWS` rows, and add the slower ones that many workers meet.
+
+    The slowest of 64 workers is usually slower than any of ten recorded steps, so resampling alone
+    would understate the cost of a barrier. New steps come from recombining the operations or,
+    failing that, from spreading the copies of the slowest step into an exponential tail with the
+    same mean.
+    """
     n = len(times)
-    copies = math.ceil(SAMPLES / n)
+    copies = math.ceil(MIN_ROWS / n)
     times = times[np.argsort(times.sum(axis=1))]
     totals = times.sum(axis=1)
     rows = times.repeat(copies, axis=0)
     variances = times.var(axis=0)
-    if n < FEW_STEPS and variances.max() < 0.9 * variances.sum():
-        # Independent operations can be recombined, which tells more than the few totals.
-        level = special.chdtr(n - 1, (n - 1) * totals.var() / variances.sum())
-        if 0.05 < level < 0.95:
+    if n < FEW_STEPS and variances.max() < DOMINANT_VARIANCE * variances.sum():
+        # Only independent operations can be recombined. The variance of their total is the sum of
+        # their variances, which a two-sided chi-squared test checks at the 10 % level.
+        probability = special.chdtr(n - 1, (n - 1) * totals.var() / variances.sum())
+        if 0.05 < probability < 0.95:
             return np.random.default_rng(0).permuted(rows, axis=0)
     # In an exponential tail, i times the gap below the ith largest value estimates the scale
     # (Renyi 1953, doi:10.1007/BF02127580). The median ignores the gap below a few stalls.
@@ -374,10 +513,16 @@ def _extend_sample(times: Floats) -> Floats:
 
 
 def fit_mixture(seconds: Floats) -> Distribution:
-    """Smooth a sample by a few gamma distributions that keep its expected maxima."""
+    """Smooth a sample by a few gamma distributions that keep its expected maxima.
+
+    One gamma distribution would miss a second mode or a few stragglers. The sorted sample is
+    therefore divided into parts, each fitted by its mean and variance. The part that fits worst is
+    split at the middle of its range, until the expected maxima are within `MAX_MISFIT`.
+    """
     ordered = np.sort(seconds)
     levels = np.linspace(0, 1, len(ordered) + 1)
-    weights = np.mean([np.diff(levels**workers) for workers in (2, 8, 32, 128)], axis=0)
+    # The weight of a value is the probability that it is the slowest at a barrier.
+    weights = np.mean([np.diff(levels**workers) for workers in BARRIER_SIZES], axis=0)
 
     def fit_gamma(part: Ints) -> Distribution:
         mean = ordered[part].mean()

@@ -1,10 +1,30 @@
-"""Conversion of a traced job to the workload parameters of ``models/library/workload.spn``."""
+"""Conversion of a traced job to the workload parameters of ``models/library/workload.spn``.
+
+A trace has thousands of operators in a step, but a net can afford only tens of transitions for each
+worker. What matters for communication is when a worker needs parameters and when it has gradients
+to send. A *workload* therefore divides the local time into a few *operations* between such events.
+A *pass* is the forward and backward computation of one micro-batch.
+
+There are three descriptions:
+
+- `build_workload` gives a chain of layers, which any mechanism of the library can run. The layers
+  come from the times of the gradients or, for a server's worker without those, from its messages.
+- `follow_schedule` keeps the recorded collectives in their order, for ``models/sgd/traced.spn``.
+- `follow_graph` keeps the parallel branches of a TensorFlow graph.
+
+For example, a pass computes forwards for 30 ms, and completes gradients 40 ms and 60 ms later. The
+backward pass visits the layers in reverse, so layer 2 takes 40 ms and layer 1 takes 20 ms. The
+forward time is divided in the same proportion. The four operations take 10, 20, 40 and 20 ms.
+
+All times are seconds on the local clock of :mod:`spn.sgd.job.steps`.
+"""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import field
+from typing import NamedTuple
 
 import numpy as np
 
@@ -14,18 +34,40 @@ from spn.core.immutable import immutable
 from spn.sgd.empirical import CONTENTION, SLOW_LINK
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
-from spn.sgd.job.steps import NS, Step, Transfer
+from spn.sgd.job.steps import NS, MeasuredStep, Transfer
 from spn.sgd.job.variation import add_to_operation, expected_wait, sample_steps, separate_workers
 from spn.sgd.mechanism import Trait
 from spn.traces.records import Collective
 
+# These thresholds are judgements. The first three trade the size of the net against the accuracy
+# with which transfers are placed within a step.
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
-MIN_OPERATION = 2e-3  # of a step
-OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
-SIMILAR_REPLICAS = 0.9  # of the work of the slowest
-MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
-# Columns in base units, or in the model language.
+MIN_OPERATION = 2e-3  # share of a step
+# Gradients belong to one layer, as a weight and its bias do, if the time between them is below this
+# share of the mean time between gradients.
+MIN_LAYER = 0.15
+# Other collectives matter beyond this share of the gradients' bytes or, without sizes, of the step.
+OTHER_TRAFFIC = 0.1
+# A pipeline's replica with less than this share of the slowest one's work seldom delays a step.
+SIMILAR_REPLICAS = 0.9
+NEGLIGIBLE_OVERLAP = 0.01  # share of the local time in which kernels ran beside a collective
+MIN_SLOWDOWN = 0.001  # the lower limit of `slowdown` in models/library/workload.spn
+
+# The columns of a model's table, as numbers in base units or as text in the model language.
 Table = dict[str, Sequence[float] | Sequence[str]]
+
+
+class CollectiveRow(NamedTuple):
+    """One row of the table in ``models/sgd/traced.spn``, where operations count from 1."""
+
+    pattern: str
+    after: int  # the operation after which the collective is issued
+    before: int  # the operation that waits for it
+    gradient_share: float  # fraction of all gradients that it carries
+    weight_share: float  # parameters that it carries, relative to the bytes of all gradients
+    other_bytes: float
+    overhead: float  # seconds beyond the transfer time
+    calls: float  # recorded collectives that the row stands for
 
 
 @immutable(kw_only=True, eq=False)
@@ -46,8 +88,8 @@ class Workload:
         Lasting differences between the traced workers.
     settings : dict
         Further model parameters that describe the operations.
-    collectives : dict
-        Table for ``models/sgd/traced.spn``, or empty.
+    collectives : list of CollectiveRow
+        The recorded collectives, if the workload follows them.
     """
 
     names: list[str]
@@ -57,7 +99,7 @@ class Workload:
     updates: Floats
     slowdown: Floats = field(default_factory=lambda: np.ones(1))
     settings: dict[str, float | str] = field(default_factory=dict)
-    collectives: Table = field(default_factory=dict)
+    collectives: list[CollectiveRow] = field(default_factory=list)
 
 
 def build_workload(
@@ -93,37 +135,22 @@ def build_workload(
     """
     if Trait.SERVER in job.traits and job.steps[0].transfers and not job.shows_passes:
         return _build_from_messages(job, max_layers, has_barrier, is_reordered)
-    pipeline = Trait.PIPELINE in job.traits
-    stages = job.stages if pipeline else [select_training(job.steps)]
-    measured = [_measure_layers(steps, job) for steps in stages]
-    if pipeline:
-        times = _sample_microbatches(stages, [times for times, _ in measured])
-        updates = np.array([sum(np.mean([_update_time(s, job) for s in run]) for run in stages)])
+    if Trait.PIPELINE in job.traits:
+        stages = job.stages
+        stage_passes, stage_sizes = zip(*(_measure_layers(run, job) for run in stages), strict=True)
+        times = _sample_microbatches(stages, stage_passes)
+        stage_updates = [np.mean([_update_time(step, job) for step in run]) for run in stages]
+        updates = np.array([sum(stage_updates)])
         slowdown = np.ones(1)
     else:
-        times, updates, slowdown = _sample_passes(job, measured[0][0], length, has_barrier)
-    # Each stage has a column for its forward pass and one for the backward pass of each layer. The
-    # forward pass is divided among the layers in proportion to their backward times.
-    unit = np.eye(times.shape[1])
-    mean = times.mean(axis=0)
-    # The model divides the layers evenly, so each traced stage must have equally many.
-    limit = min(max(1, max_layers // len(stages)), *(len(s) for _, s in measured))
-    forward = []
-    backward = []
-    sizes = np.zeros(0)
-    first = 0
-    for _, stage_sizes in measured:
-        own = slice(first + 1, first + 1 + len(stage_sizes))
-        merge = _merge_layers(mean[own], stage_sizes, limit, bucket)
-        forward.append(merge @ np.outer(_normalise(mean[own]), unit[first]))
-        backward.append(merge @ unit[own])
-        sizes = np.append(sizes, merge @ stage_sizes)
-        first = own.stop
-    weights = np.vstack([*forward, np.vstack(backward)[::-1]])
+        passes, layer_sizes = _measure_layers(select_training(job.steps), job)
+        stage_sizes = (layer_sizes,)
+        times, updates, slowdown = _sample_passes(job, passes, length, has_barrier)
+    column_shares, sizes = _map_to_operations(times.mean(axis=0), stage_sizes, max_layers, bucket)
     layers = range(1, len(sizes) + 1)
     return Workload(
         names=[f"forward {i}" for i in layers] + [f"backward {i}" for i in reversed(layers)],
-        times=times @ weights.T,
+        times=times @ column_shares.T,  # (samples, columns) @ (columns, operations)
         reads=np.append(sizes, 0 * sizes),
         writes=np.append(0 * sizes, sizes[::-1]),
         updates=updates,
@@ -132,26 +159,85 @@ def build_workload(
     )
 
 
-def _sample_microbatches(stages: Sequence[Sequence[Step]], passes: Sequence[Floats]) -> Floats:
-    """Join the recorded passes of all stages, so that each row follows one micro-batch."""
-    tables = []
-    for steps, times in zip(stages, passes, strict=True):
+def _map_to_operations(
+    mean_times: Floats, stage_sizes: Sequence[Floats], max_layers: int, bucket: float | None
+) -> tuple[Floats, Floats]:
+    """Return the linear map from measured times to the operations of the merged layers.
+
+    Parameters
+    ----------
+    mean_times : ndarray, shape (columns,)
+        Mean of each measured column. Each stage in turn has one column for its whole forward pass,
+        and then one for the backward pass of each layer. A job without a pipeline has one stage.
+    stage_sizes : sequence of ndarray
+        For each stage, the sizes of its layers.
+    max_layers, bucket
+        As for `build_workload`.
+
+    Returns
+    -------
+    column_shares : ndarray, shape (2 * merged layers, columns)
+        The share of each column that goes to each operation. For the example of this module::
+
+                          forward   layer 1   layer 2
+            forward 1       1/3        0         0
+            forward 2       2/3        0         0
+            backward 2       0         0         1
+            backward 1       0         1         0
+
+    sizes : ndarray, shape (merged layers,)
+        The size of each merged layer.
+    """
+    # The model divides the layers evenly, so each traced stage must have equally many.
+    layers_per_stage = min(max(1, max_layers // len(stage_sizes)), *map(len, stage_sizes))
+    selectors = np.eye(len(mean_times))  # Row c selects column c.
+    forward_rows = []
+    backward_rows = []
+    merged_sizes = []
+    forward_column = 0
+    for sizes in stage_sizes:
+        backward_columns = slice(forward_column + 1, forward_column + 1 + len(sizes))
+        backward_times = mean_times[backward_columns]
+        # Gradients delimit the layers only in the backward pass, so the forward pass is divided
+        # in the same proportions. Both matrices have shape (layers, columns).
+        forward_shares = np.outer(_normalise(backward_times), selectors[forward_column])
+        backward_shares = selectors[backward_columns]
+        # This matrix has shape (layers_per_stage, layers).
+        membership = _merge_layers(backward_times, sizes, layers_per_stage, bucket)
+        forward_rows.append(membership @ forward_shares)
+        backward_rows.append(membership @ backward_shares)
+        merged_sizes.append(membership @ sizes)
+        forward_column = backward_columns.stop
+    return np.vstack([*forward_rows, np.vstack(backward_rows)[::-1]]), np.hstack(merged_sizes)
+
+
+def _sample_microbatches(
+    stages: Sequence[Sequence[MeasuredStep]], stage_passes: Sequence[Floats]
+) -> Floats:
+    """Join the recorded passes of all stages, so that each row follows one micro-batch.
+
+    A micro-batch of long sequences is slow on every stage, so the stages must not be sampled
+    separately. `stage_passes` has the times of `_measure_layers` for each stage. The result has
+    shape (samples, columns), with the columns of the stages side by side.
+    """
+    stage_tables = []  # for each stage, the passes by (replica, step number)
+    for steps, times in zip(stages, stage_passes, strict=True):
         replicas = sorted({step.worker for step in steps})
-        forward = np.hstack([step.forward_times - step.forward_times.mean() for step in steps])
-        by_step = np.split(add_to_operation(times, 0, forward), len(steps))
+        # So far, all passes of a step have the same forward time. Restore their differences.
+        deviations = np.hstack([step.forward_times - step.forward_times.mean() for step in steps])
+        by_step = np.split(add_to_operation(times, 0, deviations), len(steps))
         keys = [(replicas.index(step.worker), step.number) for step in steps]
-        tables.append(dict(zip(keys, by_step, strict=True)))
-    runs = defaultdict(list)
-    for key in sorted(set(tables[0]).intersection(*tables)):
-        runs[key[0]].append(np.hstack([table[key] for table in tables]))
-    if not runs:
+        stage_tables.append(dict(zip(keys, by_step, strict=True)))
+    by_replica = defaultdict(list)
+    for replica, number in sorted(set(stage_tables[0]).intersection(*stage_tables)):
+        by_replica[replica].append(np.hstack([table[replica, number] for table in stage_tables]))
+    if not by_replica:
         message = "the traces of the pipeline's stages have no step in common"
         raise make_error(DataError, "E0840", message, help="profile the same steps on all ranks")
     # Replicas wait for each other, so those that are always faster do not matter.
-    least = SIMILAR_REPLICAS * max(np.mean(run) for run in runs.values())
-    return sample_steps(
-        np.vstack([np.vstack(run) for run in runs.values() if np.mean(run) >= least])
-    )
+    min_work = SIMILAR_REPLICAS * max(np.mean(run) for run in by_replica.values())
+    slow_replicas = [np.vstack(run) for run in by_replica.values() if np.mean(run) >= min_work]
+    return sample_steps(np.vstack(slow_replicas))
 
 
 def find_contention(job: Profile) -> float | None:
@@ -161,17 +247,27 @@ def find_contention(job: Profile) -> float | None:
 
 
 def choose_contention(job: Profile) -> float:
-    """Return the local time lost per second of overlap. A device that often idles loses less."""
-    measured = find_contention(job)
+    """Return the local time lost per second of overlap with a collective.
+
+    NCCL's kernels compete with the computation for the GPU. Only kernels are slowed, so the loss is
+    scaled by the share of the time in which the device is busy.
+    """
+    contention = find_contention(job)
     busy = sum(step.work + step.background for step in job.steps)
     local = sum(step.local - step.loading for step in job.steps)
-    if measured is None and sum(step.overlap for step in job.steps) > 0.01 * local:
-        return 0.0  # The recorded times contain an unknown loss, and keep it.
-    return round((CONTENTION if measured is None else measured) * min(1, busy / max(local, NS)), 3)
+    if contention is None:
+        if sum(step.overlap for step in job.steps) > NEGLIGIBLE_OVERLAP * local:
+            return 0.0  # The recorded times already contain a loss, which must not count twice.
+        contention = CONTENTION
+    return round(contention * min(1, busy / max(local, NS)), 3)
 
 
 def _remove_contention(job: Profile, times: Floats, overlap: Floats, affected: Flags) -> Floats:
-    """Shorten the `affected` operations of each step by what the net adds again for `overlap`."""
+    """Remove the time lost to contention from recorded steps, since the net adds it again.
+
+    `times` has shape (steps, operations). `overlap`, shape (steps,), is the time spent beside a
+    collective. It is spread over the operations that are flagged in `affected`.
+    """
     shares = overlap / times[:, affected].sum(axis=1).clip(NS)
     return np.asarray(times * (1 - choose_contention(job) * np.outer(shares.clip(0, 1), affected)))
 
@@ -179,62 +275,83 @@ def _remove_contention(job: Profile, times: Floats, overlap: Floats, affected: F
 def _sample_passes(
     job: Profile, passes: Floats, length: float, has_barrier: bool
 ) -> tuple[Floats, Floats, Floats]:
-    """Return the `times`, `updates` and `slowdown` of a workload, given its recorded passes."""
+    """Return the `times`, `updates` and `slowdown` of a job without a pipeline.
+
+    `passes` has shape (steps * passes per step, 1 + layers), and `times` has the same columns.
+    Workers meet once per step, so the variation is analysed for whole steps, with the update as an
+    additional last column. The steps are then divided into equal passes.
+    """
     steps = select_training(job.steps)
-    count = len(passes) // len(steps)
+    passes_per_step = len(passes) // len(steps)
     updates = np.array([step.update for step in steps])
-    times = passes.reshape(len(steps), count, -1).sum(axis=1)
+    times = passes.reshape(len(steps), passes_per_step, -1).sum(axis=1)
     overlap = np.array([step.overlap for step in steps])
     is_backward = np.arange(times.shape[1]) > 0
     times = np.column_stack([_remove_contention(job, times, overlap, is_backward), updates])
     times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
-    # A slow optimizer delays the next forward pass, which takes over its variation.
-    update = times[:, -1].mean()
-    times = add_to_operation(times[:, :-1], 0, times[:, -1] - update)
-    slowdown = 1 + (slowdown - 1) * (1 + update / max(times.sum(axis=1).mean(), NS))
+    # The net gets a constant update. A slow optimizer delays the next forward pass, so column 0
+    # takes over its variation.
+    mean_update = times[:, -1].mean()
+    times = add_to_operation(times[:, :-1], 0, times[:, -1] - mean_update)
+    # The slowdown was measured on whole steps, but the net applies it to the passes alone.
+    slowdown = 1 + (slowdown - 1) * (1 + mean_update / max(times.sum(axis=1).mean(), NS))
     server_updates = np.array([step.server_update for step in steps])
-    return sample_steps(times, length) / count, update + server_updates, slowdown.clip(0.001)
+    pass_times = sample_steps(times, length) / passes_per_step
+    return pass_times, mean_update + server_updates, slowdown.clip(MIN_SLOWDOWN)
 
 
 def _detect_order(job: Profile) -> dict[str, str]:
     """Return whether a server's worker overlaps transfers, and in which order it pulls."""
     if Trait.SERVER not in job.traits:
         return {}
-    used = [t.finished for t in job.steps[0].receives]
-    sent = [t.issued for t in job.steps[0].sends]
-    if len(used) < 2 or min(sent, default=0.0) >= job.steps[0].gradient_times.max():
+    step = job.steps[0]
+    first_uses = [pull.finished for pull in step.receives]
+    first_push = min((push.issued for push in step.sends), default=0.0)
+    if len(first_uses) < 2 or first_push >= step.gradient_times.max():
         return {"overlap": "false"}
-    ascending = np.mean(np.diff(used) >= 0)
-    return {"order": ("reverse", "random", "first_use")[round(2 * ascending)]}
+    # This share is 1 if tensors are pulled in the order of their use, 0 for the reverse order, and
+    # about 1/2 for a random one. Choose the nearest.
+    ascending = np.mean(np.diff(first_uses) >= 0)
+    if ascending >= 0.75:
+        return {"order": "first_use"}
+    if ascending <= 0.25:
+        return {"order": "reverse"}
+    return {"order": "random"}
 
 
 def _normalise(values: Floats) -> Floats:
     return values / values.sum() if values.sum() > 0 else np.full(len(values), 1 / len(values))
 
 
-def _update_time(step: Step, job: Profile) -> float:
-    if Trait.PIPELINE in job.traits:  # all that a stage does once per step
+def _update_time(step: MeasuredStep, job: Profile) -> float:
+    """Return the seconds of the update. For a stage, that is all work after its last gradient."""
+    if Trait.PIPELINE in job.traits:
         return float(step.local - step.gradient_times.max(initial=0.0))
     return step.update
 
 
-def time_other_collectives(step: Step, job: Profile) -> float:
+def time_other_collectives(step: MeasuredStep, job: Profile) -> float:
     """Return the seconds blocked by collectives that any mechanism needs, such as all-to-all."""
     return min(sum(t.blocked for t in _other_transfers(step, job)), step.duration - step.local)
 
 
 def has_other_traffic(job: Profile) -> bool:
-    """Return whether those collectives load the network noticeably beside the gradients."""
+    """Return whether collectives besides the exchange of gradients load the network noticeably."""
     sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
     if all(size >= 0 for row in sizes for size in row):
         # Traffic that is small even for a slow link never matters.
-        least = max(job.size or 0, job.step_time * SLOW_LINK)
-        return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * least)
+        reference_bytes = max(job.size or 0, job.step_time * SLOW_LINK)
+        return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * reference_bytes)
     blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
     return bool(blocked > OTHER_TRAFFIC * job.step_time)
 
 
-def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
+def _other_transfers(step: MeasuredStep, job: Profile) -> list[Transfer]:
+    """Return the collectives that would remain if the job used another mechanism.
+
+    A mechanism replaces the reductions of gradients, and the collectives by which ZeRO and FSDP
+    distribute their parameters.
+    """
     if job.schedule is None or job.workers == 1:
         return []
     sharded = Trait.SHARDED_OPTIMIZER in job.traits
@@ -242,77 +359,111 @@ def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
     return [t for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced]
 
 
-def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats]:
-    """Return each pass's forward time and backward time by layer, and the bytes of each layer."""
-    gradients = [_find_gradients(step, job) for step in steps]
+def _measure_layers(steps: Sequence[MeasuredStep], job: Profile) -> tuple[Floats, Floats]:
+    """Group the tensors into layers, and time each layer in every recorded pass.
+
+    Returns
+    -------
+    times : ndarray, shape (steps * passes per step, 1 + layers)
+        The forward time, and then the backward time of each layer, starting at the model's input.
+    sizes : ndarray, shape (layers,)
+        Relative sizes of the layers' gradients, in the same order.
+    """
     candidates = select_typical(steps)
-    ((shape, _),) = Counter(_find_gradients(step, job)[0].shape for step in candidates).most_common(
-        1
-    )
-    typical = next(step for step in candidates if _find_gradients(step, job)[0].shape == shape)
-    ready, sizes = _find_gradients(typical, job)
-    usual = np.column_stack([typical.backward, ready])
+    shapes = [_find_gradients(step, job)[0].shape for step in candidates]
+    ((typical_shape, _),) = Counter(shapes).most_common(1)
+    typical = candidates[shapes.index(typical_shape)]
+    typical_ready, sizes = _find_gradients(typical, job)
+    typical_marks = np.column_stack([typical.backward, typical_ready])
     rows = []
-    for step, (ready, _) in zip(steps, gradients, strict=True):
-        if ready.shape == shape:
+    for step in steps:
+        ready, _ = _find_gradients(step, job)
+        if ready.shape == typical_shape:
             marks = np.column_stack([step.backward, ready])
-        else:  # Stretch a typical step, since this one's duration matters at a barrier.
-            marks = usual * step.optimizer[0] / max(typical.optimizer[0], NS)
-        ordered = np.minimum.accumulate(marks[:, ::-1], axis=1)[:, ::-1]
-        backward = np.diff(np.minimum(ordered, step.optimizer[0]))
-        in_passes = step.local + time_other_collectives(step, job) - _update_time(step, job)
-        rest = in_passes - backward.sum()
-        rows.append(np.hstack([np.full((len(marks), 1), max(rest, 0.0) / len(marks)), backward]))
-    times = np.vstack(rows)
-    gaps = np.median(times[:, 1:], axis=0)
-    starts = np.flatnonzero(np.append(True, gaps[1:] > MIN_LAYER * gaps.mean()))
-    by_layer = np.add.reduceat(times[:, 1:], starts, axis=1)[:, ::-1]
-    return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
+        else:
+            # The step has other passes or tensors, as with LayerDrop. Its duration still matters
+            # at a barrier, so stretch the typical step to that duration.
+            marks = typical_marks * step.optimizer[0] / max(typical.optimizer[0], NS)
+        rows.append(_time_passes(step, job, marks))
+    forward, by_tensor = np.hsplit(np.vstack(rows), [1])
+    gaps = np.median(by_tensor, axis=0)
+    layer_starts = np.flatnonzero(np.append(True, gaps[1:] > MIN_LAYER * gaps.mean()))
+    # Gradients are completed from the last layer to the first, hence the reversals.
+    by_layer = np.add.reduceat(by_tensor, layer_starts, axis=1)[:, ::-1]
+    return np.hstack([forward, by_layer]), np.add.reduceat(sizes, layer_starts)[::-1]
 
 
-def _find_gradients(step: Step, job: Profile) -> tuple[Floats, Floats]:
-    """Return completion times of shape (passes, tensors) and relative sizes, as far as recorded."""
+def _time_passes(step: MeasuredStep, job: Profile, marks: Floats) -> Floats:
+    """Return the forward time and each tensor's backward time, shape (passes, 1 + tensors).
+
+    `marks` has the same shape, with the start of each backward pass and the completion of each
+    gradient. All time outside the backward passes and the update counts as forward time. That
+    includes waits for the collectives that a chain of layers does not model.
+    """
+    ascending_marks = np.minimum.accumulate(marks[:, ::-1], axis=1)[:, ::-1]
+    backward = np.diff(np.minimum(ascending_marks, step.optimizer[0]))
+    in_passes = step.local + time_other_collectives(step, job) - _update_time(step, job)
+    forward = max(in_passes - backward.sum(), 0.0) / len(marks)
+    return np.hstack([np.full((len(marks), 1), forward), backward])
+
+
+def _find_gradients(step: MeasuredStep, job: Profile) -> tuple[Floats, Floats]:
+    """Return when gradients are ready, shape (passes, tensors), and their relative sizes.
+
+    PyTorch's profiler records both with ``record_shapes=True``, and otherwise only the times. A
+    trace of kernels alone has neither. The reduced buckets then stand in for what is missing.
+    """
+    if (step.gradient_sizes > 0).any():
+        return step.gradient_times, np.maximum(step.gradient_sizes, 0.0)
     sizes = [t.size for t in step.transfers]
     if job.schedule and job.size is None and len(sizes) == len(job.schedule.payloads):
-        sizes = job.schedule.payloads.tolist()  # shares of a given size
+        sizes = job.schedule.payloads.tolist()  # estimated from the total that the user gave
     transfers = zip(step.transfers, sizes, strict=True)
     buckets = [(t.issued, size) for t, size in transfers if is_gradient(t, step) and size > 0]
     issued, payloads = np.array(buckets).reshape(-1, 2).T
-    if (step.gradient_sizes > 0).any():
-        return step.gradient_times, np.maximum(step.gradient_sizes, 0.0)
     if not step.gradient_times.size:
         if buckets:
             return issued[None], payloads
-        return np.array([[step.optimizer[0]]]), np.ones(1)
+        return np.array([[step.optimizer[0]]]), np.ones(1)  # one tensor, ready before the update
     if not buckets:
         return step.gradient_times, np.ones(len(step.gradient_sizes))
-    owner = np.minimum(np.searchsorted(issued, step.gradient_times[-1]), len(buckets) - 1)
-    return step.gradient_times, payloads[owner] / np.bincount(owner)[owner]
+    # A gradient travels in the next bucket, whose bytes are divided equally among its gradients.
+    bucket_of = np.minimum(np.searchsorted(issued, step.gradient_times[-1]), len(buckets) - 1)
+    return step.gradient_times, payloads[bucket_of] / np.bincount(bucket_of)[bucket_of]
 
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:
-    """Return a 0/1 matrix that merges neighbours, delaying as few bytes as briefly as possible."""
-    closes = np.zeros(len(sizes))
-    filled = 0.0
-    for layer in reversed(range(len(sizes)) if bucket else ()):
-        filled += sizes[layer] / sizes.sum()
-        if bucket and filled >= bucket:
-            closes[layer] = 1.0
-            filled = 0.0
-    starts = np.arange(len(sizes))
+    """Merge neighbouring layers into `limit` groups, by greedy agglomeration.
+
+    A group sends its gradients only when all are ready. The cost of a merge is therefore the
+    group's share of the time multiplied by its share of the bytes, which is at most 1. A merge
+    across the end of a bucket would delay the whole bucket, so it costs 1 more and comes last.
+
+    Returns a matrix of shape (groups, layers), which is 1 where a group contains a layer.
+    """
+    boundary_costs = np.zeros(len(sizes))
+    if bucket:
+        filled = 0.0
+        for layer in reversed(range(len(sizes))):  # The backward pass fills the buckets.
+            filled += sizes[layer] / sizes.sum()
+            if filled >= bucket:
+                boundary_costs[layer] = 1.0
+                filled = 0.0
+    starts = np.arange(len(sizes))  # the first layer of each group
     while len(starts) > limit:
-        time, size = (np.add.reduceat(_normalise(x), starts) for x in (times, sizes))
-        loss = (time[:-1] + time[1:]) * (size[:-1] + size[1:]) + closes[starts[1:]]
-        starts = np.delete(starts, loss.argmin() + 1)
-    owner = np.searchsorted(starts, np.arange(len(sizes)), side="right") - 1
-    return np.eye(len(starts))[:, owner]
+        time = np.add.reduceat(_normalise(times), starts)
+        size = np.add.reduceat(_normalise(sizes), starts)
+        costs = (time[:-1] + time[1:]) * (size[:-1] + size[1:]) + boundary_costs[starts[1:]]
+        starts = np.delete(starts, costs.argmin() + 1)
+    group_of = np.searchsorted(starts, np.arange(len(sizes)), side="right") - 1
+    return np.eye(len(starts))[:, group_of]
 
 
 def _cut_at_events(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
-    """Cut steps into operations at events, given as local times of shape (steps, events).
+    """Cut steps into at most `limit` operations. Events that are close together share a cut.
 
-    Returns the durations, and for each event the number of operations before it. Events that are
-    close together share a cut.
+    `events`, shape (steps, events), are local times within steps of the given `lengths`. Returns
+    the durations, shape (steps, operations), and for each event the number of operations before it.
     """
     marks = np.column_stack([0 * lengths, events, lengths])
     position = marks.mean(axis=0)
@@ -321,66 +472,83 @@ def _cut_at_events(events: Floats, lengths: Floats, limit: int) -> tuple[Floats,
         gaps = np.diff(position[cuts])
         if len(gaps) <= limit and gaps.min() >= MIN_OPERATION * lengths.mean():
             break
+        # Drop the later of the two closest cuts, unless it is the end of the step.
         cuts = np.delete(cuts, min(int(gaps.argmin()) + 1, len(cuts) - 2))
     nearest = np.abs(position[1:-1, None] - position[cuts]).argmin(axis=1)
     return np.diff(np.sort(marks[:, cuts], axis=1)), nearest
 
 
+def _match_messages(
+    steps: Sequence[MeasuredStep],
+) -> tuple[list[MeasuredStep], list[list[Transfer]]]:
+    """Return the steps with the most common set of messages, and their messages in one order."""
+    messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in steps]
+    names = [tuple(t.name for t in row) for row in messages]
+    ((usual_names, _),) = Counter(names).most_common(1)
+    matching = [i for i, row in enumerate(names) if row == usual_names]
+    return [steps[i] for i in matching], [messages[i] for i in matching]
+
+
 def _build_from_messages(
     job: Profile, max_layers: int, has_barrier: bool, is_reordered: bool
 ) -> Workload:
-    """Cut the steps of a server's worker where it uses a received tensor or sends one."""
-    messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in job.steps]
-    ((names, _),) = Counter(tuple(t.name for t in row) for row in messages).most_common(1)
-    chosen = [i for i, row in enumerate(messages) if tuple(t.name for t in row) == names]
-    steps = [job.steps[i] for i in chosen]
-    messages = [messages[i] for i in chosen]
-    pulled = np.array([t.pattern is Collective.RECV for t in messages[0]])
+    """Cut the steps of a server's worker where it uses a received tensor or sends one.
+
+    TensorFlow 1 records these messages, but does not mark the passes or the gradients.
+    """
+    steps, messages = _match_messages(job.steps)
+    is_pull = np.array([t.pattern is Collective.RECV for t in messages[0]])
+    # Unknown sizes are -1, and so become equal weights.
     sizes = np.array([abs(t.size) for t in messages[0]], dtype=float)
-    events = np.array(
-        [
-            [t.finished if t.pattern is Collective.RECV else t.issued for t in row]
-            for row in messages
-        ]
-    )
-    arrivals = np.array([[t.end for t in row] for row in messages])[:, pulled]
+    events = np.array([[t.local_time for t in row] for row in messages])  # (steps, messages)
+    arrivals = np.array([[t.end for t in row] for row in messages])[:, is_pull]  # (steps, pulls)
     settings: dict[str, float | str] = {}
     if job.graph and job.graph.position is not None and not is_reordered:
-        # A tensor is needed as soon as any that arrives after it is.
-        last_first = np.flatnonzero(pulled)[np.argsort(-arrivals.mean(axis=0))]
+        # The chain pulls tensors in the order of their use. To keep the recorded order of arrival,
+        # treat a tensor as needed as soon as any that arrives after it is.
+        last_first = np.flatnonzero(is_pull)[np.argsort(-arrivals.mean(axis=0))]
         events[:, last_first] = np.minimum.accumulate(events[:, last_first], axis=1)
         settings["order"] = "listed"
-    elif len(np.unique(np.argsort(arrivals), axis=0)) > 2:
+    elif len(np.unique(np.argsort(arrivals), axis=0)) > 2:  # more than two orders of arrival
         settings["order"] = "random"
     # Time before the first request and after the last reply overlaps nothing. It is moved to where
     # no transfer is in flight either, after the last parameter has arrived.
     lengths = np.array([step.local for step in steps])
-    events[:, pulled] -= events[:, pulled].min(axis=1, keepdims=True)
-    events[:, ~pulled] += (lengths - events[:, ~pulled].max(axis=1, initial=0.0))[:, None]
+    events[:, is_pull] -= events[:, is_pull].min(axis=1, keepdims=True)
+    events[:, ~is_pull] += (lengths - events[:, ~is_pull].max(axis=1, initial=0.0))[:, None]
     times, cuts = _cut_at_events(events, lengths, 2 * max_layers)
     times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
     count = times.shape[1]
-    reads = np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count)
-    writes = np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count)
-    # The forward pass ends with the last use of parameters. Empty operations fill the shorter pass.
+    # The operation after a cut reads what was pulled, and the one before it writes what is pushed.
+    reads = np.bincount(np.minimum(cuts, count - 1), sizes * is_pull, count)
+    writes = np.bincount(np.maximum(cuts - 1, 0), sizes * ~is_pull, count)
+    # The library expects equally many forward and backward operations, of which only the backward
+    # ones write. The forward pass ends with the last use of parameters, and empty operations pad
+    # the shorter pass.
     forward = int(np.flatnonzero(reads).max(initial=0)) + 1
     layers = max(forward, count - forward)
-    gap = [forward] * (2 * layers - count)
-    reads = np.insert(reads, gap, 0)
-    writes = np.insert(writes, gap, 0)
+    padding = [forward] * (2 * layers - count)
+    reads = np.insert(reads, padding, 0)
+    writes = np.insert(writes, padding, 0)
     writes[layers] += writes[:layers].sum()
+    if not reads.any():
+        reads[0] = 1
+    if not writes.any():
+        writes[-1] = 1
     return Workload(
         names=[f"operation {k + 1}" for k in range(2 * layers)],
-        times=np.insert(sample_steps(times), gap, 0, axis=1),
-        reads=reads.astype(float) if reads.any() else np.eye(2 * layers)[0],
-        writes=writes.astype(float) if writes.any() else np.eye(2 * layers)[-1],
+        times=np.insert(sample_steps(times), padding, 0, axis=1),
+        reads=reads.astype(float),
+        writes=writes.astype(float),
         updates=np.array([step.server_update for step in steps]),
         slowdown=slowdown,
         settings=settings,
     )
 
 
-def _rescale_updates(times: Floats, cycles: Sequence[Sequence[Step]], factor: float) -> Floats:
+def _rescale_updates(
+    times: Floats, cycles: Sequence[Sequence[MeasuredStep]], factor: float
+) -> Floats:
     """Return local times, shape (cycles, events), as if the optimizer took `factor` times as long."""
     rescaled = times.copy()
     for row, cycle in enumerate(cycles):
@@ -406,13 +574,16 @@ def follow_schedule(
     if bucket is not None:
         schedule, overheads = rebucket(schedule, overheads, bucket)
     lengths = [sum(step.local for step in cycle) for cycle in schedule.cycles]
+    # For m collectives, the shape is (cycles, 2 m + 1).
     marks = np.column_stack([schedule.issued, schedule.awaited, lengths])
     marks = _rescale_updates(marks, schedule.cycles, update_share)
     times, cuts = _cut_at_events(marks[:, :-1], marks[:, -1], MAX_CUTS)
+    # These count the operations that precede the issue of each collective, and the wait for it.
     after, awaited = cuts.reshape(2, -1)
-    after = np.maximum.accumulate(after)
+    after = np.maximum.accumulate(after)  # The net runs the collectives in their recorded order.
     operations = np.arange(times.shape[1])[:, None]
-    overlapped = ((after <= operations) & (operations < awaited)).sum(axis=1) > 0
+    is_in_flight = (after <= operations) & (operations < awaited)  # (operations, collectives)
+    overlapped = np.asarray(is_in_flight.any(axis=1))
     overlap = np.array([sum(step.overlap for step in cycle) for cycle in schedule.cycles])
     times = _remove_contention(job, times, overlap, overlapped)
     times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
@@ -430,7 +601,7 @@ def follow_schedule(
         updates=np.zeros(1),
         slowdown=slowdown,
         settings={
-            "collectives": len(table["after"]),
+            "collectives": len(table),
             "accumulation": 1,
             "steps_per_cycle": schedule.period,
         },
@@ -440,46 +611,41 @@ def follow_schedule(
 
 def _tabulate_collectives(
     job: Profile, schedule: Schedule, size: float, overheads: Floats, after: Ints, awaited: Ints
-) -> Table:
-    """Return the table of traced.spn. Collectives between the same operations share a row."""
-    reduced = schedule.payloads * schedule.is_gradient
-    weights = np.zeros_like(reduced)
+) -> list[CollectiveRow]:
+    """Return the table of traced.spn. Like collectives between the same operations share a row.
+
+    Gradients and parameters are given as shares of `size`, so that they follow a change of the
+    model's size or compression.
+    """
+    gradient_bytes = np.where(schedule.is_gradient, schedule.payloads, 0.0)
+    weight_bytes = np.zeros_like(gradient_bytes)
     if Trait.SHARDED_OPTIMIZER in job.traits:
         # A reduction to one rank has the pattern of a broadcast, but carries gradients.
-        weights = np.where(schedule.spreads & ~schedule.is_gradient, schedule.payloads, 0.0)
-    columns = np.column_stack(
-        [
-            reduced / size / job.settings.get("compression", 1),
-            weights / size,
-            schedule.payloads - reduced - weights,
-            overheads,
-            np.ones(len(after)),
-        ]
-    )
-    merged: dict[tuple[str, int, int], Floats] = defaultdict(lambda: np.zeros(5))
+        weight_bytes = np.where(schedule.spreads & ~schedule.is_gradient, schedule.payloads, 0.0)
+    gradient_share = gradient_bytes / size / job.settings.get("compression", 1)
+    other_bytes = schedule.payloads - gradient_bytes - weight_bytes
+    calls = np.ones(len(after))
+    amounts = np.column_stack([gradient_share, weight_bytes / size, other_bytes, overheads, calls])
+    before = np.maximum(after, awaited) + 1
+    totals: dict[tuple[str, int, int], Floats] = {}
     for j, pattern in enumerate(schedule.patterns):
-        merged[pattern, after[j], max(after[j], awaited[j]) + 1] += columns[j]
-    rows = [
-        (
-            *map(str, key),
-            *(f"{share:.6g}" for share in shares),
-            f"{other:.0f} B",
-            f"{overhead * 1e3:.4f} ms",
-            f"{calls:.0f}",
-        )
-        for key, (*shares, other, overhead, calls) in merged.items()
-    ]
-    titles = (
-        "pattern",
-        "after",
-        "before",
-        "gradient_share",
-        "weight_share",
-        "other_bytes",
-        "overhead",
-        "calls",
-    )
-    return dict(zip(titles, map(list, zip(*rows, strict=True)), strict=True))
+        key = (pattern, after[j], before[j])
+        totals[key] = totals.get(key, 0.0) + amounts[j]
+    return [CollectiveRow(*key, *total) for key, total in totals.items()]
+
+
+def format_collectives(rows: Sequence[CollectiveRow]) -> Table:
+    """Write the table of traced.spn in the model language, rounded for reading."""
+    return {
+        "pattern": [row.pattern for row in rows],
+        "after": [str(row.after) for row in rows],
+        "before": [str(row.before) for row in rows],
+        "gradient_share": [f"{row.gradient_share:.6g}" for row in rows],
+        "weight_share": [f"{row.weight_share:.6g}" for row in rows],
+        "other_bytes": [f"{row.other_bytes:.0f} B" for row in rows],
+        "overhead": [f"{row.overhead * 1e3:.4f} ms" for row in rows],
+        "calls": [f"{row.calls:.0f}" for row in rows],
+    }
 
 
 def follow_graph(job: Profile, graph: OperationGraph) -> Workload:

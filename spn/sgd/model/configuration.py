@@ -59,6 +59,7 @@ from spn.sgd.job.workload import (
     choose_contention,
     follow_graph,
     follow_schedule,
+    format_collectives,
 )
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.export import export_model
@@ -373,7 +374,10 @@ def _describe_schedule(inputs: Inputs, job: Profile, size: float, update_share: 
     return _Traced(
         cycle,
         values={**cycle.settings, "operations": len(cycle.names)},
-        tables={"operations": {"duration": durations}, "collectives": cycle.collectives},
+        tables={
+            "operations": {"duration": durations},
+            "collectives": format_collectives(cycle.collectives),
+        },
         period=float(cycle.settings["steps_per_cycle"]),
         converted=_rescale_cycle(job, cycle, settings, update_share),
     )

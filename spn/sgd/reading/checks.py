@@ -1,4 +1,13 @@
-"""Limits of a recording that affect predictions."""
+"""Limits of a recording that affect predictions.
+
+A trace can be valid and still misrepresent its job: the profiler lost kernels, or the program does
+something that one device cannot show. These checks recognise such cases, mostly by the names of
+PyTorch's operators. They raise an error if no step can be measured, and otherwise give a warning
+that names the remedy. None of them changes the profile.
+
+``spn record`` counts parameters and passes within the running job (``Recording.is_counted``).
+Doubts about what the trace shows of those counts then do not apply.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +19,13 @@ from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.profile import Profile, select_training, select_typical
-from spn.sgd.job.steps import Step, merge_gradients
+from spn.sgd.job.steps import MeasuredStep, merge_gradients
 from spn.sgd.mechanism import Trait
 from spn.traces.classify import GRADIENT
 from spn.traces.kernels import LAUNCH, find_incomplete_steps
 from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Layer, Trace
 
+# Operators of the host that prove the use of a GPU, even if no CUDA activity was recorded.
 _GPU_OPERATORS = "^nccl:|^aten::(cudnn_(?!is_acceptable)|_(flash|efficient|cudnn)_attention_)"
 NO_OPTIMIZER = (
     "no optimizer call was recorded, so gradients are taken to be exchanged in every "
@@ -28,11 +38,11 @@ def check_one_model(trace: Trace, job: Profile) -> None:
     if Trait.PIPELINE in job.traits:
         return
     gradients = trace.named(GRADIENT)
-    sizes: dict[int, set[int]] = {}
+    sizes_by_rank: dict[int, set[int]] = {}
     for part in np.unique(trace.part[gradients]).tolist():
-        own = gradients & (trace.part == part)
-        tensors = set(trace.bytes[own].tolist())
-        if sizes.setdefault(int(trace.rank[own][0]), tensors) != tensors:
+        in_file = gradients & (trace.part == part)
+        tensors = set(trace.bytes[in_file].tolist())
+        if sizes_by_rank.setdefault(int(trace.rank[in_file][0]), tensors) != tensors:
             message = f"{trace.parts[part].path} has other gradients than an earlier trace"
             raise make_error(DataError, "E0840", message, help="give the traces of a single run")
 
@@ -56,14 +66,14 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
         warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
     if job.recording.is_counted:
         warnings = [w for w in warnings if not w.startswith(INPUT_GRADIENTS)]
-    timed = {
+    timed_files = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
     }
     warnings += [
         f"{part.path} is not used: unlike the other files, it has no timestamps"
         for k, part in enumerate(trace.parts)
-        if has_timeline and k not in timed
+        if has_timeline and k not in timed_files
     ]
     steps = max(map(len, job.runs))
     passes = job.settings["accumulation"]
@@ -93,6 +103,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
         )
     marks_per_file = np.bincount(trace.mark_part).max(initial=0)
     has_times = len(job.recording.times) > 0
+    # If the profiler's marks are those of passes, a file's only step may lack its first passes.
     if not has_times and len(job.steps) <= len(trace.parts) and 1 < passes <= marks_per_file:
         warnings.append(
             f"the recording may have begun within the accumulation, of which it shows {passes} "
@@ -117,7 +128,7 @@ def lacks_backward(trace: Trace) -> bool:
     return bool(is_pytorch and not has_backward)
 
 
-def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
+def _check_regularity(steps: Sequence[MeasuredStep], passes: float) -> Iterator[str]:
     """Yield warnings if steps differ in their passes or gradients."""
     counts = [len(step.backward) for step in steps]
     if min(counts) < max(counts):
@@ -167,6 +178,7 @@ def check_kernels(trace: Trace, step_of: Ints, steps: int) -> None:
 
 
 def _check_optimizer(job: Profile) -> Iterator[str]:
+    """Yield warnings if a step does not have exactly one update, after all its passes."""
     has_gradients = job.steps[0].gradient_times.size > 0
     if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
         yield NO_OPTIMIZER

@@ -1,4 +1,18 @@
-"""The mechanism, sizes and network of a job that exchanges gradients by collectives."""
+"""The mechanism, sizes and network of a job that exchanges gradients by collectives.
+
+A trace does not name its mechanism, so it is classified by the collectives of one cycle (see
+:mod:`spn.sgd.job.schedule`):
+
+==========  ===========================================================
+local-sgd   only one of several steps reduces anything
+all-reduce  gradients are reduced, and hardly anything is distributed
+zero1       parameters are gathered or broadcast after the gradients
+fsdp        parameters are gathered before the last gradient is reduced
+==========  ===========================================================
+
+ZeRO-2 can have the same collectives as ZeRO-1, so a stage that ``spn record`` read from the
+framework takes precedence. tests/data/traces/torch_gloo has a recording of each row.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +22,6 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.arrays import Floats
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
@@ -19,48 +32,48 @@ from spn.sgd.reading.groups import Groups, ask_for_layout
 from spn.traces.records import Collective
 
 UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"
+# 32-bit gradients that are sent in 16 bits, as by DDP's fp16_compress_hook, or in 8 bits.
+COMPRESSION_RATIOS = (0.5, 0.25)
+# A judgement. With a wide tolerance, any miscounted size would pass for compression.
+COMPRESSION_TOLERANCE = 0.02
 
 
 def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -> Profile:
     """Identify the mechanism and the layout from the recurring collectives."""
     job = replace(job, layout=_find_layout(job, groups))
     is_hybrid = min(job.layout.data, job.layout.shard) > 1
-    group = job.layout.shard if is_hybrid else job.workers
-    schedule = find_schedule(job.steps, group)
+    group_size = job.layout.shard if is_hybrid else job.workers
+    schedule = find_schedule(job.steps, group_size)
     if not schedule.patterns:
         return job
-    _, service = estimate_costs(replace(schedule, payloads=0 * schedule.payloads), 2)
-    reduced = count_reduced_bytes(schedule)
+
+    reduced_bytes = count_reduced_bytes(schedule)
     if is_hybrid:  # The replicas reduce each shard again.
-        reduced /= 1 + 1 / group
-    if not reduced and (size := job.size or given_size):
-        schedule = _distribute_size(schedule, size, service)
+        reduced_bytes /= 1 + 1 / group_size
+    if not reduced_bytes and (size := job.size or given_size):
+        schedule = _distribute_size(schedule, size)
     mechanism = _name_collective_mechanism(schedule)
     if mechanism == "all-reduce" and job.layout.shard > 1:
         mechanism = "zero1"
     if job.workers > 1:
         mechanism = ZERO_STAGES.get(job.recording.facts.get("zero_stage", 0), mechanism)
     if mechanism in ZERO_STAGES.values() and not is_hybrid:
-        job = replace(job, layout=replace(job.layout, data=1, shard=group))
+        job = replace(job, layout=replace(job.layout, data=1, shard=group_size))
     if reduces_every_pass(schedule):
-        reduced /= job.settings["accumulation"]
+        reduced_bytes /= job.settings["accumulation"]
     settings = dict(job.settings)
-    size = reduced or job.size
+    size = reduced_bytes or job.size
     # The gradients of a tensor-parallel layer may be recorded with the shape of the whole.
-    if (
-        job.size
-        and job.layout.tensor == 1
-        and min(abs(reduced / job.size / ratio - 1) for ratio in (0.5, 0.25)) < 0.02
-    ):
-        settings["compression"] = reduced / job.size
+    if job.size and job.layout.tensor == 1 and _is_compression(reduced_bytes / job.size):
+        settings["compression"] = reduced_bytes / job.size
         size = job.size
     if mechanism == "local-sgd":
         settings["period"] = schedule.period
     elif is_hybrid:
-        settings["shards"] = group
+        settings["shards"] = group_size
     elif schedule.payloads[schedule.is_gradient].any() and mechanism not in ("zero2", "fsdp"):
         settings["bucket"] = _find_bucket(schedule, settings.get("compression", 1))
-    link, overheads = estimate_costs(schedule, group)
+    link, overheads = estimate_costs(schedule, group_size)
     if link and not size:
         link = replace(link, origin="estimated", source=f"the given size and {link.source}")
     return replace(
@@ -73,6 +86,11 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         overheads=overheads,
         notes=tuple(_check_schedule(job, schedule, mechanism)),
     )
+
+
+def _is_compression(ratio: float) -> bool:
+    """Return whether a ratio of sent to computed bytes is that of a narrower number format."""
+    return any(abs(ratio / usual - 1) < COMPRESSION_TOLERANCE for usual in COMPRESSION_RATIOS)
 
 
 def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[Note]:
@@ -97,10 +115,12 @@ def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterato
 
 
 def _find_layout(job: Profile, groups: Groups) -> Layout:
+    """Complete the layout, and recognise hybrid sharding (HSDP) from the reductions."""
     step = max(job.steps, key=lambda step: len(step.transfers))
     if groups.world is None and len(job.runs) > 1:
         groups = replace(groups, world=len(job.runs))
-    # With one rank, a collective runs no kernel and returns at once.
+    # With one rank, a collective runs no kernel and returns at once. Kernels, or collectives that
+    # take a tenth of the step, show that there were more ranks.
     has_kernels = any("Kernel" in t.name or "CollectiveReduce" in t.name for t in step.transfers)
     seconds = np.median([sum(t.end - t.start for t in s.transfers) for s in job.steps])
     if groups.world is None and (has_kernels or seconds > job.step_time / 10):
@@ -110,6 +130,7 @@ def _find_layout(job: Profile, groups: Groups) -> Layout:
     reductions = [t for t in step.transfers if is_gradient(t, step)]
     shards = {t.group for t in reductions if t.pattern is Collective.REDUCE_SCATTER} - {-1}
     if not shards and any(t.pattern is Collective.ALL_GATHER for t in step.transfers):
+        # gloo carries out a reduce-scatter as an all-reduce, so only the sizes reveal the shards.
         sizes = sorted(t.size for t in reductions if t.size > 0)
         shards = {n for n in range(2, layout.data) if _are_parts(sizes, n)}
     if len(shards) == 1 and layout.shard == 1 and layout.data % min(shards) == 0:
@@ -124,17 +145,26 @@ def _are_parts(sizes: list[int], shards: int) -> bool:
 
 
 def _find_bucket(schedule: Schedule, compression: float) -> float:
-    # A bucket is sent when it reaches the limit. The first has a lower one, the last is a rest.
+    """Estimate DDP's limit on the bytes of a bucket, before compression.
+
+    A bucket is sent once it reaches the limit, so the smallest full bucket is the best estimate.
+    The first bucket usually has a lower limit, and the last holds the remainder. Without a bucket
+    between them, the default limit is assumed if the sizes allow it.
+    """
     buckets = schedule.payloads[schedule.is_gradient] / compression
-    buckets = buckets[buckets > buckets.max() / 100]
+    buckets = buckets[
+        buckets > buckets.max() / 100
+    ]  # Much smaller reductions are not full buckets.
     if len(buckets) == 2 and buckets[0] >= buckets[1]:
         return float(buckets[0])
     return float(min(buckets[1:-1], default=max(buckets.max(), DEFAULT_BUCKET)))
 
 
-def _distribute_size(schedule: Schedule, size: float, service: Floats) -> Schedule:
+def _distribute_size(schedule: Schedule, size: float) -> Schedule:
     """Divide the gradient bytes among unsized collectives in proportion to their durations."""
     steps = np.repeat(range(schedule.period), [len(step.transfers) for step in schedule.cycles[0]])
+    # Without payloads, the whole service time counts as overhead, for any group of several ranks.
+    _, service = estimate_costs(replace(schedule, payloads=0 * schedule.payloads), world=2)
     service = np.maximum(service, NS)
     reducing = np.bincount(steps, service * schedule.is_gradient).max()
     gathers = np.isin(schedule.patterns, "all_gather")
@@ -149,6 +179,13 @@ def _distribute_size(schedule: Schedule, size: float, service: Floats) -> Schedu
 
 
 def _name_collective_mechanism(schedule: Schedule) -> str:
+    """Classify a schedule by the table in the module's docstring.
+
+    A sharded job distributes about as many bytes as it reduces, or half as many with 16-bit weights
+    and 32-bit gradients. DDP distributes almost none. Likewise, FSDP gathers almost everything
+    before its last reduction, and ZeRO-1 almost nothing. Both thresholds of a third are judgements
+    between these cases.
+    """
     cycle = schedule.cycles[0]
     gradient = schedule.is_gradient
     reducing = [any(is_gradient(t, step) for t in step.transfers) for step in cycle]

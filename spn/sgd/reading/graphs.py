@@ -1,9 +1,20 @@
 """The operation graph of a parameter server's worker, from the dependencies in TensorFlow traces.
 
-A step has hundreds of tensors. Those that are sent one after another are merged into a few groups
-of similar size. It also has thousands of operations. Those that depend on the same parameters, and
-on which the same gradients depend, wait for the same transfers and delay the same transfers. They
-are merged too.
+In a model with parallel branches, one branch can compute while another waits for its parameters. A
+chain of layers cannot express that, but the recorded graph, with hundreds of tensors and thousands
+of operations, is too large for a net. It is coarsened in two stages:
+
+1. Tensors that are sent one after another are merged into a few groups of similar size, separately
+   for *pulls* of parameters and *pushes* of gradients.
+2. The *signature* of an operation is the set of pulls on which it depends, and the set of pushes
+   that depend on it. Operations with one signature wait for the same transfers and delay the same
+   transfers, so they are merged into one *block*.
+
+Along a dependency, the set of pulls can only grow and the set of pushes only shrink. This partial
+order gives the edges between blocks. For example, two branches that need the pulls {0} and {1} run
+in parallel, and both precede the block that joins them, which needs {0, 1}.
+
+See "Parallel branches" in docs/theory/prediction.md, and tests/data/traces/tf1_branches.
 """
 
 from __future__ import annotations
@@ -22,12 +33,13 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.sgd.job.profile import OperationGraph
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES
-from spn.sgd.job.steps import NS, Step
+from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.intervals import union
 from spn.traces.records import Collective, Kind, Trace
 
-MAX_TENSORS = 8  # in each direction; neighbours are merged beyond this number
-MIN_SHARE = 0.05  # of the computation, for a thread to count
+# Both values are judgements.
+MAX_TENSORS = 8  # groups in each direction; more are more accurate, but enlarge the net
+MIN_SHARE = 0.05  # A level of concurrency counts if it is reached for this share of the busy time.
 Signature = tuple[int, int]  # bit sets of the pulls before an operation and the pushes after it
 
 
@@ -43,8 +55,8 @@ class _Dependencies:
         self, pulls: Sequence[list[str]], pushes: Sequence[list[str]]
     ) -> dict[str, Signature]:
         """Return the signature of each operation, given the groups of transfers that are merged."""
-        before = defaultdict(int, {name: 1 << k for k, own in enumerate(pulls) for name in own})
-        after = defaultdict(int, {name: 1 << k for k, own in enumerate(pushes) for name in own})
+        before = defaultdict(int, {name: 1 << k for k, group in enumerate(pulls) for name in group})
+        after = defaultdict(int, {name: 1 << k for k, group in enumerate(pushes) for name in group})
         for name, inputs in self.inputs.items():
             for earlier in inputs:
                 before[name] |= before[earlier]
@@ -54,21 +66,22 @@ class _Dependencies:
         return {name: (before[name], after[name]) for name in self.inputs}
 
 
-def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph | None:
+def read_operation_graph(trace: Trace, steps: Sequence[MeasuredStep]) -> OperationGraph | None:
     """Return the graph of one worker's steps, or None if no dependencies are recorded."""
     if trace.origin.format != "TensorFlow RunMetadata":
         return None
     computes = (trace.kind == Kind.COMPUTE) & (trace.rank == steps[0].rank)
     servers = [trace.nodes.index(t.server) for t in steps[0].transfers if t.server]
     computes &= ~np.isin(trace.node(), servers)
+    # The worker is the busiest node that is not a server.
     node = np.bincount(trace.node()[computes], trace.duration_ns[computes], 1).argmax()
-    own = trace.node() == node
+    on_worker = trace.node() == node
     marks = np.flatnonzero(np.isin(trace.mark_number, [step.number for step in steps]))
-    parts = np.intersect1d(trace.mark_part[marks], trace.part[own])
-    graph = _read_dependencies(trace, trace.part == parts[-1], own, steps[-1])
+    parts = np.intersect1d(trace.mark_part[marks], trace.part[on_worker])
+    graph = _read_dependencies(trace, trace.part == parts[-1], on_worker, steps[-1])
     if graph is None:
         return None
-    works = own & (trace.kind == Kind.COMPUTE) & trace.timed() & np.isin(trace.part, parts)
+    is_work = on_worker & (trace.kind == Kind.COMPUTE) & trace.timed() & np.isin(trace.part, parts)
     # Sums over the steps order the tensors as their mean times do.
     arrival = defaultdict[str, float](float)
     issue = defaultdict[str, float](float)
@@ -76,25 +89,29 @@ def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph 
         for transfer in step.transfers:
             arrival[transfer.name] += transfer.end
             issue[transfer.name] += transfer.issued
-    remaining = _time_remaining_work(trace, graph, works)
+    remaining = _time_remaining_work(trace, graph, is_work)
     count = min(MAX_TENSORS, len(graph.pulls), len(graph.pushes))
     # The last pull and the first push delay a step most, so they come first and get small groups.
     pushes = _group_tensors(sorted(graph.pushes, key=issue.__getitem__), graph.pushes, count)
     needed = _group_tensors(sorted(graph.pulls, key=remaining.__getitem__), graph.pulls, count)
-    by_use = _merge_operations(trace, graph, works, steps, needed[::-1], pushes)
+    by_use = _merge_operations(trace, graph, is_work, steps, needed[::-1], pushes)
     if len(graph.pulls) == count:
         return replace(by_use, position=_find_positions(needed[::-1], steps))
+    # Tensors that are needed together need not arrive together, so the recorded order of arrival
+    # requires its own grouping.
     arrived = _group_tensors(
         sorted(graph.pulls, key=lambda name: -arrival[name]), graph.pulls, count
     )
-    by_arrival = _merge_operations(trace, graph, works, steps, arrived[::-1], pushes)
+    by_arrival = _merge_operations(trace, graph, is_work, steps, arrived[::-1], pushes)
     return replace(by_arrival, position=np.arange(count), by_use=by_use)
 
 
-def _time_remaining_work(trace: Trace, graph: _Dependencies, works: Flags) -> dict[str, float]:
+def _time_remaining_work(trace: Trace, graph: _Dependencies, is_work: Flags) -> dict[str, float]:
     """Return the length of the longest chain of operations that waits for each one."""
     durations = defaultdict[str, float](float)
-    totals = np.bincount(trace.operation[works], trace.duration_ns[works], len(trace.operations))
+    totals = np.bincount(
+        trace.operation[is_work], trace.duration_ns[is_work], len(trace.operations)
+    )
     for name, total in zip(trace.operations, totals.tolist(), strict=True):
         durations[name.partition(":")[0]] += total
     remaining = defaultdict[str, float](float)
@@ -122,39 +139,48 @@ def _group_tensors(names: list[str], sizes: Mapping[str, int], count: int) -> li
 def _merge_operations(
     trace: Trace,
     graph: _Dependencies,
-    works: Flags,
-    steps: Sequence[Step],
+    is_work: Flags,
+    steps: Sequence[MeasuredStep],
     pulls: list[list[str]],
     pushes: list[list[str]],
 ) -> OperationGraph:
     """Return the graph for groups of pulls and pushes, which are in their order of sending."""
     signatures = graph.find_signatures(pulls, pushes)
     # A GPU's kernels are named NAME:TYPE after their operation.
-    of_name = [signatures.get(name.partition(":")[0], (0, 0)) for name in trace.operations]
-    parts = np.unique(trace.part[works])
-    blocks = {of_name[k] for k in np.unique(trace.operation[works])}
-    readers = [_find_first(blocks, 0, k) for k in range(len(pulls))]
-    writers = [_find_first(blocks, 1, k) for k in range(len(pushes))]
+    signature_of = [signatures.get(name.partition(":")[0], (0, 0)) for name in trace.operations]
+    parts = np.unique(trace.part[is_work])
+    blocks = {signature_of[k] for k in np.unique(trace.operation[is_work])}
+    readers = [_find_adjacent_block(blocks, 0, k) for k in range(len(pulls))]
+    writers = [_find_adjacent_block(blocks, 1, k) for k in range(len(pushes))]
     order = sorted({*blocks, *readers, *writers}, key=partial(_rank_operation, len(pushes)))
-    block = np.array([order.index(s) if s in blocks else -1 for s in of_name])[trace.operation]
-    measured = [_time_blocks(trace, works & (trace.part == p), block, len(order)) for p in parts]
+    block = np.array([order.index(s) if s in blocks else -1 for s in signature_of])[trace.operation]
+    measured = [_time_blocks(trace, is_work & (trace.part == p), block, len(order)) for p in parts]
     times = np.array([seconds for seconds, _ in measured])
     precedes = np.array([[_precedes(a, b) for b in order] for a in order])
-    busy = union(trace.start_ns[works], (trace.start_ns + trace.duration_ns)[works]).length()
-    rest = max(0.0, float(np.mean([step.local for step in steps])) - busy * NS / len(parts))
-    # The time before the first pull overlaps no transfer, like that between the two passes.
-    launch = min(rest, float(np.mean([min(t.issued for t in step.receives) for step in steps])))
-    times[:, np.argmax([s[0].bit_count() + s[1].bit_count() for s in order])] += launch
+    busy = union(trace.start_ns[is_work], (trace.start_ns + trace.duration_ns)[is_work]).length()
+    outside_operations = max(
+        0.0, float(np.mean([step.local for step in steps])) - busy * NS / len(parts)
+    )
+    # The time before the first pull overlaps no transfer. Neither does the block between the two
+    # passes, which follows the most pulls and precedes the most pushes, so it gets that time.
+    first_pull = float(np.mean([min(t.issued for t in step.receives) for step in steps]))
+    launch = min(outside_operations, first_pull)
+    middle = np.argmax([before.bit_count() + after.bit_count() for before, after in order])
+    times[:, middle] += launch
     # The other time outside all operations is spent in dispatching each of them.
-    times += (rest - launch) * np.bincount(block[works], minlength=len(order)) / works.sum()
+    times += (
+        (outside_operations - launch)
+        * np.bincount(block[is_work], minlength=len(order))
+        / is_work.sum()
+    )
     mean = times.mean(axis=0)
-    end = _add_longest_paths(mean, precedes)
+    end = _find_earliest_ends(mean, precedes)
     threads = round(float(np.median([count for _, count in measured])))
     return OperationGraph(
         times=times,
-        edges=np.argwhere(precedes & ~(precedes @ precedes)),
+        edges=np.argwhere(precedes & ~(precedes @ precedes)),  # the transitive reduction
         threads=threads,
-        parallelism=min(threads, float(mean.sum() / end.max())),
+        parallelism=min(threads, float(mean.sum() / end.max())),  # work over critical path
         tensors=[group[-1].removeprefix("RecvTensor ") for group in pulls],
         reader=np.array([order.index(s) for s in readers]),
         writer=np.array([order.index(s) for s in reversed(writers)]),
@@ -165,7 +191,7 @@ def _merge_operations(
 
 
 def _read_dependencies(
-    trace: Trace, in_step: Flags, own: Flags, step: Step
+    trace: Trace, in_step: Flags, on_worker: Flags, step: MeasuredStep
 ) -> _Dependencies | None:
     """Return None if the step lacks pulls or pushes, or has a loop."""
     tensors = [t for t in step.transfers if t.size > MAX_SCALAR_BYTES]
@@ -173,8 +199,10 @@ def _read_dependencies(
     pushes = {t.name: t.size for t in tensors if t.pattern is Collective.SEND}
     inputs: dict[str, list[str]] = defaultdict(list, {name: [] for name in pulls | pushes})
     later, earlier = trace.dependencies.T
-    for a, b in trace.operation[trace.dependencies[in_step[later] & own[earlier]]].tolist():
-        inputs[trace.operations[a]].append(trace.operations[b])
+    for operation, predecessor in trace.operation[
+        trace.dependencies[in_step[later] & on_worker[earlier]]
+    ].tolist():
+        inputs[trace.operations[operation]].append(trace.operations[predecessor])
     try:
         ordered = {name: inputs[name] for name in TopologicalSorter(inputs).static_order()}
     except CycleError:
@@ -188,15 +216,20 @@ def _rank_operation(pushes: int, signature: Signature) -> tuple[list[bool], int]
     return [not after >> k & 1 for k in range(pushes)], before
 
 
-def _find_first(blocks: set[Signature], side: int, k: int) -> Signature:
-    """Return the signature next to pull k (side 0) or push k (side 1), which may be a new one."""
+def _find_adjacent_block(blocks: set[Signature], side: int, k: int) -> Signature:
+    """Return the block that waits for pull k (side 0), or for which push k waits (side 1).
+
+    For a pull, this is the greatest lower bound of all blocks that depend on it. For a push, it is
+    the least upper bound of those on which it depends. If no operation has that signature, the
+    block is a new one without work.
+    """
     related = [s for s in blocks if s[side] >> k & 1]
     common = reduce(and_, (s[side] for s in related)) if related else 1 << k
     opposite = reduce(or_, (s[1 - side] for s in related), 0)
     return (opposite, common) if side else (common, opposite)
 
 
-def _add_longest_paths(times: Floats, precedes: Flags) -> Floats:
+def _find_earliest_ends(times: Floats, precedes: Flags) -> Floats:
     """Return the earliest end of each operation, given them in topological order."""
     end = times.copy()
     for n in range(len(end)):
@@ -205,6 +238,7 @@ def _add_longest_paths(times: Floats, precedes: Flags) -> Floats:
 
 
 def _precedes(a: Signature, b: Signature) -> bool:
+    """Return whether block b needs all pulls of block a, and a leads to all pushes of b."""
     return a != b and not a[0] & ~b[0] and not b[1] & ~a[1]
 
 
@@ -218,16 +252,18 @@ def _time_blocks(trace: Trace, records: Flags, block: Ints, count: int) -> tuple
     starts, ends = np.sort(np.hstack(busy), axis=1)
     times = np.union1d(starts, ends)
     running = starts.searchsorted(times, "right") - ends.searchsorted(times, "right")
-    spent = np.cumsum(np.bincount(running[:-1], np.diff(times))[1:])
-    threads = 1 + int(np.searchsorted(spent, (1 - MIN_SHARE) * spent[-1]))
-    return np.array([own.length() * NS for own in busy]), threads
+    time_by_concurrency = np.cumsum(np.bincount(running[:-1], np.diff(times))[1:])
+    threads = 1 + int(
+        np.searchsorted(time_by_concurrency, (1 - MIN_SHARE) * time_by_concurrency[-1])
+    )
+    return np.array([intervals.length() * NS for intervals in busy]), threads
 
 
 def _add_sizes(groups: Sequence[list[str]], sizes: Mapping[str, int]) -> Floats:
     return np.array([sum(sizes[name] for name in group) for group in groups], dtype=float)
 
 
-def _find_positions(pulls: Sequence[list[str]], steps: Sequence[Step]) -> Ints | None:
+def _find_positions(pulls: Sequence[list[str]], steps: Sequence[MeasuredStep]) -> Ints | None:
     """Return the position of each pull in the order of arrival, unless most steps differ in it."""
     orders = Counter[tuple[int, ...]]()
     for step in steps:

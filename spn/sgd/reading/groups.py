@@ -1,4 +1,16 @@
-"""The world size and the process groups of a traced job."""
+"""The world size and the process groups of a traced job.
+
+Few traces state their whole layout. The degrees of parallelism are taken from the first of these
+sources that has them:
+
+1. the user's ``--layout``;
+2. the positions of the ranks, as in a table with columns for the stage and the replica;
+3. the descriptions of the process groups in PyTorch's ``distributedInfo``;
+4. the collectives of a step, for tensor and expert parallelism.
+
+All remaining ranks are data parallel. This module also finds the collectives that stay within a
+group of fixed size. Adding replicas does not change their cost, so they count as local work.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +26,16 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.core.immutable import immutable
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
-from spn.sgd.job.steps import POINT_TO_POINT, Step, Transfer
+from spn.sgd.job.steps import POINT_TO_POINT, MeasuredStep, Transfer
 from spn.traces.ranks import Position
 from spn.traces.records import Collective, Trace
 
-MIN_TRAFFIC = 0.1  # of the reduced bytes; losses and batch statistics are much less
-SURELY_FORWARD = 0.2  # of a step whose backward pass is not recorded
+# Reductions below this share of the bytes are losses or batch statistics. The value is a judgement.
+MIN_TRAFFIC = 0.1
+# If the backward pass is not marked, this first share of a step is taken to precede it. A forward
+# pass has about a third of the arithmetic, so the value leaves a margin.
+SURELY_FORWARD = 0.2
+MAX_TENSOR_DEGREE = 8  # the largest that is tried; such a group usually stays within one node
 # Descriptions of process groups in PyTorch's DeviceMesh and in Megatron-LM.
 _DESCRIPTIONS = {
     "tensor": "mesh_(tp|tensor|tensor_parallel)|TENSOR_MODEL_PARALLEL_GROUP",
@@ -93,37 +109,50 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
         )
         help = "give the ranks of a single run, and the folder of each other run as --measured"
         raise make_error(DataError, "E0840", message, help=help)
-    config = recorded[0].get("pg_config")
-    listed = [g for g in config if isinstance(g, dict)] if isinstance(config, list) else []
-    sizes = [(str(g.get("pg_desc")), _read_count(g.get("pg_size"))) for g in listed]
-    degrees = {
-        axis: size
-        for axis, pattern in _DESCRIPTIONS.items()
-        for description, size in sizes
-        if size and re.fullmatch(pattern, description)
-    }
-    if kernel := next(filter(None, map(_DEEP_EP.search, trace.operations)), None):
-        degrees.setdefault("expert", 8 * int(kernel[1]))
-    if "context" in degrees:
-        degrees["tensor"] = degrees.pop("context") * degrees.get("tensor", 1)
+    process_groups = _list_process_groups(recorded[0].get("pg_config"))
+    degrees = _read_degrees(trace, process_groups)
     positions = {r: p for part in trace.parts for r, p in part.about.get("positions", {}).items()}
     degrees |= _count_positions(positions)
+    # Both degrees divide the same ranks, so stating one invalidates the recorded value of the
+    # other.
     if "shard" in stated:
         degrees.pop("data", None)
     if "data" in stated:
         degrees.pop("shard", None)
     degrees |= stated
-    named = Layout(**degrees).devices
-    world = worlds[-1] or max(named, len(positions) or _count_ranks(trace))
+    layout_devices = Layout(**degrees).devices
+    world = worlds[-1] or max(layout_devices, len(positions) or _count_ranks(trace))
     # Only PyTorch records the world size itself. An environment or a list of ranks can mislead.
     if "data" in stated and not (worlds[-1] and trace.origin.format == "Kineto"):
-        world = named
+        world = layout_devices
     return Groups(
         world=world if world > 1 or worlds[-1] or stated else None,
         degrees=degrees,
         positions=positions,
-        sizes=frozenset(size for _, size in sizes),
+        sizes=frozenset(size for _, size in process_groups),
     )
+
+
+def _list_process_groups(config: Any) -> list[tuple[str, int]]:
+    """Return the description and the size of each group in PyTorch's ``pg_config``."""
+    if not isinstance(config, list):
+        return []
+    groups = [group for group in config if isinstance(group, dict)]
+    return [(str(group.get("pg_desc")), _read_count(group.get("pg_size"))) for group in groups]
+
+
+def _read_degrees(trace: Trace, process_groups: Sequence[tuple[str, int]]) -> dict[str, int]:
+    """Return the degrees that the names of process groups and of kernels reveal."""
+    degrees = {}
+    for axis, pattern in _DESCRIPTIONS.items():
+        for description, size in process_groups:
+            if size and re.fullmatch(pattern, description):
+                degrees[axis] = size
+    if kernel := next(filter(None, map(_DEEP_EP.search, trace.operations)), None):
+        degrees.setdefault("expert", 8 * int(kernel[1]))
+    if "context" in degrees:  # Such devices also compute each layer together.
+        degrees["tensor"] = degrees.pop("context") * degrees.get("tensor", 1)
+    return degrees
 
 
 def _read_count(value: Any) -> int:
@@ -131,6 +160,7 @@ def _read_count(value: Any) -> int:
 
 
 def _count_positions(positions: Mapping[int, Mapping[str, int]]) -> dict[str, int]:
+    """Return the number of different positions along each axis."""
     axes = {axis for position in positions.values() for axis in position}
     degrees = {axis: len({p.get(axis, 0) for p in positions.values()}) for axis in axes}
     # A table with the ranks 0, 4, 8, ... as its replicas lists one rank of each group of 4.
@@ -142,7 +172,8 @@ def _count_positions(positions: Mapping[int, Mapping[str, int]]) -> dict[str, in
 
 
 def _count_ranks(trace: Trace) -> int:
-    if negotiating := trace.parts[0].about.get("ranks_seen"):
+    """Estimate the world size of a trace that does not record it."""
+    if negotiating := trace.parts[0].about.get("ranks_seen"):  # in a Horovod timeline
         return int(max(negotiating)) + 1
     ranks = np.unique(trace.rank[trace.rank >= 0])
     # Without a 0, several numbers are labels of workers rather than a sample of the ranks.
@@ -155,7 +186,7 @@ def _count_ranks(trace: Trace) -> int:
     return max(count, int(trace.group.max(initial=0)), *devices)
 
 
-def find_tensor_collectives(step: Step, groups: Groups) -> list[Transfer]:
+def find_tensor_collectives(step: MeasuredStep, groups: Groups) -> list[Transfer]:
     """Return the collectives of tensor parallelism.
 
     Data parallelism reduces nothing in the forward pass, while tensor parallelism reduces
@@ -172,13 +203,16 @@ def find_tensor_collectives(step: Step, groups: Groups) -> list[Transfer]:
     communicators = {t.communicator for t in forward} - {-1}
     sizes = {t.size for t in forward} - {-1}
     # An all-gather records the size of one part.
-    parts = {size // n for size in sizes for n in ([degree] if degree else range(2, 9))}
+    possible_degrees = [degree] if degree else range(2, MAX_TENSOR_DEGREE + 1)
+    parts = {size // n for size in sizes for n in possible_degrees}
 
     def belongs(t: Transfer) -> bool:
         if t.communicator >= 0:
             return t.communicator in communicators
         return t.size in (parts if t.pattern is Collective.ALL_GATHER else sizes)
 
+    # Unless the degree is known, require several such reductions, counterparts of the same size in
+    # the backward pass, and more traffic than batch statistics would cause.
     traffic = sum(t.size for t in reductions if t.size in sizes)
     later = [t for t in reductions[len(forward) :] if t.size in sizes]
     is_major = traffic >= MIN_TRAFFIC * sum(t.size for t in reductions)
@@ -191,23 +225,26 @@ def _is_large_reduction(transfer: Transfer) -> bool:
     return transfer.pattern in REDUCTIONS and not 0 <= transfer.size <= MAX_SCALAR_BYTES
 
 
-def _is_in_forward_pass(transfer: Transfer, step: Step) -> bool:
+def _is_in_forward_pass(transfer: Transfer, step: MeasuredStep) -> bool:
     if step.gradient_times.size:
         return bool(transfer.issued < step.backward[0])
     blocks = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)
     return blocks and transfer.issued < SURELY_FORWARD * step.local
 
 
-def find_tensor_degree(step: Step, collectives: Sequence[Transfer], groups: Groups) -> int:
+def find_tensor_degree(step: MeasuredStep, collectives: Sequence[Transfer], groups: Groups) -> int:
     """Return the size of the group that runs the tensor-parallel `collectives` of a step."""
     if (recorded := max(t.group for t in collectives)) > 0:
         return recorded
+    # Sequence parallelism scatters and gathers the same activations. A reduce-scatter records the
+    # whole tensor and an all-gather one part, so their ratio is the degree.
     gathered = [t.size for t in collectives if t.pattern is Collective.ALL_GATHER]
     scattered = [t.size for t in collectives if t.pattern is Collective.REDUCE_SCATTER]
     if gathered and scattered and np.median(scattered) > np.median(gathered) > 0:
         return round(float(np.median(scattered) / np.median(gathered)))
     if len(subgroups := groups.sizes - {1, groups.world}) == 1:
         return min(subgroups)
+    # If nothing shows another kind of parallelism, the group has all ranks.
     others = set(step.transfers) - set(collectives)
     has_stages = any(t.pattern in POINT_TO_POINT for t in others)
     reduced = sum(t.size for t in others if _is_large_reduction(t))
@@ -218,7 +255,7 @@ def find_tensor_degree(step: Step, collectives: Sequence[Transfer], groups: Grou
     raise ask_for_layout(problem, "tensor=2" if groups.world else "tensor=2,data=4")
 
 
-def find_subgroup_collectives(step: Step, groups: Groups) -> list[Transfer]:
+def find_subgroup_collectives(step: MeasuredStep, groups: Groups) -> list[Transfer]:
     """Return the collectives that do not grow with the data-parallel group, as those of experts."""
     collectives = [t for t in step.transfers if t.pattern not in POINT_TO_POINT]
     if len(collectives) < len(step.transfers) and step.gradient_times.size:
@@ -226,8 +263,9 @@ def find_subgroup_collectives(step: Step, groups: Groups) -> list[Transfer]:
         return [t for t in collectives if t.finished < step.gradient_times.max()]
     reductions = [t for t in collectives if t.pattern in REDUCTIONS]
     largest = max((t.size for t in reductions), default=0)
+    # The groups that exchange gradients are those with a reduction of at least 1 % of the largest.
     exchanging = {t.group for t in reductions if t.size >= largest // 100}
-    if min(exchanging, default=-1) < 0:
+    if min(exchanging, default=-1) < 0:  # The sizes of these groups are not recorded.
         has_subgroups = 1 < groups.degrees["expert"] < (groups.world or 1)
         return [t for t in collectives if has_subgroups and t.pattern is Collective.ALL_TO_ALL]
     return [t for t in collectives if t.group > 0 and t.group not in exchanging]

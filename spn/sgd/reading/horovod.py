@@ -1,4 +1,10 @@
-"""Steps, workers and gradients of a Horovod timeline, which records no computation."""
+"""Steps, workers and gradients of a Horovod timeline, which records no computation.
+
+A timeline (``HOROVOD_TIMELINE``) has one track for each tensor. Every gradient is reduced once in a
+step, so the reductions of one tensor delimit the steps. The local time of a step is its duration
+less the time in which data was being reduced. This assumes that communication overlaps no
+computation, which the timeline cannot show.
+"""
 
 from __future__ import annotations
 
@@ -23,29 +29,33 @@ def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | N
     end = trace.start_ns + trace.duration_ns
     reductions = np.flatnonzero(trace.named("ALLREDUCE"))
     tensors = trace.thread[reductions]
-    main = np.bincount(tensors, trace.bytes[reductions].clip(1), minlength=1).argmax()
-    edges = end[reductions[tensors == main]]
+    largest_tensor = np.bincount(tensors, trace.bytes[reductions].clip(1), minlength=1).argmax()
+    step_bounds = end[reductions[tensors == largest_tensor]]
     skipped = warmup
     if skipped is None:
         # A broadcast of the initial state follows the first step of each call to Keras's fit().
-        broadcasts = np.searchsorted(edges, end[trace.named("BROADCAST")])
-        skipped = int(broadcasts[2 * broadcasts < len(edges)].max(initial=0))
-        skipped += count_warmup(np.diff(edges[skipped:]))
-    edges = edges[skipped:]
-    if len(edges) < 2 or len(trace.parts) > 1:
+        # Start after the last such call in the first half, so that enough steps remain.
+        broadcasts = np.searchsorted(step_bounds, end[trace.named("BROADCAST")])
+        skipped = int(broadcasts[2 * broadcasts < len(step_bounds)].max(initial=0))
+        skipped += count_warmup(np.diff(step_bounds[skipped:]))
+    step_bounds = step_bounds[skipped:]
+    if len(step_bounds) < 2 or len(trace.parts) > 1:
         message = f"{trace.origin.path} does not show the repeated all-reduces of one job"
         help = "give one timeline of several steps and ranks, or instead -p compute=300ms -p size=100MB"
         raise make_error(DataError, "E0805", message, help=help)
     if groups.world is None:
         raise ask_for_layout("the timeline does not record how many ranks took part", "data=8")
     # The medians leave out the metrics that are averaged after each epoch.
-    sizes, _ = np.histogram(end[reductions], edges, weights=trace.bytes[reductions].clip(0))
+    sizes, _ = np.histogram(end[reductions], step_bounds, weights=trace.bytes[reductions].clip(0))
     size = float(np.quantile(sizes, 0.5, method="lower"))
+    # The transfer itself is named after its backend, as in NCCL_ALLREDUCE or MPI_ALLREDUCE.
     sending = trace.matching("_ALLREDUCE$") & (trace.kind == Kind.COMMUNICATION)
     link = None
-    local = periods = np.diff(edges) * NS
+    local = periods = np.diff(step_bounds) * NS
     if size and sending.any() and groups.world > 1:
-        busy = np.diff(length_before(union(trace.start_ns[sending], end[sending]), edges)) * NS
+        busy = (
+            np.diff(length_before(union(trace.start_ns[sending], end[sending]), step_bounds)) * NS
+        )
         local = periods - np.minimum(busy, np.median(busy))
         rate = collective_cost("all_reduce", groups.world)[0] * size / np.median(busy)
         source = "Horovod's all-reduces, which may include waiting"

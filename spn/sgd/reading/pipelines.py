@@ -1,4 +1,15 @@
-"""The stages, replicas and micro-batches of a traced pipeline."""
+"""The stages, replicas and micro-batches of a traced pipeline.
+
+Each *stage* holds some of the layers. It receives activations from the previous stage and gradients
+from the next, once for each micro-batch. The schedule is recognised by the order of the forward (F)
+and backward (B) passes on the last stage. With three micro-batches::
+
+    GPipe   F F F B B B
+    1F1B    F B F B F B
+
+`detect_pipeline` interprets steps that have been measured. `read_named_passes` measures them for
+traces with just one record per pass, such as those of ByteDance's StragglerAnalysis.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +23,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.profile import Profile, select_typical
 from spn.sgd.job.schedule import is_gradient
-from spn.sgd.job.steps import NS, POINT_TO_POINT, Step, describe_transfer
+from spn.sgd.job.steps import NS, POINT_TO_POINT, MeasuredStep, Transfer, describe_transfer
 from spn.sgd.reading.groups import Groups
 from spn.traces.intervals import Intervals, length_before, union, without
 from spn.traces.records import Collective, Kind, Layer, Trace
@@ -55,24 +66,31 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
     messages = [t for t in last.transfers if t.pattern in POINT_TO_POINT]
     if (activation := max((t.size for t in messages), default=0)) > 0:
         settings["activation"] = activation
-    # The last stage of GPipe runs no forward pass between its backward passes.
-    between = (last.backward[1:] - last.gradient_times[:-1, -1]).sum()
-    is_gpipe = between < last.forward_times.sum() / 4
-    if messages:
-        early = [t for t in messages if t.issued <= last.backward[0]]
-        if len(traced) < degree and degree - 1 not in traced:
-            early = [t for t in early if t.pattern is Collective.SEND]
-        is_gpipe = len(early) >= len(last.backward)
+    is_last_stage = len(traced) == degree or degree - 1 in traced
     return replace(
         job,
-        mechanism="gpipe" if is_gpipe else "1f1b",
+        mechanism="gpipe" if _is_gpipe(last, messages, is_last_stage) else "1f1b",
         size=float(sum(map(_count_gradient_bytes, samples))) or None,
         settings=settings,
         link=_measure_stage_link(steps),
     )
 
 
-def _repeat_stage(steps: list[Step], degree: int) -> list[Step]:
+def _is_gpipe(step: MeasuredStep, messages: list[Transfer], is_last_stage: bool) -> bool:
+    """Return whether a stage runs all its forward passes before its first backward pass."""
+    if not messages:
+        # With 1F1B, at least half of the forward time lies between backward passes, and with GPipe
+        # none. The threshold is midway.
+        between = (step.backward[1:] - step.gradient_times[:-1, -1]).sum()
+        return bool(between < step.forward_times.sum() / 4)
+    # Count one message per forward pass: the last stage receives one, and every other sends one.
+    early = [t for t in messages if t.issued <= step.backward[0]]
+    if not is_last_stage:
+        early = [t for t in early if t.pattern is Collective.SEND]
+    return len(early) >= len(step.backward)
+
+
+def _repeat_stage(steps: list[MeasuredStep], degree: int) -> list[MeasuredStep]:
     """Return the steps of one stage as those of every stage."""
     workers = 1 + max(step.worker for step in steps)
     return [
@@ -91,50 +109,58 @@ def _assign_stages(job: Profile, groups: Groups) -> tuple[list[int], int]:
     orders = [[t.pattern for t in s.transfers if t.pattern in POINT_TO_POINT] for s in samples]
     workers = (groups.world or len(samples)) // groups.degrees.get("tensor", 1)
     exchanges = [t.group for t in samples[0].transfers if is_gradient(t, samples[0])]
-    # Only the replicas of the first stage send and receive in its order.
+    # Count the replicas by the workers that send and receive in the same order as the first, or by
+    # the size of the group that exchanges gradients.
     replicas = groups.degrees.get("data") or max([orders.count(orders[0]), *exchanges[:1]])
     degree = groups.degrees.get("pipeline") or max(2, workers // replicas)
-    if len(samples) == degree and orders.count(orders[0]) == 1:
+    if len(samples) == degree and orders.count(orders[0]) == 1:  # one traced rank of each stage
         return list(range(degree)), degree
     indices = [max(i, step.rank // groups.degrees["tensor"]) for i, step in enumerate(samples)]
     if indices[:2] == [0, 1] and orders[0] != orders[1]:  # Each replica has consecutive ranks.
         return [index % degree for index in indices], degree
+    # Each stage has consecutive ranks, as in Megatron-LM.
     return [index * degree // workers for index in indices], degree
 
 
-def _time_forward_passes(step: Step) -> Floats:
+def _time_forward_passes(step: MeasuredStep) -> Floats:
     """Return the forward time of each micro-batch, from the work between messages."""
     if step.forward_times.any():
         return step.forward_times
     ends = step.backward + step.backward_times
     # A forward pass lies between two messages or backward passes, with little else.
-    messages = [t.finished if t.pattern is Collective.RECV else t.issued for t in step.transfers]
+    messages = [t.local_time for t in step.transfers]
     cuts = np.unique(np.minimum([0.0, *messages, *step.backward, *ends], step.backward[-1]))
-    is_forward = np.searchsorted(step.backward, cuts[:-1], "right") == np.searchsorted(
-        ends, cuts[:-1], "right"
-    )
-    pieces = np.diff(cuts)[is_forward]
+    backward_started = np.searchsorted(step.backward, cuts[:-1], "right")
+    backward_ended = np.searchsorted(ends, cuts[:-1], "right")
+    pieces = np.diff(cuts)[backward_started == backward_ended]
     passes = len(step.backward)
     if len(pieces) < passes:
         return np.full(passes, pieces.sum() / passes)
+    # The longest pieces are the forward passes. They share the time of the other pieces equally.
     longest = pieces[np.sort(np.argsort(pieces)[-passes:])]
     return np.asarray(longest + (pieces.sum() - longest.sum()) / passes)
 
 
-def _count_gradient_bytes(step: Step) -> int:
+def _count_gradient_bytes(step: MeasuredStep) -> int:
+    """Return the bytes of gradients that a stage would exchange with its replicas."""
     reduced = sum(max(t.size, 0) for t in step.transfers if is_gradient(t, step))
     sizes = step.gradient_sizes.clip(0).tolist()
     if step.stage and (inputs := {t.size for t in step.receives}.intersection(sizes)):
         sizes.remove(max(inputs))  # the gradient of the stage's input
     computed: int = sum(sizes)
-    # Megatron-LM reduces 16-bit gradients in 32 bits. The rest is for tied embeddings.
+    # Megatron-LM reduces 16-bit gradients in 32 bits. Any further reduced bytes are those of tied
+    # embeddings, which the first and the last stage exchange.
     if reduced >= 2 * computed:
         computed *= 2
     return computed or reduced
 
 
-def _measure_stage_link(steps: list[Step]) -> Level | None:
-    """Return the rate of the faster receiving kernels; the others also wait for their peer."""
+def _measure_stage_link(steps: list[MeasuredStep]) -> Level | None:
+    """Estimate the link between stages from the kernels that receive messages.
+
+    Such a kernel also runs while it waits for the sender, so only the fastest ones show the link.
+    Taking the rate of the fastest tenth of the bytes is a judgement.
+    """
     kernels = [t for s in steps for t in s.receives if t.size > 0 and "Kernel" in t.name]
     if not kernels:
         return None
@@ -146,7 +172,7 @@ def _measure_stage_link(steps: list[Step]) -> Level | None:
     )
 
 
-def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[Step]:
+def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[MeasuredStep]:
     """Return the steps of a pipeline whose trace has one record for each pass, or else none.
 
     Tables and plain Chrome traces have this form, with names such as forward-compute.
@@ -195,7 +221,10 @@ class _PassReader:
         self.is_work = self.forward | self.backward | updates
 
     def is_complete(self, rows: list[Ints]) -> bool:
-        passes = {int(mask[own].sum()) for own in rows for mask in (self.forward, self.backward)}
+        """Return whether all ranks have equally many forward and backward passes, and some."""
+        passes = {
+            int(mask[records].sum()) for records in rows for mask in (self.forward, self.backward)
+        }
         return len(passes) == 1 and 0 not in passes
 
     def find_span(self, rows: list[Ints]) -> tuple[int, int]:
@@ -209,26 +238,28 @@ class _PassReader:
         start, stop = self.find_span(rows)
         return (stop - start - union(self.start[records], self.end[records]).length()) * NS
 
-    def measure(self, worker: int, own: Ints, start: int, stop: int, overhead: float) -> Step:
+    def measure(
+        self, worker: int, records: Ints, start: int, stop: int, overhead: float
+    ) -> MeasuredStep:
         """Measure the step of one rank, adding `overhead` seconds to its update."""
         trace = self.trace
-        work = own[self.is_work[own]]
+        work = records[self.is_work[records]]
         busy = union(self.start[work], self.end[work])
         blocked = without(Intervals(np.array([start]), np.array([stop])), busy)
-        backward = own[self.backward[own]]
+        backward = records[self.backward[records]]
         ready = length_before(busy, self.end[backward]) * NS
-        messages = own[trace.kind[own] == Kind.COMMUNICATION]
+        messages = records[trace.kind[records] == Kind.COMMUNICATION]
         issued = length_before(busy, self.start[messages]) * NS
         local = busy.length() * NS + overhead
-        return Step(
+        return MeasuredStep(
             worker=worker,
-            rank=int(trace.rank[own[0]]),
-            number=int(trace.mark_number[trace.step[own[0]]]),
+            rank=int(trace.rank[records[0]]),
+            number=int(trace.mark_number[trace.step[records[0]]]),
             start=(start - int(self.start[0])) * NS,
             duration=(stop - start) * NS,
             local=local,
             optimizer=(float(ready[-1]), local),
-            forward_times=trace.duration_ns[own[self.forward[own]]] * NS,
+            forward_times=trace.duration_ns[records[self.forward[records]]] * NS,
             backward=length_before(busy, self.start[backward]) * NS,
             gradient_times=ready[:, None],
             gradient_sizes=np.array([-1]),

@@ -1,4 +1,16 @@
-"""Reading the files of one job as a profile."""
+"""Reading the files of one job as a profile.
+
+`read_profile` parses the files with :mod:`spn.traces`, and then goes through these stages:
+
+1. `read_groups` collects what the metadata and the user say about the layout.
+2. `_read_steps` measures the steps, with the reader that suits the format. One rank is kept of each
+   tensor-parallel group.
+3. `_count_devices` and `_count_gradients` add the GPUs, the passes of a step and the model's size.
+4. `_detect_mechanism` recognises a pipeline, a parameter server or collectives from the transfers,
+   and estimates the network.
+5. `check_recording` warns about what the trace may misrepresent.
+6. `apply_recording` adds what ``spn record`` counted, and removes the profiler's overhead.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +28,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.caveat import Note
 from spn.sgd.job.layout import Layout, parse_degrees
 from spn.sgd.job.profile import Profile, Recording, select_typical
-from spn.sgd.job.steps import (
-    NS,
-    POINT_TO_POINT,
-    Step,
-    count_as_work,
-    measure_steps,
-    merge_gradients,
-)
+from spn.sgd.job.steps import NS, POINT_TO_POINT, MeasuredStep, count_as_work, merge_gradients
 from spn.sgd.reading.chakra import read_graph_steps
 from spn.sgd.reading.checks import (
     check_kernels,
@@ -41,6 +46,7 @@ from spn.sgd.reading.groups import (
     read_groups,
 )
 from spn.sgd.reading.horovod import read_horovod
+from spn.sgd.reading.measurement import measure_steps
 from spn.sgd.reading.pipelines import detect_pipeline, read_named_passes
 from spn.sgd.reading.recording import (
     apply_recording,
@@ -76,7 +82,9 @@ from spn.traces.steps import PERIODIC, Steps, members
 from spn.traces.table_steps import read_table_steps
 
 Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
-MIN_FROZEN = 0.1  # of the gradients; slices of a trained weight also seem to be frozen
+# Slices of a trained weight get no gradient of their own, and so seem to be frozen. Frozen bytes
+# below this share of the gradients are therefore ignored. The value is a judgement.
+MIN_FROZEN = 0.1
 
 
 def read_profile(
@@ -156,7 +164,7 @@ def _read_files(paths: list[Path], options: Mapping[str, Any]) -> tuple[Trace, l
 
 
 def _join_traces(traces: list[Trace]) -> tuple[Trace, list[str]]:
-    """Do the same for traces that have been read."""
+    """Combine traces that have been read, and list the logs that a profiler trace replaces."""
     used = [trace for trace in traces if not trace.is_table()] or traces
     unused = [trace.origin.path for trace in traces if trace.is_table() and used is not traces]
     if len(used) == 1:
@@ -177,6 +185,7 @@ def _analyse(
     stated: Mapping[str, int],
     size: float | None,
 ) -> Profile:
+    """Build the profile of parsed records. ``Profile.with_size`` repeats this with a `size`."""
     size = size or recording.sizes.get("trainable_bytes")
     job = apply_recording(detect_job(trace, mark, warmup, size, stated, recording), trace)
     job = divide_among_devices(job)
@@ -286,10 +295,11 @@ def _read_steps(
 
 
 def _check_drift(trace: Trace, complete: Steps, warmup: int | None) -> list[Note]:
-    own = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
+    """Warn if the local time of the first worker changes its level during the recording."""
+    of_first_worker = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
     earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
-    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
-    return check_level(complete.local[own], numbers)
+    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[of_first_worker])
+    return check_level(complete.local[of_first_worker], numbers)
 
 
 def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
@@ -302,7 +312,9 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
         help = "call profiler.step() after each step, or name its first operation with --mark"
         raise make_error(DataError, "E0805", message, help=help)
     warnings: list[Note] = []
-    has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)  # unlike layers
+    # Without marks, steps are guessed from a repeating operation, which may be a layer instead.
+    # Optimizer calls for most repetitions confirm that they are steps.
+    has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)
     if complete.marked_by.startswith(PERIODIC) and not has_updates:
         if lacks_backward(trace):
             message = f"{trace.origin.path} has neither step marks nor a backward pass"
@@ -316,36 +328,43 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
     return warnings
 
 
-def _measure_period(marks: Steps, steps: Sequence[Step]) -> float | None:
-    """Return the mean time between the ends of steps, from their marks and last kernels alone."""
+def _measure_period(marks: Steps, steps: Sequence[MeasuredStep]) -> float | None:
+    """Return the mean time between the ends of steps, from their marks and last kernels alone.
+
+    The replay of a job is compared with this period, so it must not rest on the measured steps' own
+    durations. `steps` only selects the marks.
+    """
     periods = []
     for rank in {step.rank for step in steps}:
         numbers = np.unique([step.number for step in steps if step.rank == rank])
-        own = marks.rank == rank
+        of_rank = marks.rank == rank
         # With accumulation, the marks may be those of passes.
-        first = marks.number[own].min()
-        stride = int(np.diff(numbers).min() if len(numbers) > 1 else numbers[0] - first + 1)
-        follows = (np.diff(marks.number[own]) == 1) & (np.diff(marks.part[own]) == 0)
-        starts = marks.start[own]
-        ends = starts + marks.step[own]
+        first = marks.number[of_rank].min()
+        marks_per_step = int(np.diff(numbers).min() if len(numbers) > 1 else numbers[0] - first + 1)
+        follows = (np.diff(marks.number[of_rank]) == 1) & (np.diff(marks.part[of_rank]) == 0)
+        starts = marks.start[of_rank]
+        ends = starts + marks.step[of_rank]
         ends[:-1] = np.where(follows, starts[1:], ends[:-1])
         # A host can run far ahead of its device, also when the recording begins.
-        lag = np.maximum(ends, marks.device_end[own]) - ends
+        lag = np.maximum(ends, marks.device_end[of_rank]) - ends
         ends += lag
-        starts = np.clip(marks.device_start[own], starts, starts + lag)
+        starts = np.clip(marks.device_start[of_rank], starts, starts + lag)
         starts[1:] = np.where(follows, ends[:-1], starts[1:])
-        used = np.isin(marks.number[own], numbers[:, None] - np.arange(stride))
+        used = np.isin(marks.number[of_rank], numbers[:, None] - np.arange(marks_per_step))
         lengths = ends - starts
         # A copy on another stream can start while the device is still busy with the step before.
-        if used[1:].any() and stride == 1:
+        # The first step then seems too long by about the device's lag, and is left out.
+        if used[1:].any() and marks_per_step == 1:
             excess = lengths[0] - lengths[1:].max()
             if abs(excess - lag[0]) < lag[0] / 2:
                 used[0] = False
-        periods += (lengths[used] * stride * NS).tolist()
+        periods += (lengths[used] * marks_per_step * NS).tolist()
     return float(np.mean(periods)) if periods else None
 
 
-def _merge_tensor_groups(steps: list[Step], groups: Groups) -> tuple[list[Step], Groups]:
+def _merge_tensor_groups(
+    steps: list[MeasuredStep], groups: Groups
+) -> tuple[list[MeasuredStep], Groups]:
     """Let one rank stand for each tensor-parallel group, whose collectives become part of its work."""
     if not steps:
         return steps, groups
@@ -361,15 +380,19 @@ def _merge_tensor_groups(steps: list[Step], groups: Groups) -> tuple[list[Step],
     merged = []
     for step in steps:
         if leaders.setdefault(groups.locate(step.rank), step.rank) == step.rank:
-            own = count_as_work(step, find_tensor_collectives(step, groups))
-            merged.append(count_as_work(own, find_subgroup_collectives(own, groups)))
+            without_tensor = count_as_work(step, find_tensor_collectives(step, groups))
+            merged.append(
+                count_as_work(without_tensor, find_subgroup_collectives(without_tensor, groups))
+            )
     return merged, groups
 
 
 def _count_gradients(job: Profile, trace: Trace) -> Profile:
     """Add the passes of a step, and the bytes of gradients and of frozen parameters."""
-    learners = {step.worker for step in job.steps if step.gradient_times.size}
-    steps = [s for s in job.steps if s.worker in learners] or job.steps  # drops a server's rank
+    training_workers = {step.worker for step in job.steps if step.gradient_times.size}
+    steps = [
+        s for s in job.steps if s.worker in training_workers
+    ] or job.steps  # drops a server's rank
     size = float(merge_gradients(step.gradient_sizes for step in steps).clip(0).sum())
     passes = len(select_typical(steps)[0].backward)
     settings: dict[str, float] = {"accumulation": passes}
@@ -381,6 +404,11 @@ def _count_gradients(job: Profile, trace: Trace) -> Profile:
 
 
 def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | None) -> Profile:
+    """Choose among a pipeline, a parameter server, collectives and a single worker.
+
+    Both pipelines and servers use point-to-point messages. Unless the layout is known, several
+    passes in a step are taken to be a pipeline's micro-batches.
+    """
     patterns = {t.pattern for step in job.steps for t in step.transfers}
     has_messages = bool(patterns & set(POINT_TO_POINT))
     has_stages = groups.degrees.get("pipeline", 1) > 1
@@ -393,10 +421,12 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
     if has_messages and (job.shows_passes or patterns <= set(POINT_TO_POINT)):
         return detect_server(job, trace, groups.world or 1, size)
     if patterns:
-        # A step that ZeRO skips after an overflow gathers nothing, but its stack names the optimizer.
+        # A step that ZeRO skips after an overflow gathers nothing, but its stack names the
+        # optimizer.
         if trace.matching("deepspeed/runtime/zero/stage").any() and "data" not in groups.degrees:
             groups = groups.with_defaults(shard=groups.complete().data)
         return detect_collectives(job, groups, size)
+    # TensorFlow's all-reduce occurs in the trace, but in none of its steps.
     if trace.matching("CollectiveReduce").any():
         message = (
             f"no step of {trace.origin.path} contains the exchange of gradients, so the recording "

@@ -1,4 +1,14 @@
-"""What ``spn record`` adds to a trace, and the removal of profiler overhead."""
+"""What ``spn record`` adds to a trace, and the removal of profiler overhead.
+
+A profiler slows the job that it observes, and sees only a few steps. The recorder therefore also
+times many steps without the profiler (``rank0.steps.csv``), and writes facts such as the batch size
+and the bytes of the parameters (``rank0.recording.json``).
+
+`read_recording` estimates the step time of a long run from the timed steps. It separates *pauses*,
+such as evaluations and checkpoints, and looks for a lasting change of speed. `apply_recording` then
+scales the local work of the profiled steps to that time. If a profiled step takes 120 ms, of which
+20 ms are blocked by communication, and a timed step takes 100 ms, the factor is 80 / 100.
+"""
 
 from __future__ import annotations
 
@@ -20,24 +30,31 @@ from spn.sgd.caveat import Caveat
 from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording, select_typical
 from spn.sgd.job.schedule import find_schedule
 from spn.sgd.job.slow_steps import find_level_change
-from spn.sgd.job.steps import NS, Step
+from spn.sgd.job.steps import NS, MeasuredStep
 from spn.sgd.job.variation import FEW_STEPS
 from spn.sgd.mechanism import ZERO_STAGES, Trait
 from spn.traces import Layer, Trace
 
-MIN_PAUSE_RATIO = 3  # relative to the 95th percentile, which still includes regular waits for data
+# The thresholds are judgements, unless they name a source.
+
+# A step contains a pause if it takes this multiple of the 95th percentile. Relative to the median,
+# regular waits for the data loader would count as pauses too.
+MIN_PAUSE_RATIO = 3
+MIN_PAUSE_SHARE = 0.75  # A profiled step has a pause if it is longer by this share of the mean one.
 # Rough seconds that the profiler adds to an operator. They only decide whether to warn.
 OPERATOR_COST = 2e-6
 DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
-MAX_OVERHEAD = 0.05
-MIN_LEVEL_EFFECT = 0.1  # of the mean step
-MIN_LASTING_SHARE = 1 / 3  # of the timed steps; with --stop, just under half follow the profile
+MAX_OVERHEAD = 0.05  # share of a step that the profiler may add without a warning
+MIN_LEVEL_EFFECT = 0.1  # share of the mean step from which an ignored change of speed is reported
+# A new speed is lasting if it covers this share of the timed steps. The value must be below a half,
+# because with --stop just under half of the steps follow the profile.
+MIN_LASTING_SHARE = 1 / 3
 # CUPTI, CUDA's tracing library, stays attached after a profile. PyTorch's pull request 146604
 # reports that this slows training by 10 to 20 %.
 MAX_CUPTI_OVERHEAD = 0.2
-MIN_JUMP = 0.02
+MIN_JUMP = 0.02  # A smaller relative slowdown after the profile is treated as noise.
 _STATE_SIZES = ("trainable_bytes", "frozen_bytes", "other_bytes", "optimizer_bytes")
-MAX_ROUNDING = 0.02  # of the mean batch
+MAX_ROUNDING = 0.02  # relative distance within which a mean batch size is rounded to an integer
 _COUNTS = (
     "batch_size",
     "input_size",
@@ -74,8 +91,8 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         raise make_error(DataError, "E0802", message, help="copy or record it again") from None
     # If a script reset its statistics, spn 0.4 recorded a peak that lacks even the gradients.
     if "machine_devices" not in facts and rows and rows[0].get("world_size") == "1":
-        least = sum(sizes.get(key, 0) for key in _STATE_SIZES) + sizes.get("trainable_bytes", 0)
-        if sizes.get("peak_memory_bytes", least) < least:
+        min_peak = sum(sizes.get(key, 0) for key in _STATE_SIZES) + sizes.get("trainable_bytes", 0)
+        if sizes.get("peak_memory_bytes", min_peak) < min_peak:
             del sizes["peak_memory_bytes"]
     if not rows:
         message = f"the recording in {file.parent} has no steps"
@@ -108,17 +125,18 @@ def _count_full_step(counts: Ints) -> tuple[float, float, float]:
     An epoch of 160 samples in batches of 64 takes as long as 2.5 full steps. If most steps differ
     in their samples, the mean one counts as full.
     """
-    known = counts[counts[:, 0] > 0]
-    if not len(known):
+    counted = counts[counts[:, 0] > 0]
+    if not len(counted):
         return 0.0, 0.0, 1.0
-    samples, tokens = known.mean(axis=0).tolist()
-    full = float(np.median(known[:, 0]))
-    if np.mean(known[:, 0] == full) <= 0.5:
+    samples, tokens = counted.mean(axis=0).tolist()
+    full = float(np.median(counted[:, 0]))
+    if np.mean(counted[:, 0] == full) <= 0.5:
         full = samples
     return full, tokens * full / samples, samples / full
 
 
 def _add_pauses(recording: Recording, times: Floats, numbers: Ints, is_pause: Flags) -> Recording:
+    """Describe all pauses by one duration and one interval, keeping their cost per step."""
     excess = np.where(is_pause, times - recording.times.mean(), 0.0)
     interval = _find_period(numbers, is_pause)
     regular = is_pause
@@ -158,20 +176,24 @@ def _find_lasting_level(
     A GPU that has heated up stays slow. On a CPU, levels come and go with other processes.
     """
     is_gpu = facts.get("device") == "cuda"
-    latest = (1 - MIN_LASTING_SHARE) * len(times) if is_gpu else 0
+    latest_start = (1 - MIN_LASTING_SHARE) * len(times) if is_gpu else 0
     change = find_level_change(times)
-    profile = facts.get("steps_before_profile", 0)
-    if change <= profile and 0 < profile <= latest:
-        after = np.median(times[profile : 2 * profile])
-        jump = after / np.median(times[:profile]) - 1
-        if jump > MIN_JUMP and after > np.quantile(times[:profile], 0.9):
-            return profile, float(jump), []
+    profile_index = facts.get("steps_before_profile", 0)
+    if change <= profile_index and 0 < profile_index <= latest_start:
+        # The position of the profile is known, so a much smaller jump can be detected there. Most
+        # of the steps after it must be slower than nine tenths of those before.
+        after = np.median(times[profile_index : 2 * profile_index])
+        jump = after / np.median(times[:profile_index]) - 1
+        if jump > MIN_JUMP and after > np.quantile(times[:profile_index], 0.9):
+            return profile_index, float(jump), []
     after = times[change:].mean()
     effect = abs(after / times.mean() - 1)
-    if 0 < change <= latest:
-        start, advice = change, "the later time is used: to use another, give --step-time"
+    if 0 < change <= latest_start:
+        start = change
+        advice = "the later time is used: to use another, give --step-time"
     elif effect > MIN_LEVEL_EFFECT and (is_gpu or len(times) - change >= FEW_STEPS):
-        start, advice = 0, "their mean is used: if that lasts, give it as --step-time"
+        start = 0
+        advice = "their mean is used: if that lasts, give it as --step-time"
     else:
         return 0, 0.0, []
     message = (
@@ -188,6 +210,7 @@ def _explain_jump(job: Profile) -> Recording:
         return recording
     later = recording.step_time
     earlier = later / (1 + recording.jump)
+    # A slower host shows as gaps between kernels. These must explain at least half of the jump.
     if recording.jump <= MAX_CUPTI_OVERHEAD and 2 * _measure_host_gaps(job) > later - earlier:
         recording = replace(recording, step_time=earlier, source="as before the profile")
         choice = (
@@ -207,13 +230,13 @@ def _measure_host_gaps(job: Profile) -> float:
     return float(np.mean([step.idle - step.loading for step in job.steps]))
 
 
-def select_steps(steps: list[Step], recording: Recording) -> list[Step]:
+def select_steps(steps: list[MeasuredStep], recording: Recording) -> list[MeasuredStep]:
     """Leave out the profiled steps with a pause, and join passes that share their samples.
 
     The three backward passes of a GAN are not an accumulation that more workers could divide.
     """
     if recording.pause and steps:
-        limit = min(step.duration for step in steps) + 0.75 * recording.pause
+        limit = min(step.duration for step in steps) + MIN_PAUSE_SHARE * recording.pause
         paused = {step.number for step in steps if step.duration > limit}
         steps = [step for step in steps if step.number not in paused] or steps
     if not (recording.facts and steps):
@@ -277,6 +300,8 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
         recording = _complete_old_recording(job, recording, trace)
     recording = replace(recording, batch=_find_batch(recording, job.settings["accumulation"]))
     job = replace(job, recording=recording, notes=(*recording.notes, *job.notes))
+    # For one unsharded worker, the recorder's count is better than the trace's, in which the
+    # gradient of an input looks like that of a parameter.
     is_plain = job.workers == 1 and Trait.SHARDED_PARAMETERS not in job.traits
     if not job.size or (recording.is_counted and is_plain):
         job = replace(job, size=recording.sizes.get("trainable_bytes") or job.size)
@@ -334,7 +359,9 @@ def _remove_overhead(job: Profile, step_time: float) -> Profile:
     ratio = step_time / job.step_time
     factor = (step_time - blocked) / (job.step_time - blocked)
     wait_factor = 1.0
-    if not 0.5 < factor / ratio < 2:  # Noise of the network can exceed all local work.
+    # If a step is mostly communication, the noise of the network can exceed all local work, and the
+    # factor could even be negative. Scale the whole step instead.
+    if not 0.5 < factor / ratio < 2:
         factor = wait_factor = ratio
     steps = [_scale_step(step, factor, wait_factor) for step in job.steps]
     schedule = job.schedule
@@ -350,7 +377,8 @@ def _scale_graph(graph: OperationGraph | None, factor: float) -> OperationGraph 
     return replace(graph, times=factor * graph.times, by_use=_scale_graph(graph.by_use, factor))
 
 
-def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
+def _scale_step(step: MeasuredStep, factor: float, wait_factor: float) -> MeasuredStep:
+    """Multiply the local times of a step by `factor`, and its blocked time by `wait_factor`."""
     local = factor * step.local
     return replace(
         step,
@@ -375,6 +403,7 @@ def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
 
 
 def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Caveat]:
+    """Warn if operators are so frequent that PyTorch's profiler probably slowed the job."""
     starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
     if trace.origin.format != "Kineto" or len(starts) < 2:
         return

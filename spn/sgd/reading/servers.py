@@ -1,4 +1,16 @@
-"""The mechanism, link and update time of a traced parameter server."""
+"""The mechanism, link and update time of a traced parameter server.
+
+A worker *pulls* parameters from the server and *pushes* gradients to it. Often only the workers are
+traced, so the rest is inferred from their messages:
+
+- The bandwidth is the rate at which pulls arrive. Pushes do not show it, because a send returns as
+  soon as its data is buffered.
+- The server's update time is the part of the wait after a push that the transfer does not explain.
+- The mechanism follows from how many steps one worker gets ahead of another.
+
+In tests/data/traces, tf1_ps has such recordings of TensorFlow, torch_cluster of PyTorch with gloo,
+and hidden_servers of frameworks that record no messages at all.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +28,23 @@ from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES
-from spn.sgd.job.steps import NS, Step, Transfer, count_pauses_as_blocked
+from spn.sgd.job.steps import NS, MeasuredStep, Transfer, count_pauses_as_blocked
 from spn.sgd.reading.checks import NO_OPTIMIZER
 from spn.sgd.reading.graphs import read_operation_graph
 from spn.traces.intervals import union
 from spn.traces.records import Kind, Trace
 
+# These values are judgements.
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
+# Several workers disturb each other, so only their fastest transfers show the link's capacity, and
+# only their shortest waits the server's update. These are the quantiles that are used.
+UNDISTURBED_RATE = 0.95
+UNDISTURBED_WAIT = 0.05
+# Share of the time in which synchronous workers have finished equally many steps. It is below 1,
+# because the server's replies reach them one after another.
+MIN_LOCKSTEP = 0.75
+LEAD_SAMPLES = 2000  # times at which the workers' step counts are compared
+LEAD_SECTIONS = 5  # parts of the recording, in each of which a staleness bound must be reached
 
 
 def detect_server(job: Profile, trace: Trace, world: int, given_size: float | None) -> Profile:
@@ -32,6 +54,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
         help = "record both the worker's receives and its sends, or the worker and the server"
         raise make_error(DataError, "E0840", message, help=help)
     warnings = []
+    # In torch.distributed, the server is one of the ranks.
     server_ranks = 1 if trace.origin.format == "Kineto" else 0
     workers = max(world - server_ranks, len(job.runs))
     round_trips = int(np.median([_count_round_trips(step) for step in job.steps]))
@@ -45,9 +68,11 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
         raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
     rate = _rate_while_receiving(job, size)
     if any(t.name.startswith("gloo:") for t in job.steps[0].transfers):
+        # gloo's receive lasts until the program calls wait(), which can be long after the data has
+        # arrived. The rate above is then too low.
         awaited = [r for step in job.steps if (r := _rate_while_blocked(step))]
         if 2 * len(awaited) >= len(job.steps):
-            rate = max(rate, float(np.quantile(awaited, 0.5 if workers == 1 else 0.95)))
+            rate = max(rate, float(np.quantile(awaited, 0.5 if workers == 1 else UNDISTURBED_RATE)))
         else:
             warnings.append(
                 "parameters arrived before they were needed, so the trace gives only a lower bound "
@@ -76,8 +101,12 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
     )
 
 
-def _count_round_trips(step: Step) -> int:
-    """Count the requests for parameters. A job that enforces their order signals for each part."""
+def _count_round_trips(step: MeasuredStep) -> int:
+    """Count how often in a step a worker requests parameters from one server.
+
+    A TensorFlow job that enforces an order of its pulls sends an empty message whenever one part
+    has arrived, upon which the server sends the next.
+    """
     pulls = [t for t in step.receives if t.size > MAX_SCALAR_BYTES]
     if not pulls:
         return 1
@@ -87,11 +116,11 @@ def _count_round_trips(step: Step) -> int:
     return 1 + max(Counter(t.server for t in signals).values(), default=0)
 
 
-def _drop_empty_messages(step: Step) -> Step:
+def _drop_empty_messages(step: MeasuredStep) -> MeasuredStep:
     """Remove the messages without data, by which TensorFlow signals that an operation is done."""
-    sized = {t.pattern for t in step.transfers if t.size > 0}
-    kept = tuple(t for t in step.transfers if t.size > 0 or t.pattern not in sized)
-    return replace(step, transfers=kept)
+    sized_directions = {t.pattern for t in step.transfers if t.size > 0}
+    with_data = tuple(t for t in step.transfers if t.size > 0 or t.pattern not in sized_directions)
+    return replace(step, transfers=with_data)
 
 
 def _count_bytes(job: Profile) -> Profile:
@@ -100,7 +129,7 @@ def _count_bytes(job: Profile) -> Profile:
     gradients = _add_by_server([step.sends for step in job.steps])
     servers = _add_by_server([step.receives for step in job.steps]) or gradients
     pushed = sum(gradients.values())
-    if 0 < pushed < pulled:
+    if 0 < pushed < pulled:  # In fine-tuning, frozen parameters are pulled but get no gradient.
         return replace(job, servers=servers, size=pushed, frozen=pulled - pushed)
     return replace(job, servers=servers, size=pulled or job.size)
 
@@ -143,6 +172,7 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
         "the true --bandwidth together with -p compute=TIME or the server's -p update=TIME"
     )
     source = "the pauses of the worker, if it had the server to itself"
+    # Trained parameters cross the link in both directions, and frozen ones in one.
     link = Level(bandwidth=(2 * size + job.frozen) / pause, origin="estimated", source=source)
     return replace(
         job,
@@ -167,41 +197,49 @@ def _rate_while_receiving(job: Profile, size: float) -> float:
     busy = union(starts, ends)
     volumes = np.bincount(np.searchsorted(busy.start, starts, side="right") - 1, sizes)
     # With several workers, the link is at capacity only when no push disturbs it.
-    level = 0.5 if job.workers == 1 else 0.95
+    level = 0.5 if job.workers == 1 else UNDISTURBED_RATE
     return weighted_rate(volumes.astype(float), busy.end - busy.start, level)
 
 
-def _rate_while_blocked(step: Step) -> float | None:
+def _rate_while_blocked(step: MeasuredStep) -> float | None:
     """Return the rate between pulls that were waited for, since gloo times no other arrivals."""
     pulls = step.receives
     arrived = np.cumsum([max(t.size, 0) for t in pulls])
     points = [
         (t.end, total) for t, total in zip(pulls, arrived, strict=True) if t.blocked > MIN_WAIT
     ]
-    # The first wait includes the server's update, so it is used only if the others are too few.
-    for start, earlier in [points[0], (min(t.start for t in pulls), 0)] if points else ():
-        if points[-1][1] - earlier > arrived[-1] / 4:
-            return float((points[-1][1] - earlier) / (points[-1][0] - start))
+    if not points:
+        return None
+    end, bytes_at_end = points[-1]
+    first_request = (min(t.start for t in pulls), 0)
+    # The first wait includes the server's update. Measure from its end, unless that leaves no more
+    # than a quarter of the bytes.
+    for start, bytes_at_start in (points[0], first_request):
+        received = bytes_at_end - bytes_at_start
+        if received > arrived[-1] / 4:
+            return float(received / (end - start))
     return None
 
 
-def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) -> list[Step]:
+def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) -> list[MeasuredStep]:
     """Infer the server's time for each step, unless it was recorded."""
     if any(step.server_update for step in job.steps):
         return job.steps
     times = np.array([_time_after_push(step, rate, size) for step in job.steps])
     if job.workers > 1:  # most of that time is then spent in queues
         updates = trace.duration_ns[trace.timed() & (trace.kind == Kind.UPDATE)] * NS
-        times[:] = updates.mean() if len(updates) else np.quantile(times, 0.05)
+        times[:] = updates.mean() if len(updates) else np.quantile(times, UNDISTURBED_WAIT)
     return [replace(s, server_update=t) for s, t in zip(job.steps, times.tolist(), strict=True)]
 
 
-def _time_after_push(step: Step, rate: float, size: float) -> float:
+def _time_after_push(step: MeasuredStep, rate: float, size: float) -> float:
     """Return how long a worker was blocked between its gradients and new parameters."""
     pushes = step.sends
     pulls = step.receives
     if not (pushes and pulls and step.blocked):
         return 0.0
+    # Find when the last gradient reaches the server, if the link sends the pushes one after
+    # another.
     arrival = 0.0
     for push in pushes:
         sent = push.size if push.size > 0 else size / len(pushes)
@@ -215,17 +253,19 @@ def _time_after_push(step: Step, rate: float, size: float) -> float:
     return max(0.0, pulls[first].blocked - transfer_time - head_start)
 
 
-def _name_server_mechanism(runs: list[list[Step]]) -> tuple[str, dict[str, float]]:
-    """Tell the mechanisms apart by how far one worker gets ahead of another."""
+def _name_server_mechanism(runs: list[list[MeasuredStep]]) -> tuple[str, dict[str, float]]:
+    """Identify the mechanism by the lead, in steps, of the fastest worker over the slowest."""
     if len(runs) == 1:
         return "async-ps", {}  # with one worker they are all the same
     ends = [np.array([step.start + step.duration for step in run]) for run in runs]
-    times = np.linspace(max(e[0] for e in ends), min(e[-1] for e in ends), 2000)
+    times = np.linspace(max(e[0] for e in ends), min(e[-1] for e in ends), LEAD_SAMPLES)
     counts = [run[0].number + np.searchsorted(e, times) for run, e in zip(runs, ends, strict=True)]
     lead = np.ptp(counts, axis=0)
-    if np.mean(lead == 0) > 0.75 and lead.max() <= 1:
+    if np.mean(lead == 0) > MIN_LOCKSTEP and lead.max() <= 1:
         return "sync-ps", {}
     # An unbounded lead is at its maximum in one stretch of the run, a bounded one all along.
-    if lead.max() > 1 and all(part.max() == lead.max() for part in np.array_split(lead, 5)):
+    if lead.max() > 1 and all(
+        part.max() == lead.max() for part in np.array_split(lead, LEAD_SECTIONS)
+    ):
         return "ssp", {"bound": int(lead.max()) - 1}
     return "async-ps", {}

@@ -1,4 +1,10 @@
-"""The steps of logs and of tables without a timeline."""
+"""The steps of logs and of tables without a timeline.
+
+Such input gives only durations, and what they mean decides how they are used. If a table has the
+*local* time of each rank, without waiting, the ranks are kept apart and matched by step number.
+That shows slow ranks and shared slow steps. The duration of a whole step, as in a training log,
+already contains the wait for the slowest rank, so all rows are pooled as those of one worker.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +17,17 @@ from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
-from spn.sgd.job.steps import NS, Step
+from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.readers.table_roles import GROUP_RATIO
 from spn.traces.records import Trace
 from spn.traces.table_steps import Run, TableSteps
 
-MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks
+# Standard errors by which an offset must raise the correlation of two ranks. The value is a
+# judgement, and high because a false offset would make shared slow steps seem independent.
+MIN_ALIGNMENT = 3.5
 
 
-def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], list[Note]]:
+def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredStep], list[Note]]:
     """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
     runs = table.runs
     first = table.runs[0]
@@ -32,25 +40,35 @@ def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], li
         )
     warnings += table.warnings + report_warmup(sum(run.skipped for run in runs), warmup)
     if table.is_local and 1 < len(runs) == len({run.rank for run in runs}):
-        offsets = [_find_offset(run, first) for run in runs]
-        labels = [(i, k - offsets[i]) for i, run in enumerate(runs) for k in run.number.tolist()]
-        if shifted := [(run.rank, k) for run, k in zip(runs, offsets, strict=True) if k]:
-            warnings.append(
-                f"the step numbers of {count(len(shifted), 'rank')} are offset from those of rank "
-                f"{first.rank}, by {shifted[0][1]:+} for rank {shifted[0][0]}, and were aligned"
-            )
-        lengths = {run.skipped + len(run.number) for run in runs}
-        if len(lengths) > 1 and not all(run.is_numbered for run in runs):
-            warnings.append(
-                f"the ranks have {min(lengths)} to {max(lengths)} rows, which are matched by "
-                "position: number them in a column step, if rows are missing"
-            )
+        labels, alignment_warnings = _align_ranks(runs)
+        warnings += alignment_warnings
     else:
         labels = [(0, i) for i in range(sum(len(run.number) for run in runs))]
         warnings += _compare_files(runs)
     seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
     rows = zip(labels, seconds.tolist(), strict=True)
     return [make_step(*label, *row) for label, row in rows], warnings
+
+
+def _align_ranks(runs: Sequence[Run]) -> tuple[list[tuple[int, int]], list[str]]:
+    """Return the worker of each row and its step number as the first rank counts, and warnings."""
+    first = runs[0]
+    offsets = [_find_offset(run, first) for run in runs]
+    labels = [(i, k - offsets[i]) for i, run in enumerate(runs) for k in run.number.tolist()]
+    warnings = []
+    if shifted := [(run.rank, k) for run, k in zip(runs, offsets, strict=True) if k]:
+        rank, offset = shifted[0]
+        warnings.append(
+            f"the step numbers of {count(len(shifted), 'rank')} are offset from those of rank "
+            f"{first.rank}, by {offset:+} for rank {rank}, and were aligned"
+        )
+    lengths = {run.skipped + len(run.number) for run in runs}
+    if len(lengths) > 1 and not all(run.is_numbered for run in runs):
+        warnings.append(
+            f"the ranks have {min(lengths)} to {max(lengths)} rows, which are matched by "
+            "position: number them in a column step, if rows are missing"
+        )
+    return labels, warnings
 
 
 def describe_source(trace: Trace, table: TableSteps) -> str:
@@ -103,21 +121,27 @@ def _find_offset(run: Run, first: Run) -> int:
 
 def _compare_files(runs: Sequence[Run]) -> list[str]:
     """Warn if the steps of one rank differ between files."""
-    own = [run.compute + run.update for run in runs if run.rank == runs[0].rank and len(run.number)]
-    quartiles = [np.quantile(times * NS, [0.5, 0.25, 0.75]).tolist() for times in own]
-    if not own or max(quartiles)[1] <= GROUP_RATIO * min(quartiles)[2]:
+    files = [
+        run.compute + run.update for run in runs if run.rank == runs[0].rank and len(run.number)
+    ]
+    if not files:
+        return []
+    quartiles = [np.quantile(times * NS, [0.5, 0.25, 0.75]).tolist() for times in files]
+    fast_median, _, fast_upper_quartile = min(quartiles)
+    slow_median, slow_lower_quartile, _ = max(quartiles)
+    if slow_lower_quartile <= GROUP_RATIO * fast_upper_quartile:
         return []
     return [
-        f"a step takes {min(quartiles)[0]:.3g} s in one file and {max(quartiles)[0]:.3g} s in "
+        f"a step takes {fast_median:.3g} s in one file and {slow_median:.3g} s in "
         "another, which the model mistakes for random variation: give one run, or a table with "
         "the columns rank and compute"
     ]
 
 
-def make_step(worker: int, number: int, compute: float, update: float) -> Step:
+def make_step(worker: int, number: int, compute: float, update: float) -> MeasuredStep:
     """Return a step without communication, from times in seconds."""
     total = compute + update
-    return Step(
+    return MeasuredStep(
         worker=worker, number=number, duration=total, local=total, optimizer=(compute, total)
     )
 
@@ -130,11 +154,13 @@ def report_warmup(skipped: int, warmup: int | None) -> list[str]:
 
 def check_same_columns(trace: Trace) -> None:
     """Reject tables and logs of different kinds, of which only one would give the steps."""
-    rows = [trace.part == k for k in np.unique(trace.part)] if trace.is_table() else []
-    kinds = [
-        {(bool(trace.timed()[own].any()), x) for x in np.unique(trace.operation[own])}
-        for own in rows
-    ]
+    if not trace.is_table():
+        return
+    kinds = []
+    for part in np.unique(trace.part):
+        in_file = trace.part == part
+        has_timestamps = bool(trace.timed()[in_file].any())
+        kinds.append({(has_timestamps, column) for column in np.unique(trace.operation[in_file])})
     if kinds and not set.intersection(*kinds):
         names = join_names([part.path for part in trace.parts[:3]])
         message = f"{names} do not record the same durations"
