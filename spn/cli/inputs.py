@@ -190,7 +190,7 @@ OPTION_TYPES: dict[str, tuple[str, Callable[[str], Any]]] = {
             str,
         ),
         (
-            "compare max_firings max_points max_states n_jobs order points replications uncertainty",
+            "compare max_firings max_states n_jobs order points replications uncertainty",
             "a non-negative integer",
             _parse_integer,
         ),

@@ -7,4 +7,3 @@ from .fork_join.solver import ForkJoinSolver as ForkJoinSolver
 from .mrp.solver import MRPSolver as MRPSolver
 from .product_form.solver import ProductFormSolver as ProductFormSolver
 from .simulation import Simulation as Simulation
-from .state_classes.solver import StateClassSolver as StateClassSolver

@@ -107,7 +107,7 @@ EXACTLY = {
     "preempt-repeat-det": "mrp",
     "preempt-repeat-different-uniform": "mrp",
     "race-exp-timeout": "mrp",
-    "race-two-uniforms": "state-classes",
+    "race-two-uniforms": "mrp",
     "rejuvenation-det-clock": "mrp",
     "semi-markov-cycle-8dist": "product-form",
     "two-deterministic-clocks": "parts",

@@ -214,12 +214,7 @@ def test_estimates_at_times_are_judged_by_their_intervals(machine: Run) -> None:
     done = machine("test", "race.spn", "--json")
     (record,) = json.loads(done.out)
     assert [e["outcome"] for e in record["expectations"]] == ["pass", "pass", "pass", "fail"]
-    assert [e["method"] for e in record["expectations"]] == [
-        "simulate",
-        "simulate",
-        "state-classes",
-        "simulate",
-    ]
+    assert {e["method"] for e in record["expectations"]} == {"simulate"}
     assert all(e["half_width"] > 0 for e in record["expectations"] if e["method"] == "simulate")
 
 

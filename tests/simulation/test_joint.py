@@ -168,7 +168,7 @@ def test_one_column_alone_is_an_empirical_distribution() -> None:
         "measure rate = throughput(t)"
     )
     alone = text.replace("step.forward", f"empirical([{', '.join(f'{a} ms' for a, _ in ROWS)}])")
-    for method in ("mrp", "state-classes", "auto"):
+    for method in ("mrp", "auto"):
         assert solve(parse(text), method=method)["rate"] == pytest.approx(
             solve(parse(alone), method=method)["rate"], rel=1e-12
         )
@@ -178,7 +178,7 @@ def test_one_column_alone_is_an_empirical_distribution() -> None:
 
 @pytest.mark.parametrize(
     "method",
-    ["ctmc", "fork-join", "mrp", "state-classes", "deterministic"],
+    ["ctmc", "fork-join", "mrp", "deterministic"],
 )
 def test_exact_methods_reject_rows_by_name(method: str) -> None:
     with pytest.raises(AnalysisError) as caught:

@@ -6,7 +6,7 @@ import pytest
 
 from spn.core.errors import AnalysisError, LimitExceededError, NotApplicableError
 from spn.io.loading import load, parse
-from spn.solvers import CTMCSolver, DeterministicSolver, Simulation, StateClassSolver, solve
+from spn.solvers import CTMCSolver, DeterministicSolver, MRPSolver, Simulation, solve
 
 CYCLE = """units none
 place a = 1, b
@@ -37,7 +37,7 @@ def test_solvers_give_up_with_typed_errors():
         CTMCSolver(max_states=1).solve(load("models/basics/mm1k.spn"))
 
 
-@pytest.mark.parametrize("solver", [DeterministicSolver, StateClassSolver])
+@pytest.mark.parametrize("solver", [DeterministicSolver, MRPSolver])
 def test_an_unknown_algorithm_is_rejected(solver):
     with pytest.raises(AnalysisError, match="E0616"):
         solver(algorithm="fast")
@@ -48,12 +48,7 @@ def test_an_unknown_algorithm_is_rejected(solver):
     [
         ("deterministic", CYCLE.format("det(1)"), "critical_cycle"),
         ("deterministic", CYCLE.format("det(1)") + "measure n = E(#a)", "period"),
-        ("state-classes", CYCLE.format("uniform(0, 2)"), "races"),
-        (
-            "state-classes",
-            CYCLE.format("uniform(0, 2)") + "place c = 1 timed u : c -> c ~ exp(rate = 1)",
-            "points",
-        ),
+        ("mrp", CYCLE.format("uniform(0, 2)") + "timed late : a -> b ~ det(5)", "races"),
     ],
 )
 def test_a_method_selects_an_algorithm_that_applies(method, text, detail):

@@ -142,7 +142,7 @@ def test_replicas_and_independent_parts(query: str, value: float, method: str) -
 @pytest.mark.parametrize("query", ["P(#a > 0 before #b > 0)", "E(2) total until #start == 0"])
 def test_other_methods_and_exporters_decline(query: str, tmp_path: Path) -> None:
     model = parse(RACE, query)
-    for method in ("mrp", "state-classes", "deterministic", "product-form", "fork-join"):
+    for method in ("mrp", "deterministic", "product-form", "fork-join"):
         with pytest.raises(spn.AnalysisError, match="E0623"):
             spn.solve(model, method)
     with pytest.raises(spn.AnalysisError, match="E0732"):

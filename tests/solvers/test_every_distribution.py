@@ -10,7 +10,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import FAMILIES
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
-from spn.solvers import solve
+from spn.solvers import MRPSolver, solve
 from tests.core.distributions.samples import ALL, identify
 from tests.oracles.renewal import transform
 from tests.solvers.nets import E, X, model
@@ -29,7 +29,7 @@ def test_samples_cover_every_family() -> None:
     assert {distribution.family for distribution in ALL} >= set(FAMILIES)
 
 
-@pytest.mark.parametrize("method", ["mrp", "state-classes", "auto"])
+@pytest.mark.parametrize("method", ["mrp", MRPSolver(algorithm="semi-markov"), "auto"])
 def test_cycle_time_is_the_sum_of_the_means(method: str) -> None:
     result = solve(
         model(cycle(*ALL), x=X("t0"), **{f"e{k}": E(f"s{k}") for k in range(len(ALL))}),
@@ -47,7 +47,10 @@ def test_cycle_time_is_the_sum_of_the_means(method: str) -> None:
 def test_a_race_against_an_exponential_clock_is_won_with_the_laplace_transform(
     distribution: Distribution,
 ) -> None:
-    for method in ("mrp", "state-classes" if distribution.phase_type() is None else "ctmc"):
+    for method in (
+        "mrp",
+        MRPSolver(algorithm="semi-markov") if distribution.phase_type() is None else "ctmc",
+    ):
         result = solve(_race(distribution), method=method)
         assert result["won"] / (result["won"] + result["lost"]) == pytest.approx(
             transform(distribution, 1.0), rel=1e-9

@@ -92,8 +92,6 @@ def test_time_scales_far_apart() -> None:
     assert 1 / spn.solve(spn.parse(text.format("pareto(alpha = 3, scale = 1e18 s)")), method="mrp")[
         "x"
     ] == pytest.approx(1.5e18)
-    with pytest.raises(AnalysisError, match="time resolution"):
-        spn.solve(spn.parse(text.format("det(1e-14 s)")), method="state-classes")
 
 
 def test_unequal_tails_after_a_shared_link() -> None:
@@ -171,22 +169,10 @@ def test_memory_limit_of_a_parent_cgroup(
     assert space.cgroup_memory(tmp_path, tmp_path / "missing") == math.inf
 
 
-def test_state_classes_reject_distant_time_scales() -> None:
-    # Resolving the step over the lifetime of the failure clock would take about 1e8 panels.
-    model = spn.parse(
-        """place up = 1, down
-        timed step   : up -> up   ~ lognormal(mean = 200 ms, cv = 0.02)
-        timed fail   : up -> down ~ weibull(mean = 6 h, cv = 1.2)
-        timed repair : down -> up ~ det(40 min)
-        measure available = P(#up == 1)"""
-    )
-    with pytest.raises(AnalysisError, match="differ too much in time scale"):
-        spn.solve(model, "state-classes")
-
-
-RACE = """units none  place a = 1  dist delay = {}
-    timed work : a -> a ~ delay resets timeout
-    timed timeout : a -> a ~ det({}) resets work
+RACE = """units none  place a = 1, b  dist delay = {}
+    timed work : a -> b ~ delay
+    timed timeout : a -> b ~ det({})
+    timed again : b -> a ~ exp(mean = 1)
     measure late = throughput(timeout) / (throughput(timeout) + throughput(work))"""
 
 
@@ -199,7 +185,9 @@ RACE = """units none  place a = 1  dist delay = {}
     ],
 )
 def test_timeout_in_the_far_tail(delay: str, timeout: float, expected: float) -> None:
-    result = spn.solve(spn.parse(RACE.format(delay, timeout)), "state-classes")
+    result = spn.solve(
+        spn.parse(RACE.format(delay, timeout)), spn.solvers.MRPSolver(algorithm="semi-markov")
+    )
     assert result["late"] == pytest.approx(expected, rel=1e-4)
     assert not result.notes
 
@@ -449,38 +437,6 @@ def test_tiny_transient_probabilities_with_a_constant_repair(replicas: int) -> N
     assert spn.solve(model, "mrp")["lost[10]"] == pytest.approx(expected, rel=1e-6, abs=0)
 
 
-@pytest.mark.heavy
-@pytest.mark.parametrize("failures", [0, 12])
-def test_long_timer_beside_a_fast_cycle(failures: int) -> None:
-    """The timer does not depend on the cycle, so the renewal-reward theorem gives its rate."""
-    model = spn.parse(f"""param limit : time = 40 s
-    place idle = 1, busy, up = 1, down
-    timed load : idle, ?up -> busy ~ exp(mean = 1 s)
-    timed step : busy, ?up -> idle ~ det(1 s)
-    timed stop : up -> down ~ det(limit)
-    timed restart : down -> up ~ det(limit)
-    if {failures} > 0 {{ timed fail : up -> down ~ exp(mean = limit / {failures}) }}
-    measure x = throughput(stop) * limit""")
-    expires = math.exp(-failures)
-    expected = expires / (1 + ((1 - expires) / failures if failures else 1))
-    assert spn.solve(model, "state-classes")["x"] == pytest.approx(expected, rel=1e-6)
-    with pytest.raises(AnalysisError, match="E0694"):
-        spn.solve(model.with_params(limit=1e6), "state-classes")
-
-
-def test_long_timer_interrupts_a_short_delay() -> None:
-    """The delay covers the instant of the timer with probability 10 ms / 20 s."""
-    model = spn.parse("""place idle = 1, busy, done, up = 1, down
-    timed wait : idle, ?up -> busy ~ uniform(0 s, 20 s)
-    timed write : busy, ?up -> done ~ exp(mean = 10 ms)
-    timed stop : up -> down ~ det(10 s)
-    timed early : down, idle -> up, idle ~ exp(mean = 1 s)
-    timed torn : down, busy -> up, idle ~ exp(mean = 1 s)
-    timed late : down, done -> up, idle ~ exp(mean = 1 s)
-    measure x = throughput(torn) / throughput(stop)""")
-    assert spn.solve(model, "state-classes")["x"] == pytest.approx(5e-4, rel=1e-6)
-
-
 def build_thrashing_server() -> spn.Model:
     """A thrashing server is a birth-death chain, whatever the queue beside it does."""
     return spn.parse("""place jobs capacity 150, side capacity 4
@@ -505,7 +461,7 @@ def test_solvers_that_cannot_weigh_the_regimes_say_so(solver: str, tolerance: fl
     assert not result.converged
 
 
-@pytest.mark.parametrize("method", ["mrp", "state-classes"])
+@pytest.mark.parametrize("method", ["mrp", spn.solvers.MRPSolver(algorithm="semi-markov")])
 def test_rare_stalls_race_a_rare_failure(method: str) -> None:
     """A step completes with the probability that its Laplace transform gives."""
     model = spn.parse("""place run = 1, down
@@ -527,17 +483,6 @@ def test_lattice_reports_the_error_of_a_narrow_mode() -> None:
     measure x = throughput(barrier)""")
     result = ForkJoinSolver().solve(model)
     assert not result.converged
-
-
-def test_state_classes_do_not_drop_a_rare_failure() -> None:
-    model = spn.parse("""place a = 1, b = 1, up = 1, down
-    timed work : a, ?up -> a ~ uniform(0 ms, 2 ms)
-    timed tick : b, ?up -> b ~ det(2 ms)
-    timed fail : up -> down ~ exp(rate = 1e-10/s)
-    timed repair : down -> up ~ exp(rate = 1e-5/s)
-    measure x = P(#down > 0)""")
-    with pytest.raises(AnalysisError, match="too small to resolve"):
-        spn.solve(model, "state-classes")
 
 
 @pytest.mark.parametrize("level", [0.98, 0.99, 0.995])

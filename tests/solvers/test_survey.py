@@ -23,7 +23,6 @@ def test_every_method_is_listed_and_errors_point_at_the_text():
     assert tuple(methods) == tuple(METHODS)
     assert {name for name, o in methods.items() if o.applies} == {
         "mrp",
-        "state-classes",
         "simulate",
     }
     assert methods["mrp"].cost == "4 markings"
@@ -49,7 +48,6 @@ def test_survey_explores_markings_when_needed():
     )
     by_method = survey_methods(two)
     assert by_method["mrp"].reasons[0].code == "E0660"
-    assert by_method["state-classes"].cost == "1 marking, 3 classes of clock ages"
     many = parse(
         "units none\nplace a = 30000, b, c = 1\ntimed x : a -> b ~ exp(rate = 1)\ntimed y : b "
         "-> a ~ exp(rate = 1)\n"
@@ -95,7 +93,7 @@ def test_two_methods_agree(file):
 
 
 def test_wrong_value_is_detected():
-    model = load(MD1)
+    model = load("models/basics/central_server.spn")
     expected = solve(model)
     name, value = next(iter(expected.measures.items()))
     wrong = replace(
@@ -165,7 +163,7 @@ def test_survey_of_an_empty_net():
 
 @pytest.mark.parametrize(
     ("file", "second", "also"),
-    [("md1k", "simulate", "state-classes"), ("central_server", "product-form", "")],
+    [("md1k", "simulate", ""), ("central_server", "product-form", "")],
 )
 def test_verification_prefers_an_independent_method(file, second, also):
     """Methods that explore the markings alike would overlook the same fault there."""

@@ -21,8 +21,8 @@ DEADLINE = """place go = 1, load, work, half, timer, over
 @pytest.mark.parametrize(
     ("text", "method", "expected"),
     [
-        (BARRIER, "state-classes", 100 / 120),
-        (DEADLINE, "state-classes", 1 / 0.32),
+        (BARRIER, "mrp", 100 / 120),
+        (DEADLINE, "mrp", 1 / 0.32),
     ],
     ids=["barrier", "deadline"],
 )

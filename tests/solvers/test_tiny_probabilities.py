@@ -8,8 +8,7 @@ import numpy as np
 import pytest
 
 import spn
-from spn.core.errors import NotApplicableError
-from spn.solvers import StateClassSolver
+from spn.solvers import MRPSolver
 
 TIMEOUT = """units none  place s = 1, ok, bad  measure mttf = E(time until #bad == 1)
     timed work : s -> ok ~ exp(mean = 1)  timed again : ok -> s ~ exp(mean = 1)
@@ -107,7 +106,7 @@ PARTS = """for i in 1..2 {
     timed fix[i] : down[i] -> up[i] ~ exp(rate = 1)
 }"""
 TIMEOUT_RATE = math.exp(-64) / (1 + math.gamma(1.5))
-CLOCK_AGES = StateClassSolver(algorithm="clock-ages")
+SEMI_MARKOV = MRPSolver(algorithm="semi-markov")
 
 
 @pytest.mark.parametrize(
@@ -122,7 +121,7 @@ CLOCK_AGES = StateClassSolver(algorithm="clock-ages")
             "E(time until #ok == 1)",
             100_001,
         ),
-        ("state-classes", RARE_TIMEOUT, "throughput(timeout)", TIMEOUT_RATE),
+        (SEMI_MARKOV, RARE_TIMEOUT, "throughput(timeout)", TIMEOUT_RATE),
         ("auto", PARTS, "P(#down[1] == 1) * P(#down[2] == 1)", 2e-40),
     ],
 )
@@ -139,7 +138,6 @@ def test_rare_event_has_all_digits(method: str, net: str, measure: str, expected
         ("fork-join", BARRIER, "E(#d)", math.exp(-40) / 40),
         ("fork-join", BARRIER, "1 - utilisation(u)", math.exp(-40) / 40),
         ("deterministic", RETRY, "sqrt(1 - P(#bad == 0))", math.sqrt(0.5e-25)),
-        (CLOCK_AGES, RARE_TIMEOUT, "throughput(timeout)", TIMEOUT_RATE),
         ("auto", PARTS, "1 - P(#up[1] == 1) * P(#up[2] == 1)", 3e-20),
     ],
 )
@@ -162,8 +160,8 @@ def retry_until_timeout(work: str, timeout: int, measure: str) -> spn.Model:
 
 
 UNDERFLOWS = [
-    ("state-classes", "lognormal(mean = 0.18, cv = 0.08)", 5),
-    ("state-classes", "exp(mean = 0.1)", 600),
+    (SEMI_MARKOV, "lognormal(mean = 0.18, cv = 0.08)", 5),
+    (SEMI_MARKOV, "exp(mean = 0.1)", 600),
     ("mrp", "exp(mean = 0.1)", 30),
     ("mrp", "exp(mean = 0.1)", 1200),
 ]
@@ -173,14 +171,11 @@ UNDERFLOWS = [
 def test_possible_timeout_happens_in_the_long_run(method: str, work: str, timeout: int) -> None:
     result = spn.solve(retry_until_timeout(work, timeout, "P(#c == 1)"), method)
     assert result.converged and result["x"] == 1
-    with pytest.raises(NotApplicableError, match="long run depends"):
-        spn.solve(retry_until_timeout(work, timeout, "P(#c == 1)"), CLOCK_AGES)
 
 
-@pytest.mark.parametrize("method", ["state-classes", CLOCK_AGES])
 @pytest.mark.parametrize("work", ["uniform(1, 2)", "uniform(1, 5)"])
-def test_impossible_timeout_never_happens(method: str, work: str) -> None:
-    assert spn.solve(retry_until_timeout(work, 5, "P(#c == 1)"), method)["x"] == 0
+def test_impossible_timeout_never_happens(work: str) -> None:
+    assert spn.solve(retry_until_timeout(work, 5, "P(#c == 1)"), SEMI_MARKOV)["x"] == 0
 
 
 @pytest.mark.parametrize(("method", "work", "timeout"), UNDERFLOWS)
@@ -189,7 +184,7 @@ def test_mean_time_beyond_the_range(method: str, work: str, timeout: int) -> Non
     assert not result.converged and "beyond the range" in " ".join(result.notes)
 
 
-@pytest.mark.parametrize(("method", "time"), [("state-classes", 600), ("mrp", 30), ("mrp", 1200)])
+@pytest.mark.parametrize(("method", "time"), [(SEMI_MARKOV, 600), ("mrp", 30), ("mrp", 1200)])
 def test_competing_underflows_are_not_converged(method: str, time: int) -> None:
     text = f"""units none  place a = 1, b, c, d  measure x = P(#c == 1)
         timed t : a -> b ~ exp(mean = 0.1)  timed f : a -> c ~ det({time})

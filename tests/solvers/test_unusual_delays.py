@@ -11,20 +11,6 @@ CYCLES = """units none  place a = 1, b, c = 1, d  measure x = throughput(t)
     timed v : c -> d ~ uniform(1, 2)  timed w : d, ?b -> c ~ exp(mean = 1)"""
 
 
-@pytest.mark.parametrize(
-    "delay",
-    [
-        "mix(0.5: det(0), 0.5: uniform(1, 3))",
-        "mix(0.5: uniform(0, 1e-12), 0.5: uniform(1, 3))",
-        "empirical([0, 2])",
-        "pareto(alpha = 1.5, scale = 1 / 3)",
-    ],
-)
-def test_clock_ages_reject_what_their_grid_cannot_represent(delay: str) -> None:
-    with pytest.raises(spn.SpnError, match="E0694"):
-        spn.solve(spn.parse(CYCLES.format(delay)), "state-classes")
-
-
 def test_delay_that_can_be_zero() -> None:
     """The cycle takes 1 + 1. Five half-widths of 1 %: the false-alarm probability is negligible."""
     model = spn.parse(CYCLES.format("mix(0.5: det(0), 0.5: uniform(1, 3))"))

@@ -7,7 +7,7 @@ import pytest
 from spn.core.errors import AnalysisError
 from spn.core.net.model import timed_transitions
 from spn.io.loading import parse
-from spn.solvers.state_classes.semi_markov_space import count_markings
+from spn.solvers.mrp.semi_markov_space import count_markings
 from spn.statespace.bounded_search import MAX_MARKINGS, max_concurrent_clocks, visit_markings
 from spn.statespace.space import Limits
 

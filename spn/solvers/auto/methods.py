@@ -13,7 +13,6 @@ METHODS: Final[Mapping[str, str]] = {
     "fork-join": "ForkJoinSolver",
     "deterministic": "DeterministicSolver",
     "mrp": "MRPSolver",
-    "state-classes": "StateClassSolver",
     "simulate": "Simulation",
 }
 AUTO: Final = "auto"

@@ -59,8 +59,6 @@ AUTO_STATES = 2_000_000
 AUTO_REGENERATIVE = 200_000
 AUTO_REGENERATIVE_WORK = 20_000_000  # markings times (places + transitions)
 AUTO_SEMI_MARKOV = 5_000
-AUTO_CLASSES = 1_000
-AUTO_POINTS = 1_500  # states of the discretised chain
 AUTO_SCHEDULE = 5_000  # timed states
 AUTO_SCHEDULE_WORK = 1_000_000  # timed states times (places + transitions)
 AUTO_SCHEDULE_CLOCKS = 100  # of one transition; the work grows with their square
@@ -113,7 +111,7 @@ def solve(
         :func:`spn.sweep`.
     method : str or Solver
         A solver, or its name. The exact methods are "ctmc", "product-form", "fork-join",
-        "deterministic", "mrp" and "state-classes". The only other method is
+        "deterministic" and "mrp". The only other method is
         "simulate". The default, "auto", splits the net into independent components and uses the
         first exact method that applies and is fast. It simulates the remaining measures.
     max_seconds : float, optional
@@ -481,7 +479,7 @@ def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Se
         if isinstance(outcome, Result):
             return outcome
         # This is the last resort, and the earlier failures are more informative.
-        if solver.name != "state-classes":
+        if getattr(solver, "algorithm", None) != "semi-markov":
             reasons = outcome or reasons
     if diagnostics:
         _require_simulation(diagnostics, model)
@@ -548,11 +546,10 @@ def _list_general_solvers(model: Model) -> Iterator[Solver]:
         yield solvers.DeterministicSolver(algorithm="schedule", max_states=max_states)
     if size * len(model.net.transitions) > AUTO_REGENERATIVE_WORK:
         return  # not even one marking per transition is affordable
-    yield solvers.MRPSolver(max_states=min(AUTO_REGENERATIVE, AUTO_REGENERATIVE_WORK // size))
-    yield solvers.StateClassSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
-    yield solvers.StateClassSolver(
-        algorithm="clock-ages", max_states=AUTO_CLASSES, max_points=AUTO_POINTS
+    yield solvers.MRPSolver(
+        algorithm="one-clock", max_states=min(AUTO_REGENERATIVE, AUTO_REGENERATIVE_WORK // size)
     )
+    yield solvers.MRPSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
 
 
 def _has_many_clocks(net: Net) -> bool:

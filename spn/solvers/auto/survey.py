@@ -30,7 +30,6 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.simulation import Simulation
-from spn.solvers.state_classes import solver as stateclasses
 from spn.statespace.space import Limits
 
 MAX_STATES = 20_000  # markings explored to assess a method
@@ -38,7 +37,7 @@ MAX_WORK = 10_000_000  # markings times (places + transitions)
 CONFIDENCE = 0.9999  # confidence of a simulation that checks another method
 ROUNDING = 1e-7  # relative error allowed for exact values
 # These methods share the state-space exploration, so they cannot check it for each other.
-SHARED_EXPLORER = frozenset({ctmc.NAME, mrp.NAME, stateclasses.NAME, components.NAME})
+SHARED_EXPLORER = frozenset({ctmc.NAME, mrp.NAME, components.NAME})
 
 
 @immutable(kw_only=True)

@@ -58,6 +58,8 @@ _COMPARISONS = (BinaryOp.LT, BinaryOp.LE, BinaryOp.GT, BinaryOp.GE, BinaryOp.EQ,
 
 def applies(solver: Solver, net: Net) -> bool:
     """Return whether a solver supports truncation, and the net has arrivals to pause."""
+    if getattr(solver, "algorithm", None) == "semi-markov":
+        return False
     return solver.name in MAX_STATES and bool(_find_arrivals(net))
 
 

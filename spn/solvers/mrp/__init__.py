@@ -1,1 +1,1 @@
-"""Markov regenerative analysis of nets with at most one active general transition."""
+"""Markov regenerative analysis of nets with one general clock at a time, or semi-Markov races."""

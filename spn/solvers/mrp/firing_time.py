@@ -14,7 +14,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.distributions.triangular import Triangular
 from spn.core.expr.nodes import exact
 from spn.core.immutable import immutable
-from spn.solvers.state_classes.race import Runner
+from spn.solvers.mrp.race import Runner
 
 HALVINGS = 50  # of panels towards a place where a density is unbounded, or its derivatives are
 

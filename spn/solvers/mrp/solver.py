@@ -1,21 +1,24 @@
 """The MRP method, for DSPNs and Markov regenerative stochastic Petri nets.
 
 At most one general clock may be active at a time, which is checked during exploration. Phase-type
-distributions are expanded exactly and do not count as general.
+distributions are expanded exactly and do not count as general. Several general clocks may race if
+every firing restarts all of them (:mod:`spn.solvers.mrp.semi_markov`).
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from itertools import chain
+from typing import TypeVar
 
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
+from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import Node, constant, exact
 from spn.core.formatting import count
 from spn.core.immutable import immutable
@@ -45,13 +48,16 @@ from spn.core.net.model import Net, Timed, timed_transitions
 from spn.core.net.phase_expansion import skeleton
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
+from spn.solvers.base import check_choice
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov.transient import StiffnessError
+from spn.solvers.mrp import semi_markov
 from spn.solvers.mrp.first_passage import mean_passage
 from spn.solvers.mrp.preemptive_repeat import InfiniteMeanError
 from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
 from spn.solvers.mrp.renewal import GeneralWork, Renewal
+from spn.solvers.mrp.semi_markov_space import count_markings
 from spn.solvers.mrp.state_space import Regenerative, build_process
 from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_steady_state
 from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
@@ -61,34 +67,72 @@ from spn.structural.token_delay import is_mean
 
 NAME = "mrp"
 ACCURACY = 1e-6  # of probabilities at a time, beyond which they are not converged
+CONCURRENT_CLOCKS = "E0660"
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, kw_only=True)
 class MRPSolver(ctmc.ChainSolver):
-    """Exact solution of nets with at most one active general clock at a time.
+    """Exact solution of nets whose marking is a Markov regenerative process.
 
-    The marking is then a Markov regenerative process. The options are those of
-    :class:`~spn.solvers.CTMCSolver`.
+    Parameters
+    ----------
+    algorithm : {"auto", "one-clock", "semi-markov"}
+        "one-clock" requires that at most one general clock is active at a time. "semi-markov"
+        allows several if every firing restarts all of them, and computes only long-run measures
+        and mean first-passage times. "auto" tries them in this order.
+    tolerance, max_states, max_memory, solver
+        See :class:`~spn.solvers.CTMCSolver`.
     """
 
     name = NAME
-    title = "one clock at a time that is neither exponential nor phase-type, or repeats its work"
+    title = "one general clock at a time, or several that every firing restarts"
+
+    algorithm: str = "auto"
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_choice("algorithm", self.algorithm, ("auto", "one-clock", "semi-markov"))
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        own = (
-            d
-            for t in timed_transitions(model.net)
-            for d in check_transition(t)
-            if d.code != "E0611"
-        )
-        return [*own, *queries.check_queries(model), *_check_queries(model)]
+        reasons = [d for t in timed_transitions(model.net) for d in _check_transition(t)]
+        reasons += queries.check_queries(model)
+        if self.algorithm == "semi-markov":
+            return [*reasons, *semi_markov.check(model)]
+        # With one clock, `memory repeat` (E0611) is supported.
+        return [*(d for d in reasons if d.code != "E0611"), *_check_queries(model)]
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         """Explore the regenerative process and report its number of markings."""
-        _, process = _explore(model.net, (), limits)
-        return count(process.n, "marking")
+        markings = self._run_algorithm(
+            model,
+            lambda: _explore(model.net, (), limits)[1].n,
+            lambda: count_markings(model.net, limits),
+        )
+        return count(markings, "marking")
 
     def _compute(self, model: Model) -> Result:
+        return self._run_algorithm(
+            model, lambda: self._solve_one_clock(model), lambda: semi_markov.compute(model, self)
+        )
+
+    def _run_algorithm(
+        self, model: Model, with_one_clock: Callable[[], T], as_semi_markov: Callable[[], T]
+    ) -> T:
+        """Run the selected algorithm. If neither applies, raise the error of the first."""
+        if self.algorithm == "semi-markov":
+            return as_semi_markov()
+        try:
+            return with_one_clock()
+        except NotApplicableError as error:
+            may_retry = self.algorithm == "auto" and error.diagnostics[0].code == CONCURRENT_CLOCKS
+            if may_retry and not replace(self, algorithm="semi-markov").check(model):
+                with suppress(NotApplicableError):
+                    return as_semi_markov()
+            raise
+
+    def _solve_one_clock(self, model: Model) -> Result:
         try:
             solution = _Solution(model, self)
         except InfiniteMeanError as error:
@@ -116,7 +160,7 @@ class MRPSolver(ctmc.ChainSolver):
         )
 
 
-def check_transition(t: Timed) -> Iterator[Diagnostic]:
+def _check_transition(t: Timed) -> Iterator[Diagnostic]:
     """Yield the reasons why a transition's work is not a fixed, finite-mean distribution."""
     yield from ctmc.check_clock(t)
     if t.distribution.phase_type() is None and not 0 < t.distribution.mean() < math.inf:

@@ -27,7 +27,7 @@ from spn.core.distributions.families import (
     Weibull,
 )
 from spn.core.distributions.order_statistics import expected_maximum
-from spn.solvers.state_classes.race import Race, Runner
+from spn.solvers.mrp.race import Race, Runner
 
 DISTRIBUTIONS = [
     Erlang(k=4, rate=2.0),

@@ -230,9 +230,9 @@ def test_a_condition_that_may_never_be_met_has_an_infinite_mean() -> None:
 def test_auto_is_exact_with_one_or_two_general_clocks() -> None:
     one = "units none place a = 1, b timed d : a -> b ~ uniform(1, 3)"
     two = "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : a -> c ~ uniform(3, 4)"
-    for net, method in ((one, "mrp"), (two, "state-classes")):
+    for net in (one, two):
         result = solve(parse(f"{net} measure x = E(time until #b == 1)"), seed=1)
-        assert result.method == method
+        assert result.method == "mrp"
         assert result["x"] == pytest.approx(2, rel=1e-9)
 
 

@@ -1,6 +1,6 @@
 """The semi-Markov process of a net in which every firing resamples all general clocks.
 
-Each marking is a race (:mod:`spn.solvers.state_classes.race`). Steady state and mean passage times
+Each marking is a race (:mod:`spn.solvers.mrp.race`). Steady state and mean passage times
 equal those of the CTMC whose rates are winning probability over mean duration (E. Cinlar,
 Introduction to Stochastic Processes, 1975, ch. 10).
 """
@@ -20,7 +20,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.model import Net, Timed, timed_transitions, transition_index
-from spn.solvers.state_classes.race import Race, Runner
+from spn.solvers.mrp.race import Race, Runner
 from spn.statespace.batch import ClockCounter
 from spn.statespace.bounded_search import settle, visit_markings
 from spn.statespace.explore import state_space_of
@@ -45,7 +45,7 @@ def non_exponential(net: Net) -> tuple[Timed, ...]:
     return tuple(t for t in timed_transitions(net) if not isinstance(t.distribution, Exponential))
 
 
-def exponentials(net: Net, general: Sequence[Timed]) -> Net:
+def _make_exponential(net: Net, general: Sequence[Timed]) -> Net:
     """Give `general` unit-rate exponential clocks, so that arc weights are total speeds."""
     names = {t.name for t in general}
     plain = tuple(
@@ -78,7 +78,7 @@ class _ProcessBuilder:
         self.net = net
         self.limits = limits
         self.general = non_exponential(net)
-        self.plain = exponentials(net, self.general)
+        self.plain = _make_exponential(net, self.general)
         self.index = transition_index(net)
         self._check_first_markings()
         self.graph = explore_graph(self.plain, limits)

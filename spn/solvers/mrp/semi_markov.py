@@ -1,4 +1,9 @@
-"""The semi-Markov algorithm of the state-class method."""
+"""The semi-Markov algorithm of the MRP method, for races between general clocks.
+
+An example is a request whose lognormal reply time races a constant timeout. Whichever fires first
+cancels the other, so the future after each firing depends on the marking alone. The measures are
+those of an equivalent Markov chain, which :mod:`spn.solvers.mrp.semi_markov_space` builds.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +37,10 @@ from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov import LongRun, long_run
 from spn.solvers.markov.longrun import count_tiny_exits
-from spn.solvers.mrp import solver as mrp
+from spn.solvers.mrp.race import TINY
 from spn.solvers.mrp.renewal import reachable
-from spn.solvers.state_classes.race import TINY
-from spn.solvers.state_classes.semi_markov_space import (
-    CODE,
-    SemiMarkov,
-    build_process,
-    non_exponential,
-)
+from spn.solvers.mrp.semi_markov_space import CODE, SemiMarkov, build_process, non_exponential
 
-NAME = "state-classes"
 ACCURACY = 1e-9
 UNDERFLOW = 1e20 * TINY  # smaller rates stand for probabilities that underflow
 
@@ -54,11 +52,10 @@ def check(model: Model) -> list[Diagnostic]:
     own = chain.from_iterable(
         _check_transition(t, aging, reset) for t in timed_transitions(model.net)
     )
-    return [*own, *queries.check_queries(model), *_check_queries(model)]
+    return [*own, *_check_queries(model)]
 
 
 def _check_transition(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnostic]:
-    yield from (d for d in mrp.check_transition(t))
     memory = t.name in aging and t.memory is not Memory.RESTART
     if memory or t.name in reset:
         reason = f"has memory {t.memory.value}" if memory else "is reset by other firings"
@@ -99,7 +96,7 @@ def compute(model: Model, options: ctmc.ChainSolver) -> Result:
     solution = _Solution(model, options)
     classes = solution.classes()
     return Result(
-        method=NAME,
+        method=options.name,
         reason="every firing resamples all non-exponential clocks: a semi-Markov process",
         measures={
             m.name: Estimate(

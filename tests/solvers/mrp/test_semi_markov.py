@@ -9,7 +9,7 @@ import pytest
 import spn
 from spn.core.errors import AnalysisError
 from spn.io.loading import parse
-from spn.solvers import StateClassSolver, solve
+from spn.solvers import MRPSolver, solve
 
 RACE = """units none
 place s = 1, x, y
@@ -41,7 +41,7 @@ def test_two_uniform_clocks() -> None:
     """
     result = solve(parse(RACE.format("uniform(0, 2)", "uniform(1, 4)", "exp(rate = 1)")))
     mean = 35 / 36
-    assert result.method == "state-classes"
+    assert result.method == "mrp"
     assert values(result) == pytest.approx(
         {"first": 11 / 12 / (1 + mean), "second": 1 / 12 / (1 + mean), "here": mean / (1 + mean)},
         rel=1e-12,
@@ -71,9 +71,7 @@ def test_two_weibull_clocks_and_constants_between() -> None:
 
 
 def test_a_constant_against_a_uniform_clock() -> None:
-    result = solve(
-        parse(RACE.format("det(0.5)", "uniform(0, 2)", "det(1)")), method="state-classes"
-    )
+    result = solve(parse(RACE.format("det(0.5)", "uniform(0, 2)", "det(1)")), method="mrp")
     mean = 0.5 - 0.5**2 / 4
     assert values(result) == pytest.approx(
         {"first": 0.75 / (1 + mean), "second": 0.25 / (1 + mean), "here": mean / (1 + mean)},
@@ -134,7 +132,7 @@ def test_a_first_passage_within_a_time() -> None:
 )
 def test_other_nets_are_rejected(text: str, message: str) -> None:
     with pytest.raises(AnalysisError, match=message) as error:
-        StateClassSolver(algorithm="semi-markov").solve(
+        MRPSolver(algorithm="semi-markov").solve(
             parse(f"units none\n{text}measure m = throughput(s)\n")
         )
     assert error.value.diagnostics[0].code == "E0683"
@@ -147,4 +145,4 @@ def test_priority_decides_a_tie(priority: int, share: float) -> None:
         timed reply : a -> b ~ empirical([1, 3, 5]) speed 10 priority {priority}
         timed expire : a -> b ~ det(0.3) priority 2
         timed again : b -> a ~ exp(mean = 1)  measure x = throughput(reply)""")
-    assert spn.solve(model, "state-classes")["x"] == pytest.approx(share / (1 + 0.7 / 3))
+    assert spn.solve(model, "mrp")["x"] == pytest.approx(share / (1 + 0.7 / 3))

@@ -1,1 +1,0 @@
-"""Exact analysis of nets with several concurrent general transitions."""
