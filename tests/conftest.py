@@ -47,11 +47,19 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.fixture(autouse=True, scope="session")
-def check_bounds_of_small_chains() -> None:
-    """Check chains of every size against structural bounds, whatever the import costs."""
-    from spn.solvers import bounds_check
+def check_bounds_of_chains() -> None:
+    """Check every Markov chain that a test solves against the structural bounds of its net."""
+    from spn.solvers import CTMCSolver
+    from tests.oracles import bounds_check
 
-    bounds_check.MIN_STATES = 0
+    summarise = CTMCSolver._summarise
+
+    def check_and_summarise(solver, solution):
+        if solution.converged():
+            bounds_check.check(solution.model.net, solution.values)
+        return summarise(solver, solution)
+
+    pytest.MonkeyPatch().setattr(CTMCSolver, "_summarise", check_and_summarise)
 
 
 @pytest.fixture

@@ -71,14 +71,8 @@ class ShowStructure(ModelCommand):
     def _bound_throughputs(self, model: Model) -> tuple[dict[str, Any], list[str | Table]]:
         from spn.core.result import record_to_json
         from spn.structural.analysis import bounds
-        from spn.structural.bottleneck import asymptotic
-        from spn.structural.summary_format import asymptotic_lines, throughput_grid
+        from spn.structural.summary_format import throughput_grid
 
         limits = bounds(model, *self.transition or ())
-        knee = asymptotic(model.net)
-        data = {
-            "throughput": [record_to_json(b) for b in limits],
-            "asymptotic": knee and record_to_json(knee),
-        }
-        lines = asymptotic_lines(knee, model.unitless) if knee else ()
-        return data, [throughput_grid(limits, "" if model.unitless else "/s"), *lines]
+        data = {"throughput": [record_to_json(b) for b in limits]}
+        return data, [throughput_grid(limits, "" if model.unitless else "/s")]

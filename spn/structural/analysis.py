@@ -21,7 +21,6 @@ from spn.structural.incidence import Incidence, Vector, incidence
 from spn.structural.lint import confusions
 from spn.structural.liveness import Commoner, commoner, inapplicable
 from spn.structural.lp import alternative_certificate, positive_certificate
-from spn.structural.product_form import ProductForm, product_form
 from spn.structural.proof import weighted_sum
 from spn.structural.siphons import Places, Sets, minimal_siphons, minimal_traps
 from spn.structural.throughput import ThroughputBound, throughput_bounds
@@ -90,8 +89,6 @@ class Structure(Tabular):
         The siphon-trap property and its consequences.
     conflicts, confusions : tuple
         Extended conflict sets, and triples of immediate transitions in confusion.
-    product_form : ProductForm
-        Whether a product-form stationary distribution was recognised.
     remarks : tuple of str
         Caveats for extensions such as inhibitor arcs.
     """
@@ -112,7 +109,6 @@ class Structure(Tabular):
     commoner: Commoner
     conflicts: tuple[ConflictSet, ...]
     confusions: tuple[tuple[str, str, str], ...]
-    product_form: ProductForm
     remarks: tuple[str, ...]
 
     def __repr__(self) -> str:
@@ -183,11 +179,6 @@ class Structure(Tabular):
                 for c in self.conflicts
             ],
             "confusions": [{"first": u, "other": v, "decided": w} for u, v, w in self.confusions],
-            "product_form": {
-                "found": self.product_form.found,
-                "any_rates": self.product_form.any_rates,
-                "reason": self.product_form.reason,
-            },
             "remarks": list(self.remarks),
         }
 
@@ -233,7 +224,6 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
         commoner=commoner(net, siphons),
         conflicts=conflict_sets(net),
         confusions=tuple(confusions(net)),
-        product_form=product_form(net, bounds),
         remarks=_remarks(net, matrix),
     )
 

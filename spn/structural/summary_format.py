@@ -13,7 +13,6 @@ from spn.structural.proof import weighted_sum
 
 if TYPE_CHECKING:
     from spn.structural.analysis import Flows, Structure
-    from spn.structural.bottleneck import Asymptotic
     from spn.structural.siphons import Places, Sets
     from spn.structural.throughput import ThroughputBound
 
@@ -114,9 +113,6 @@ def _property_lines(structure: Structure) -> list[str]:
         lines.append(f"{'live' if c.live else 'not live'} ({c.why})")
     else:
         lines.append(c.why)
-    p = structure.product_form
-    verdict = {True: "yes", False: "no", None: "not known"}[p.found]
-    lines.append(f"product form: {verdict} ({p.reason})")
     return lines
 
 
@@ -202,23 +198,3 @@ def throughput_grid(bounds: Sequence[ThroughputBound], unit: str) -> Table:
 
 def _upper(value: float) -> str:
     return "no bound" if math.isinf(value) else number(value)
-
-
-def asymptotic_lines(bounds: Asymptotic, unitless: bool) -> Iterator[str]:
-    """Describe the bottleneck and the tightest population bounds."""
-    second, rate = ("", "") if unitless else (" s", "/s")
-    if bounds.bottleneck:
-        demand = (
-            f"{number(bounds.demands[bounds.bottleneck])}{second} of service for each firing of "
-            f"{name(bounds.reference)}"
-        )
-        yield (
-            f"bottleneck: {name(bounds.bottleneck)}, {demand}: at most {number(bounds.saturation)}"
-            f"{rate}"
-        )
-    for p in bounds.populations[:3]:
-        yield (
-            f"tokens: {_equation(p.weights, p.total, MAX_LISTED)} allows "
-            f"{name(bounds.reference)} at "
-            f"most {number(p.upper)}{rate}"
-        )

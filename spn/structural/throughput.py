@@ -47,7 +47,6 @@ from spn.core.net.model import (
     place_index,
 )
 from spn.structural.algebra import StepLimitError
-from spn.structural.bounds import bounds as quick_bounds
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
 from spn.structural.incidence import Incidence, constant, incidence
@@ -55,7 +54,6 @@ from spn.structural.lp import ExactSimplex, Real, Solution, is_optimal, minimum
 
 STIFF = 1e6  # ratio of coefficients beyond which a program in floating point is not relied upon
 MAX_SIZE = 2_000  # places and transitions together
-MAX_CHECKED = 300  # largest net for which solver results are checked
 
 
 @immutable(kw_only=True)
@@ -203,41 +201,6 @@ def _solve(program: _Program, cost: Mapping[int, float]) -> Solution:
     sides = solution.duals[len(program.at_most) :]
     n = len(program.equal)
     return replace(solution, prices=tuple(sides[k] - sides[k + n] for k in range(len(sides) // 2)))
-
-
-def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float]) -> float | None:
-    """Return the smallest relative change that makes throughputs and mean markings feasible.
-
-    This is 0, up to rounding, for correct values. Returns None if the net is too large or too
-    stiff, or if the program cannot be solved.
-    """
-    if len(net.places) + len(net.transitions) > MAX_CHECKED:
-        return None
-    token_bounds = quick_bounds(net).most
-    program = constraints(net, bounds=tuple(token_bounds.get(p.name) for p in net.places))
-    if _is_stiff(program.at_most + program.equal):
-        return None
-    slack = program.variable("slack", 0)
-    places = place_index(net)
-    for k, t in enumerate(net.transitions):
-        if t.name in means:
-            _near(program, ("x", k), means[t.name] * program.unit, slack)
-    for name, value in tokens.items():
-        _near(program, ("M", places[name]), value, slack)
-    solution = program.minimum({slack: 1.0})
-    return solution.value if solution.status == "optimal" else None
-
-
-def _near(program: _Program, variable: tuple[str, int], value: float, slack: int) -> None:
-    """|variable - value| <= slack * max(1, value)."""
-    if not math.isfinite(value):
-        return
-    wide = max(1.0, abs(value))
-    at = program.variable(*variable)
-    for sign in (1.0, -1.0):
-        program.at_most.append({at: sign, slack: -wide})
-        program.limits.append(sign * value)
-        program.names.append("")
 
 
 # --- constraints ----------------------------------------------------------------------------------

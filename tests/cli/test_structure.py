@@ -38,7 +38,7 @@ def test_structure_as_json(spn: Run) -> None:
     data = json.loads(spn("structure", "mm1k.spn", "--json", "-p", "room=7").out)
     assert data["invariants"] == [{"weights": {"queue": 1, "free": 1}, "total": 7}]
     assert data["bounds"] == {"queue": 7, "free": 7} and data["rank"] == 1
-    assert data["commoner"]["live"] is True and data["product_form"]["found"] is True
+    assert data["commoner"]["live"] is True
     assert data["t_flows"]["minimal"] == [{"arrive": 1, "serve": 1}]
 
 

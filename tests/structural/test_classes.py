@@ -1,25 +1,15 @@
-"""Classes, conflicts, liveness and product form on textbook nets; product forms against the exact
-solution.
-"""
+"""Classes, conflicts and liveness on textbook nets."""
 
 from __future__ import annotations
 
-import math
-
-import numpy as np
 import pytest
-from hypothesis import given
 
-from spn.core.expr.nodes import ONE, tokens
+from spn.core.expr.nodes import tokens
 from spn.core.net.builder import NetBuilder
-from spn.core.net.model import Net, Timed
 from spn.io.loading import load, parse
 from spn.structural.analysis import structure
-from spn.structural.bounds import place_bounds
 from spn.structural.classes import classes, obstacles
 from spn.structural.conflicts import conflict_sets
-from spn.structural.product_form import product_form
-from tests.structural.nets import conserving
 
 
 def timed(text: str) -> str:
@@ -105,92 +95,6 @@ def test_commoner_on_the_philosophers() -> None:
     (bad,) = s.commoner.uncontrolled
     assert {n.rstrip("1234") for n in s.names(bad)} == {"fork", "eat"} and len(bad) == 8
     assert structure(load("models/basics/philosophers.spn")).commoner.deadlock_free is True
-
-
-@pytest.mark.parametrize(
-    ("text", "actual", "any_rates"),
-    [
-        ("place a = 3, b, c timed t : a -> b ~ exp(rate = 1/s) servers 2 timed u : b -> c ~ "
-"exp(rate = 2/s) servers inf "
-         "timed v : c -> a ~ exp(rate = 5/s) servers 1", True, True),
-        ("place a = 3, b timed t : a -> b ~ exp(rate = 1/s) servers 1 timed u : a -> b ~ "
-"exp(rate = 1/s) servers 2 "
-         "timed v : b -> a ~ exp(rate = 1/s) servers 1", False, False),
-        ("place a = 2, b = 1, c timed t : a, b -> c ~ exp(rate = 1/s) servers 1 timed u : c -> "
-"a, b ~ exp(rate = 2/s) servers 1 ",
-         True, True),
-        ("place a = 3, b timed t : a -> b ~ erlang(2, mean = 1 s) timed u : b -> a ~ exp(rate = "
-"1/s)", False, False),
-        ("place a = 3, b timed t : a, !b -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = "
-"1/s)", False, False),
-    ],
-)  # fmt: skip
-def test_product_forms(text: str, actual: bool, any_rates: bool) -> None:
-    net = parse(text).net
-    p = product_form(net, place_bounds(net))
-    assert (p.found, p.any_rates) == (actual, any_rates) and p.reason
-
-
-def two_paths(r: float) -> Net:
-    """a <-> b at rates 1, 2 and 2a <-> 2b at r, 1: four bags, two parts, rank 1: deficiency 1; a
-    product form for r = 1/4 alone.
-    """
-    b = NetBuilder("two ways")
-    b.place("a", 4), b.place("b")
-    b.timed("t", "a", "b", rate=1), b.timed("u", "b", "a", rate=2)
-    b.timed("tt", {"a": 2}, {"b": 2}, rate=r), b.timed("uu", {"b": 2}, {"a": 2}, rate=1)
-    return b.build()
-
-
-def test_a_product_form_for_some_rates_only() -> None:
-    expected, wrong = (product_form(two_paths(r), (4, 4)) for r in (0.25, 0.3))
-    assert expected.found and not expected.any_rates
-    assert wrong.found is False
-    assert log_gap(two_paths(0.25)) < 1e-9
-    assert log_gap(two_paths(0.3)) > 1e-3
-
-
-def log_gap(net: Net) -> float:
-    """How far the logarithm of the exact steady state is from linear in the marking, server factors
-    taken out.
-    """
-    from spn.solvers.ctmc.chain import state_space
-    from spn.solvers.markov import long_run
-    from spn.statespace import Limits
-
-    space = state_space(net, (), Limits()).space
-    solved = long_run(space.rates, space.initial, 1e-12)
-    if len(solved.classes) > 1:
-        return math.inf
-    own = solved.pi > 1e-14
-    alone = [
-        (t, [a for a in t.arcs if a.kind == "input"])
-        for t in net.transitions
-        if isinstance(t, Timed)
-    ]
-    servers = {
-        inputs[0].place: t.servers
-        for t, inputs in alone
-        if len(inputs) == 1 and inputs[0].multiplicity == ONE
-    }
-    y = np.log(solved.pi[own])
-    m = space.markings[own][:, : len(net.places)].astype(float)
-    for p, place in enumerate(net.places):
-        k = servers.get(place.name, 1)
-        most = 10**9 if k == "inf" else k
-        y = y + np.array(
-            [sum(math.log(min(most, j)) for j in range(1, int(n) + 1)) for n in m[:, p]]
-        )
-    design = np.column_stack([np.ones(len(m)), m])
-    fit = design @ np.linalg.lstsq(design, y, rcond=None)[0]
-    return float(np.abs(fit - y).max())
-
-
-@given(conserving(immediates=False))
-def test_a_product_form_found_is_the_exact_solution(net: Net) -> None:
-    if product_form(net, place_bounds(net)).found:
-        gap = log_gap(net)
-        assert gap < 1e-6 or math.isinf(gap)
 
 
 def test_empty_net_and_invalid_argument() -> None:

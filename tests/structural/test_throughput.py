@@ -18,9 +18,9 @@ from spn.solvers import may_solve, solve
 from spn.structural import lp
 from spn.structural.algebra import StepBudget
 from spn.structural.analysis import bounds
-from spn.structural.bottleneck import asymptotic
-from spn.structural.throughput import throughput_bounds, violation
+from spn.structural.throughput import throughput_bounds
 from tests.models.shipped import FLAT
+from tests.oracles.bounds_check import violation
 from tests.structural.nets import conserving
 
 SLACK = 1e-6
@@ -39,8 +39,7 @@ def exact(model: Model) -> tuple[dict[str, float], dict[str, float]] | None:
         return None
     try:
         result = solve(requested, method="ctmc")
-    except SpnError as error:
-        assert error.diagnostics[0].code != "E0680", error
+    except SpnError:
         return None
     assert result.converged
     return {t.name: result[f"x {t.name}"] for t in model.net.transitions}, {
@@ -163,14 +162,12 @@ def test_bound_violations_are_detected() -> None:
     assert violation(model.net, {**rates, "think": rates["think"] * 1.001}, means) > 1e-4  # type: ignore[operator]
 
 
-def test_a_result_outside_its_bounds_is_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_result_outside_its_bounds_fails_any_test(monkeypatch: pytest.MonkeyPatch) -> None:
     from spn.solvers.ctmc import solver as ctmc
 
     expected = ctmc.average
     monkeypatch.setattr(ctmc, "average", lambda reward, pi: 1.5 * expected(reward, pi))
-    with pytest.raises(
-        AnalysisError, match="internal error: the values found lie outside their bounds"
-    ):
+    with pytest.raises(AssertionError, match="outside the bounds"):
         solve(load("models/basics/central_server.spn"), method="ctmc")
 
 
@@ -216,51 +213,6 @@ def test_large_multiplicities(k: int) -> None:
         f"place a = {k}, b timed t : {k}*a -> b ~ det(1 s) timed u : b -> {k}*a ~ det(3 s)"
     )["t"]
     assert low <= 0.25 == pytest.approx(high)
-
-
-# --- asymptotic bounds ----------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("path", FLAT, ids=lambda p: f"{p.parent.name}/{p.stem}")
-def test_the_linear_program_is_as_sharp_as_the_asymptotic_bounds(path: Path) -> None:
-    net = load(path).net
-    limits = asymptotic(net)
-    if limits is not None:
-        (lp,) = throughput_bounds(net, (limits.reference,))
-        assert lp.upper <= limits.upper * (1 + SLACK)
-
-
-@given(conserving())
-def test_asymptotic_bounds_hold_the_exact_values_of_random_nets(net: Net) -> None:
-    actual = asymptotic(net) if timed_transitions(net) else None
-    values = exact(Model(name="random", net=net)) if actual is not None else None
-    if actual is None or values is None:
-        return
-    x = values[0][actual.reference]
-    assert x <= actual.upper * (1 + SLACK) + SLACK
-    for t, v in actual.visits.items():
-        assert values[0][t] == pytest.approx(v * x, rel=1e-6, abs=1e-9)
-
-
-def test_the_bottleneck_of_a_closed_network() -> None:
-    limits = asymptotic(load("models/basics/closed_network.spn").net)
-    assert limits is not None and (limits.reference, limits.bottleneck) == ("s1", "s1")
-    assert limits.visits["to2"] == pytest.approx(0.5) and limits.saturation == pytest.approx(1.0)
-    assert limits.populations[0].upper == pytest.approx(
-        5 / sum(limits.demands[s] for s in ("s1", "s2", "s3"))
-    )
-
-
-def test_no_fixed_ratios_no_asymptotic_bounds() -> None:
-    assert (
-        asymptotic(
-            parse("place q timed t : -> q ~ exp(rate = 1/s) timed u : q -> ~ exp(rate = 1/s)").net
-        )
-        is None
-    )
-    two = "place a = 1, b = 1 timed t : a -> a ~ exp(rate = 1/s) timed u : b -> b ~ exp(rate = 1/s)"
-    assert asymptotic(parse(two).net) is None
 
 
 def test_zero_time_loop_is_reported():

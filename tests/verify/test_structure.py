@@ -16,10 +16,10 @@ from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
 from spn.structural.analysis import bounds, structure
 from spn.structural.bounds import place_bounds
-from spn.structural.throughput import violation
 from tests.datasets import needs_third_party
 from tests.io.test_pnml import BANK, ids
-from tests.structural import test_classes, test_place_bounds, test_proof, test_throughput
+from tests.oracles.bounds_check import violation
+from tests.structural import test_place_bounds, test_proof, test_throughput
 from tests.structural.nets import conserving, plain, wild
 
 MANY = settings(max_examples=300)
@@ -61,12 +61,6 @@ def test_siphons_traps_and_bounds(net: Net) -> None:
 @given(plain())
 def test_commoner(net: Net) -> None:
     test_place_bounds.test_commoner_verdicts_match_reachability.hypothesis.inner_test(net)
-
-
-@MANY
-@given(conserving(immediates=False))
-def test_product_forms(net: Net) -> None:
-    test_classes.test_a_product_form_found_is_the_exact_solution.hypothesis.inner_test(net)
 
 
 @needs_third_party

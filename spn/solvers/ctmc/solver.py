@@ -28,7 +28,7 @@ from spn.core.model import Model
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.solvers import bounds_check, recurrent_classes
+from spn.solvers import recurrent_classes
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, linear_in, state_space
@@ -135,12 +135,6 @@ class CTMCSolver(ChainSolver):
     def _summarise(self, solution: _Solution) -> Result:
         model = solution.model
         classes = solution.classes()
-        if solution.converged() and solution.first is not None:
-            bounds_check.check(
-                model.net,
-                {p: solution.values[p] for p in solution.long_run if p in solution.values},
-                solution.first.space.n,
-            )
         return Result(
             method=NAME,
             reason="all distributions are exponential or phase-type",
