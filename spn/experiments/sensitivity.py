@@ -284,7 +284,7 @@ def _widen_link(names: Set[str], factor: Fraction, net: Net) -> Net:
         replace(link, capacity=factor * link.capacity) if link.name in names else link
         for link in net.links
     )
-    return replace(net, links=links, transitions=transitions, replicas=())
+    return replace(net, links=links, transitions=transitions)
 
 
 def _speed_up(names: Set[str], factor: Fraction, net: Net) -> Net:
@@ -299,8 +299,7 @@ def _speed_up(names: Set[str], factor: Fraction, net: Net) -> Net:
     transitions = tuple(
         change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
     )
-    # The replicas are no longer interchangeable.
-    return replace(net, transitions=transitions, replicas=())
+    return replace(net, transitions=transitions)
 
 
 def _differentiate(

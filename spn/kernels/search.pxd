@@ -6,7 +6,6 @@ from spn.kernels.tables cimport Choice, Context, Net, Network
 
 cdef enum:
     BLOCK = 64  # states expanded together, so that their cache misses overlap
-    CALLBACK_BLOCK = 4096  # the same if Python has to see the successors
     MAX_PACKED_WIDTH = 8  # words up to which enabling is tested without unpacking
     MAX_CASCADE = 1024  # vanishing markings that may follow one firing
     MAX_CASCADE_ARCS = 8192

@@ -12,7 +12,6 @@ from cython import (
     double,
     exceptval,
     final,
-    gil,
     inline,
     nogil,
     p_int,
@@ -36,7 +35,6 @@ from cython.cimports.spn.kernels.common import (
 )
 from cython.cimports.spn.kernels.search import (
     BLOCK,
-    CALLBACK_BLOCK,
     CASCADE_SLOTS,
     MAX_CASCADE,
     MAX_CASCADE_ARCS,
@@ -96,7 +94,7 @@ class Explorer:
         search.packed = cast(
             pointer[PackedTransition], arena.allocate(size.transitions, sizeof(PackedTransition))
         )
-        search.row_ends = cast(pointer[Index], arena.allocate(CALLBACK_BLOCK, sizeof(Index)))
+        search.row_ends = cast(pointer[Index], arena.allocate(BLOCK, sizeof(Index)))
         if eliminate and span_size(search.net.ranked_immediates) > 0:
             cascade = address(search.cascade)
             cascade.markings = cast(
@@ -140,22 +138,20 @@ class Explorer:
         """Return the marking in which the exploration failed."""
         return [self.search.invalid_marking[p] for p in range(self.search.net.size.places)]
 
-    def expand(self, arrays: Any, capacity: Index, pause_at: Index, canonicalise: Any) -> int:
+    def expand(self, arrays: Any, capacity: Index, pause_at: Index) -> int:
         """Expand states until there are ``pause_at``, for at most one time slice.
 
         A block that fails changes nothing, so the caller can enlarge an array and call again.
-        ``canonicalise(count)``, if given, rewrites the successors and returns whether they fit.
         """
         search = address(self.search)
         progress = address(self.search.progress)
         bind_arrays(search, arrays)
         max_arcs: Index = len(arrays["targets"])
-        symmetric: bint = canonicalise is not None
         start = wall_time()
         status: Index = Status.RUNNING
         with nogil:
             while status == Status.RUNNING:
-                rows = expand_block(search, CALLBACK_BLOCK if symmetric else BLOCK)
+                rows = expand_block(search, BLOCK)
                 if rows == 0:
                     status = search.status
                 elif progress.states + search.n_successors > capacity:
@@ -163,10 +159,6 @@ class Explorer:
                 elif progress.arcs + search.n_successors > max_arcs:
                     status = Status.ARCS_FULL
                 else:
-                    if symmetric and progress.expanded >= 0:
-                        with gil:
-                            if not canonicalise(search.n_successors):
-                                return cast(Index, Status.PAUSED)
                     prefetch_successors(search)
                     for i in range(rows):
                         add_row(search, search.row_ends[i - 1] if i else 0, search.row_ends[i])

@@ -602,7 +602,6 @@ class Builder:
             places=tuple(self.places),
             links=tuple(self.links),
             transitions=tuple(self.transitions),
-            replicas=() if folding or self.report.errors else tuple(self.expander.list_replicas()),
             instances=tuple(self.expander.instances),
             folding=folding,
             roles=self.expander.roles,

@@ -155,7 +155,7 @@ class _Unfolding:
         return replace(
             folded,
             net=folded.net.defer_unfolding(
-                self._unfold_net, "places", "links", "transitions", "replicas", "instances", "roles"
+                self._unfold_net, "places", "links", "transitions", "instances", "roles"
             ),
             measures=self._defer_each(folded, "measures", "body"),
             properties=self._defer_each(folded, "properties", "conditions"),

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, fields, is_dataclass
-from typing import Any, NamedTuple
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from spn.core import budget
 from spn.core.expr.nodes import as_node
 from spn.core.net.folding import ReplicaClass
-from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Member, Replicas, Roles
+from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Roles
 from spn.core.source import Span, position
 from spn.lang import joint
 from spn.lang.compose import arguments_of, kind_of_formal
@@ -29,7 +29,7 @@ from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 
 PLACE = Kind.PLACE  # Looking up a member of an enumeration is slow in Python 3.11.
-NODES = {Kind.PLACE: "places", Kind.LINK: "links", Kind.TRANSITION: "transitions"}  # of a Member
+NODES = {Kind.PLACE: "places", Kind.LINK: "links", Kind.TRANSITION: "transitions"}
 
 
 class Element(NamedTuple):
@@ -95,20 +95,6 @@ class Expander:
                     self._joins[name].append((join, inner))
             except EvaluationError:
                 self.report.has_skipped = True
-
-    def list_replicas(self) -> Iterator[Replicas]:
-        """Yield the arrays of an unfolded file, as candidates for symmetry."""
-        is_shifted: dict[int, bool] = {}
-        for (kind, _), family in self.names.families.items():
-            if len(family.members) < 2 or kind not in (*NODES, Kind.INSTANCE):
-                continue
-            members = []
-            for index, name in family.members.items():
-                nodes = {NODES[kind]: (name,)} if kind in NODES else self._contents[name]
-                members.append(Member(index=tuple(map(int, index)), **nodes))
-            if (key := id(family.declaration)) not in is_shifted:
-                is_shifted[key] = _has_computed_index(family.declaration)
-            yield Replicas(name=family.name, members=tuple(members), shifted=is_shifted[key])
 
     # --- declarations
 
@@ -342,25 +328,3 @@ class Expander:
             self.report.error("E0236", f"{name} is no transfer, so it cannot use a link", join.span)
         elif transition.distribution is None and any(c.word == "speed" for c in join.clauses):
             self.report.error("E0236", f"{name} is immediate, so it has no speed", join.span)
-
-
-def _has_computed_index(declaration: Declaration) -> bool:
-    """Return whether a declaration uses a computed index such as ``i mod n + 1``."""
-    variables = {
-        name.text
-        for slot in declaration.index
-        for name in ast.names(slot.variable if isinstance(slot, ast.Range) else slot)
-    }
-    stack: list[Any] = [declaration]
-    while stack:
-        top = stack.pop()
-        if isinstance(top, ast.PathSegment):
-            for index in top.indices:
-                bare = isinstance(index, ast.Name | ast.Star)
-                if not bare and any(n.text in variables for n in ast.names(index)):
-                    return True
-        elif isinstance(top, tuple):
-            stack.extend(top)
-        elif is_dataclass(top) and not isinstance(top, type | Span):
-            stack.extend(getattr(top, f.name) for f in fields(top) if f.name != "span")
-    return False

@@ -25,7 +25,6 @@ class Family:
     """An array of nodes or instances, with the full name of each element."""
 
     name: str
-    declaration: Declaration
     has_gaps: bool = False  # whether an `if` decides which elements exist
     members: dict[Index, str] = field(default_factory=dict)
     # Members by pattern, for each arrangement of wildcards in use.
@@ -99,7 +98,7 @@ class Names:
             self.owners[name] = frame.replicas
         if index:
             if (family := self.families.get((kind, stem))) is None:
-                family = self.families[kind, stem] = Family(stem, s)
+                family = self.families[kind, stem] = Family(stem)
             family.has_gaps |= in_branch
             family.members[index] = name
         return name

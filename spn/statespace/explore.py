@@ -17,7 +17,7 @@ from spn.statespace.batch import tabulate
 from spn.statespace.graph import distribution_array, graph_of
 from spn.statespace.packing import Markings, pack_markings
 from spn.statespace.rewards import Rewards, reward_value
-from spn.statespace.search import Canonical, Search
+from spn.statespace.search import Search
 from spn.statespace.space import LARGE, Graph, Limits, Rates, StateSpace, compressed
 from spn.statespace.vanishing import Passages, passages
 
@@ -26,13 +26,7 @@ MAX_GRAPH_STATES = 3_000
 MAX_INTERPRETED = 1_000  # markings up to which rewards are evaluated in rational arithmetic
 
 
-def explore(
-    net: Net,
-    rewards: Sequence[Reward] = (),
-    limits: Limits | None = None,
-    *,
-    canonical: Canonical | None = None,
-) -> StateSpace:
+def explore(net: Net, rewards: Sequence[Reward] = (), limits: Limits | None = None) -> StateSpace:
     """Build the Markov chain on the tangible markings of an exponential net.
 
     Parameters
@@ -43,8 +37,6 @@ def explore(
         Rewards whose rate per second is needed in each state.
     limits : Limits, optional
         Maximum number of states and memory.
-    canonical : callable, optional
-        See :func:`spn.statespace.graph.explore_graph`.
 
     Returns
     -------
@@ -61,8 +53,8 @@ def explore(
     limits = limits or Limits()
     compiled = compile_net(net, list(dict.fromkeys(rewards)))
     rates = distribution_array(net)
-    full = Search(compiled, rates, limits, eliminate=False, canonical=canonical)
-    if not full.run(np.inf if canonical else MAX_GRAPH_STATES):
+    full = Search(compiled, rates, limits, eliminate=False)
+    if not full.run(MAX_GRAPH_STATES):
         chain = Search(compiled, rates, limits, eliminate=True)
         if chain.run():
             return _chain_of(chain, Rewards(compiled, chain.markings, rates))

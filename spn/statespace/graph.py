@@ -7,7 +7,7 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.compiled import compile_net
 from spn.core.net.model import Net, Timed
-from spn.statespace.search import Canonical, Search
+from spn.statespace.search import Search
 from spn.statespace.space import Graph, Limits
 
 
@@ -27,7 +27,7 @@ def distribution_rates(net: Net) -> dict[int, float]:
     return rates
 
 
-def explore_graph(net: Net, limits: Limits, *, canonical: Canonical | None = None) -> Graph:
+def explore_graph(net: Net, limits: Limits) -> Graph:
     """Build the reachability graph of an exponential net.
 
     Parameters
@@ -36,8 +36,6 @@ def explore_graph(net: Net, limits: Limits, *, canonical: Canonical | None = Non
         A net whose distributions are all exponential.
     limits : Limits
         Maximum number of states and memory.
-    canonical : callable, optional
-        Maps an array of markings (rows) to representatives of their symmetry classes.
 
     Returns
     -------
@@ -49,12 +47,8 @@ def explore_graph(net: Net, limits: Limits, *, canonical: Canonical | None = Non
         If the net is unbounded or exceeds the limits.
     SemanticsError
         If behaviour is undefined in a reachable marking.
-    CoveredError
-        If growth is detected among canonical markings.
     """
-    search = Search(
-        compile_net(net), distribution_array(net), limits, eliminate=False, canonical=canonical
-    )
+    search = Search(compile_net(net), distribution_array(net), limits, eliminate=False)
     search.run()
     return graph_of(search)
 

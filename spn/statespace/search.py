@@ -8,7 +8,7 @@ state space proves large.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -27,9 +27,8 @@ from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields
 from spn.statespace.space import TINY_SPEED, Limits, Whole
-from spn.statespace.unboundedness import LONGEST, DisconnectedPathError, fullest, path_to
+from spn.statespace.unboundedness import LONGEST, fullest, path_to
 
-Canonical = Callable[[Ints], Ints]
 GROWTH = 8  # factor by which arrays grow; what is reserved but not touched takes no memory
 MIN_CAPACITY = 1 << 12
 MIN_FIELD = 15  # tokens that every field holds at first
@@ -43,10 +42,6 @@ CASCADES_PER_WORK = 2  # firings that are followed through vanishing markings
 SUCCESSOR = np.dtype("u8, f8, i8")  # the struct Successor of spn/kernels/search.pxd
 
 
-class CoveredError(Exception):
-    """Growth was detected among canonical markings, which give no valid firing sequence."""
-
-
 class Search:
     """A breadth-first search that stores its arcs in compressed sparse rows.
 
@@ -56,17 +51,10 @@ class Search:
     """
 
     def __init__(
-        self,
-        compiled: CompiledNet,
-        rates: Floats,
-        limits: Limits,
-        *,
-        eliminate: bool,
-        canonical: Canonical | None = None,
+        self, compiled: CompiledNet, rates: Floats, limits: Limits, *, eliminate: bool
     ) -> None:
         self.net = compiled.net
         self.rates = rates
-        self.canonical = canonical
         self.rules = semantics.rules(self.net)
         self.watch = Watch(self.rules, limits)
         self._check_tokens(initial_marking(self.net))
@@ -81,7 +69,6 @@ class Search:
         self.fields = fields([])
         self._tight = False
         self._spent = 0
-        self._canonical_work = 0
         has_cascades = eliminate and len(self.rules.timed) < len(self.net.transitions)
         self._firings_per_work = CASCADES_PER_WORK if has_cascades else FIRINGS_PER_WORK
         self._repack([max(MIN_FIELD, compiled.tokens)] * len(self.net.places))
@@ -120,12 +107,7 @@ class Search:
             capacity = min(
                 len(self.arrays["parents"]), int(MAX_LOAD_FACTOR * len(self.arrays["slots"]))
             )
-            status = self.kernel.expand(
-                self.arrays,
-                capacity,
-                pause_at,
-                self._canonicalise if self.canonical else None,
-            )
+            status = self.kernel.expand(self.arrays, capacity, pause_at)
             if not started and self.count > 0:  # the first row is the initial distribution
                 self.initial = np.bincount(
                     self.arrays["targets"][: self.arcs], self.arrays["weights"][: self.arcs]
@@ -168,15 +150,9 @@ class Search:
         )
         if self.count >= MAX_STATES:
             raise self.watch.too_large(self, self.arcs)
-        try:
-            if self.watch.due(self.count, memory):
-                self.watch.look(self, memory, self.arcs)
-                self._check_work()
-        except (DisconnectedPathError, SpnError) as error:
-            growth = not isinstance(error, SpnError) or error.diagnostics[0].code == "E0600"
-            if self.canonical and growth:
-                raise CoveredError from None
-            raise
+        if self.watch.due(self.count, memory):
+            self.watch.look(self, memory, self.arcs)
+            self._check_work()
 
     def _check_work(self) -> None:
         """Give up as soon as the states found so far cannot all be expanded within the limit.
@@ -184,7 +160,7 @@ class Search:
         With hundreds of replicas, each state leads to hundreds of new ones, so this shows early.
         """
         expanded = max(1, self.kernel.progress()["expanded"])
-        work_per_state = (self._spent + self._canonical_work) / expanded
+        work_per_state = self._spent / expanded
         if work_per_state * self.count > self.watch.limits.work:
             raise make_error(
                 LimitExceededError,
@@ -192,20 +168,6 @@ class Search:
                 f"the state space takes too long to explore: {self.count:,} markings found so far",
                 help="set max_states, make the model smaller, or simulate it",
             )
-
-    def _canonicalise(self, count: int) -> bool:
-        """Replace the successors by their representatives, or widen the fields for a retry."""
-        assert self.canonical is not None
-        work = count * len(self.net.places) // 30
-        self._canonical_work += work
-        budget.spend(100 + work)
-        words = self.arrays["successor_markings"][:count]
-        rows = self.canonical(Markings(words, self.fields)[:])
-        if (rows > self.fields.most).any():
-            self._repack(np.maximum(rows.max(axis=0), self.fields.most).tolist())
-            return False
-        words[:] = self.fields.pack(rows)
-        return True
 
     # --- memory
 

@@ -63,10 +63,6 @@ def fullest(most: Ints) -> list[int]:
     return places
 
 
-class DisconnectedPathError(Exception):
-    """Consecutive markings are not linked by a firing, because they were canonicalised."""
-
-
 @immutable()
 class Path:
     """A sequence of markings and the firings between them."""
@@ -157,7 +153,7 @@ def _between(r: Rules, before: Marking, after: Marking) -> list[tuple[int, Marki
                 waiting.append(new)
             if new == after:
                 return _trace_back(parents, before, after)
-    raise DisconnectedPathError
+    raise AssertionError("consecutive markings of a path are linked by firings")
 
 
 def _trace_back(

@@ -49,7 +49,7 @@ def wrap_cyclic_counters(model: Model) -> Model:
     ]
     if not wraps:
         return model
-    return replace(model, net=replace(net, transitions=(*net.transitions, *wraps), replicas=()))
+    return replace(model, net=replace(net, transitions=(*net.transitions, *wraps)))
 
 
 def _find_period(node: Node, place: str) -> int:

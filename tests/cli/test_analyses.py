@@ -53,13 +53,13 @@ def test_explain_verify_and_sensitivity(spn):
     }
 
 
-def test_symmetry_is_reported_only_if_verbose(spn):
+def test_lumping_can_be_switched_off(spn):
     Path("m.spn").write_text("""units none place a[i in 1..3] = 1, b[i in 1..3]
         timed go[i in 1..3] : a[i] -> b[i] ~ exp(rate = 1)
         timed back[i in 1..3] : b[i] -> a[i] ~ exp(rate = 2)
         measure x = throughput(go[2])""")
     command = "solve", "m.spn", "--method", "ctmc"
-    assert "symmetry" not in spn(*command).out and "symmetry" in spn(*command, "-v").out
+    assert run_json(spn, " ".join(command))["details"]["states"] == 4
     assert run_json(spn, f"{' '.join(command)} -O lump=off")["details"]["states"] == 8
 
 

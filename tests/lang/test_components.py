@@ -13,7 +13,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from spn.core.errors import DataError, ModelError, render
-from spn.core.net.model import Member, Replicas
 from spn.io.loading import load, parse
 from spn.lang.evaluate import MAX_STATEMENTS
 
@@ -230,40 +229,8 @@ def test_sums_are_grouped_as_the_parser_groups_them(many: int) -> None:
 # --- replicas -------------------------------------------------------------------------------------
 
 
-def test_replicas_survive_into_the_net() -> None:
-    model = parse(
-        HEAD
-        + """component c(p : place) { place q[k in 1..2] link l(capacity = 1 MB/s) timed t : q[1], q[2] -> p ~ exp(rate = mu) }
-        use c w[i in 1..2](a)
-        place ring[i in 1..2]
-        for i in 1..2 { timed relay[i] : ring[i] -> ring[i mod 2 + 1] ~ step }"""
-    )
-    actual = {r.name: r for r in model.net.replicas}
-    assert list(actual) == ["w", "w[1].q", "w[2].q", "ring", "relay"]
-    assert actual["w"] == Replicas(
-        name="w",
-        members=tuple(
-            Member(
-                index=(i,),
-                places=(f"w[{i}].q[1]", f"w[{i}].q[2]"),
-                links=(f"w[{i}].l",),
-                transitions=(f"w[{i}].t",),
-            )
-            for i in (1, 2)
-        ),
-    )
-    assert actual["ring"].members == (
-        Member(index=(1,), places=("ring[1]",)),
-        Member(index=(2,), places=("ring[2]",)),
-    )
-    assert actual["relay"].shifted and not actual["ring"].shifted and not actual["w"].shifted
-
-
 def test_replicas_take_no_part_in_equality() -> None:
     assert parse("place p[i in 1..2]").net == parse("place `p[1]`, `p[2]`").net
-    assert (
-        parse("place p[i in 1..2]").net.replicas and not parse("place `p[1]`, `p[2]`").net.replicas
-    )
 
 
 @given(st.integers(0, 5), st.integers(-2, 3), st.booleans())

@@ -70,5 +70,7 @@ measure stopped = E(sum(#end[i] for i in 1..2))
     actual = [
         sorted((c.measures["stopped"], c.probability) for c in r.classes) for r in (lumped, whole)
     ]
-    assert actual[0] == [pytest.approx(x) for x in ((0, 0.25), (1, 0.5), (2, 0.25))]
+    # In the lumped chain, the phase is part of a replica's state and can split a class.
+    shares = [sum(p for stopped, p in actual[0] if round(stopped) == k) for k in range(3)]
+    assert shares == pytest.approx([0.25, 0.5, 0.25])
     assert actual[1] == [pytest.approx(x) for x in ((0, 0.25), (1, 0.25), (1, 0.25), (2, 0.25))]

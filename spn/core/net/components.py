@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from spn.core.expr.nodes import ONE, Node, Number, places_of
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import Immediate, Net, Transition, cached_by_net
+from spn.core.net.model import Immediate, Instance, Net, Transition, cached_by_net
 
 Name = tuple[str, str]  # (kind, name), since a place and a transition may share a name
 
@@ -95,21 +95,11 @@ def subnet(net: Net, names: set[Name]) -> Net:
         places=tuple(p for p in net.places if ("place", p.name) in names),
         links=tuple(link for link in net.links if ("link", link.name) in names),
         transitions=tuple(t for t in net.transitions if ("transition", t.name) in names),
-        replicas=tuple(
-            r
-            for r in net.replicas
-            if all(_within(m.places, m.links, m.transitions, names) for m in r.members)
-        ),
-        instances=tuple(i for i in net.instances if _within((), i.links, i.transitions, names)),
+        instances=tuple(i for i in net.instances if _is_within(i, names)),
     )
 
 
-def _within(
-    places: tuple[str, ...], links: tuple[str, ...], transitions: tuple[str, ...], names: set[Name]
-) -> bool:
-    belonging = (
-        [("place", p) for p in places]
-        + [("link", link) for link in links]
-        + [("transition", t) for t in transitions]
-    )
-    return names.issuperset(belonging)
+def _is_within(instance: Instance, names: set[Name]) -> bool:
+    links = {("link", link) for link in instance.links}
+    transitions = {("transition", t) for t in instance.transitions}
+    return links | transitions <= names

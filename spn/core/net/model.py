@@ -155,31 +155,6 @@ Transition = Immediate | Timed
 
 
 @immutable(kw_only=True, enforced=True)
-class Member:
-    """The index of one replica and the names of its nodes."""
-
-    index: tuple[int, ...]
-    places: tuple[str, ...] = ()
-    links: tuple[str, ...] = ()
-    transitions: tuple[str, ...] = ()
-
-
-@immutable(kw_only=True, enforced=True)
-class Replicas:
-    """An indexed array of instances, places, links or transitions.
-
-    This is only a candidate symmetry, since members may differ in rates or neighbours. Callers must
-    verify that permuting the members, along with other arrays over the same indices, preserves the
-    net. All members list their names in the same order. ``shifted`` means that members refer to
-    other indices (``i mod n + 1``), so at most rotations apply.
-    """
-
-    name: str
-    members: tuple[Member, ...]
-    shifted: bool = False
-
-
-@immutable(kw_only=True, enforced=True)
 class Instance:
     """A top-level component instance; its nodes, nested or not, are named ``NAME.*``."""
 
@@ -251,8 +226,8 @@ class Net(Unfoldable):
         Shared communication links.
     transitions : tuple of Immediate or Timed
         Each transition holds its own arcs.
-    replicas, instances : tuple
-        The arrays and component instances of the source model. Ignored in comparisons.
+    instances : tuple
+        The component instances of the source model. Ignored in comparisons.
     roles : Roles
         The nodes that the ``role`` statements name. Ignored in comparisons.
     folding : Folding or None
@@ -268,7 +243,6 @@ class Net(Unfoldable):
     places: tuple[Place, ...] = ()
     links: tuple[Link, ...] = ()
     transitions: tuple[Transition, ...] = ()
-    replicas: tuple[Replicas, ...] = field(default=(), compare=False, repr=False)
     instances: tuple[Instance, ...] = field(default=(), compare=False, repr=False)
     roles: Roles = field(default=Roles(), compare=False, repr=False)
     folding: Folding | None = field(default=None, compare=False, repr=False)

@@ -76,7 +76,6 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
                 Immediate(name=follow, arcs=begins, priority=priority),
                 Immediate(name=skip, arcs=(taking,), priority=priority),
             ),
-            replicas=(),
         ),
         free=free,
         ahead=ahead,

@@ -246,16 +246,6 @@ def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> 
             replace(t, arcs=tuple(a for a in t.arcs if a.place not in dropped))
             for t in net.transitions
         ),
-        replicas=tuple(
-            replace(
-                r,
-                members=tuple(
-                    replace(m, places=tuple(p for p in m.places if p not in dropped))
-                    for m in r.members
-                ),
-            )
-            for r in net.replicas
-        ),
     )
     return replace(model, net=net, properties=(), expectations=())
 

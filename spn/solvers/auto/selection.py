@@ -32,7 +32,7 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.solvers import joint, simulation
-from spn.solvers.auto import components, counters, truncation
+from spn.solvers.auto import components, counters, lumped, truncation
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
 from spn.solvers.auto.mixed import merge_results, with_exact
 from spn.solvers.auto.options import (
@@ -79,12 +79,15 @@ class _ComponentStep(Solver):
     title = "independent parts of a net"
 
     chain_options: Mapping[str, Any] = field(default_factory=dict)
+    folded: Net | None = None
 
     def _check(self, model: Model) -> list[Diagnostic]:
         return components.check(model, lambda part: any(exact_candidates(part)))
 
     def _compute(self, model: Model) -> Result:
-        return components.solve_each(model, lambda part: solve_exactly(part, self.chain_options))
+        return components.solve_each(
+            model, lambda part: solve_exactly(part, self.chain_options, self.folded)
+        )
 
     def _recorded_options(self) -> Mapping[str, Any]:
         return self.chain_options
@@ -269,9 +272,9 @@ def _solve_together(model: Model, method: str | Solver, options: Mapping[str, An
     result = counters.solve_reduced(
         substitute_constant_averages(expand_mean_delays(reduced)),
         options,
-        lambda part, own: _dispatch(part, solver_type, own),
+        lambda part, own: _dispatch(part, solver_type, own, reduced.net.folded),
     )
-    if folded and result.provenance:
+    if model.net.folded and result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     return result
 
@@ -347,14 +350,16 @@ def _select_options(options: Mapping[str, Any], names: frozenset[str]) -> dict[s
     return {k: v for k, v in options.items() if k in names}
 
 
-def run_requested(solver: Solver, model: Model) -> Result:
+def run_requested(solver: Solver, model: Model, folded: Net | None) -> Result:
     """Run a solver that was not selected automatically, and say so in the reason."""
-    return replace(truncation.solve(solver, model), reason="requested")
+    return replace(lumped.solve(solver, model, folded), reason="requested")
 
 
-def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[str, Any]) -> Result:
+def _dispatch(
+    model: Model, solver_type: type[Solver] | None, options: Mapping[str, Any], folded: Net | None
+) -> Result:
     if solver_type is not None:
-        return with_notes(run_requested(solver_type(**options), model), model, options)
+        return with_notes(run_requested(solver_type(**options), model, folded), model, options)
     # an exact method would return the long-run value instead
     if options.get("horizon") is not None:
         reason = "averages up to a horizon are simulated"
@@ -365,23 +370,25 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
             model,
             options,
         )
-    outcome = solve_exactly(model, options)
+    outcome = solve_exactly(model, options, folded)
     if isinstance(outcome, Result):
         return with_notes(outcome, model, options)
-    result = _simulate_remaining(model, options, _summarise(outcome))
+    result = _simulate_remaining(model, options, _summarise(outcome), folded)
     # A short run cannot tell a load of 1 from one just below it.
     if truncation.UNSTABLE in outcome[0].notes:
         result = replace(result, notes=(*result.notes, truncation.UNSTABLE))
     return with_notes(result, model, options)
 
 
-def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -> Result:
+def _simulate_remaining(
+    model: Model, options: Mapping[str, Any], reason: str, folded: Net | None
+) -> Result:
     """Simulate the measures that no exact method can compute."""
     sampling = _select_options(options, SIMULATION_OPTIONS)
     names = [m.name for m in model.measures]
     exact = None
     with suppress(budget.WorkLimitError), budget.allow(find_exact_allowance() / 4):
-        for result in _solve_each_kind(model, options):
+        for result in _solve_each_kind(model, options, folded):
             if exact is None:
                 exact = result
             else:
@@ -406,7 +413,9 @@ def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -
     return with_exact(simulated, exact, names)
 
 
-def _solve_each_kind(model: Model, options: Mapping[str, Any]) -> Iterator[Result]:
+def _solve_each_kind(
+    model: Model, options: Mapping[str, Any], folded: Net | None
+) -> Iterator[Result]:
     """Yield exact results for long-run, transient and first-passage measures separately.
 
     An availability may follow from the product form, for example, and the time to failure from a
@@ -416,17 +425,17 @@ def _solve_each_kind(model: Model, options: Mapping[str, Any]) -> Iterator[Resul
 
     parts = split_by_kind(model).values()
     for part in parts:
-        outcome = _first_exact(part, options) if len(parts) > 1 else None
+        outcome = _first_exact(part, options, folded) if len(parts) > 1 else None
         if not isinstance(outcome, Result):
-            outcome = _solve_partially(part, options)
+            outcome = _solve_partially(part, options, folded)
         if outcome is not None:
             yield outcome
 
 
-def _solve_partially(model: Model, options: Mapping[str, Any]) -> Result | None:
+def _solve_partially(model: Model, options: Mapping[str, Any], folded: Net | None) -> Result | None:
     """Return the result of the first exact method that solves a subset of the measures."""
     for solver, supported in partial_candidates(model):
-        outcome = _try_solver(replace(model, measures=supported), solver, options)
+        outcome = _try_solver(replace(model, measures=supported), solver, options, folded)
         if isinstance(outcome, Result):
             return outcome
     return None
@@ -447,19 +456,20 @@ def partial_candidates(model: Model) -> Iterator[tuple[Solver, tuple[Measure, ..
 
 
 def solve_exactly(
-    model: Model, options: Mapping[str, Any] | None = None
+    model: Model, options: Mapping[str, Any] | None = None, folded: Net | None = None
 ) -> Result | Sequence[Diagnostic]:
     """Solve with the exact method that ``auto`` selects, or return why there is none.
 
     Raises AnalysisError if simulation is no alternative either.
     """
+    folded = folded or model.net.folded
     model = counters.drop_unmeasured(expand_mean_delays(without_replicas(model)))
     allowance = find_exact_allowance()
     if math.isinf(allowance) or Simulation().check(model):
-        return _first_exact(model, options)
+        return _first_exact(model, options, folded)
     try:
         with budget.allow(allowance):
-            return _first_exact(model, options)
+            return _first_exact(model, options, folded)
     except budget.WorkLimitError as error:
         message = "the exact methods need too much work for the time limit"
         return [replace(error.diagnostics[0], message=message)]
@@ -470,12 +480,14 @@ def find_exact_allowance() -> float:
     return max(MIN_EXACT_SECONDS, EXACT_SHARE * budget.granted()) * budget.WORK_PER_SECOND
 
 
-def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Sequence[Diagnostic]:
+def _first_exact(
+    model: Model, options: Mapping[str, Any] | None, folded: Net | None
+) -> Result | Sequence[Diagnostic]:
     dependent = joint.check_independence(model)
     diagnostics = CTMCSolver().check(model)
     reasons: Sequence[Diagnostic] = dependent or diagnostics
     for solver in () if dependent else _candidates(model, chain=not diagnostics):
-        outcome = _try_solver(model, solver, options or {})
+        outcome = _try_solver(model, solver, options or {}, folded)
         if isinstance(outcome, Result):
             return outcome
         # This is the last resort, and the earlier failures are more informative.
@@ -577,23 +589,25 @@ def _phase_combinations(net: Net) -> float:
     )
 
 
-def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solver:
+def _configure(
+    solver: Solver, model: Model, options: Mapping[str, Any], folded: Net | None
+) -> Solver:
     """Apply the caller's options to a candidate. They override the limits of ``auto``."""
     if isinstance(solver, _ComponentStep):
-        return _ComponentStep(chain_options=_select_options(options, CHAIN_OPTIONS))
+        return _ComponentStep(chain_options=_select_options(options, CHAIN_OPTIONS), folded=folded)
     if isinstance(solver, CTMCSolver) and "max_states" not in options:
         solver = limit_chain_solver(model.net, _phase_combinations(model.net))
     return replace(solver, **_select_options(options, solver.option_names()))
 
 
 def _try_solver(
-    model: Model, solver: Solver, options: Mapping[str, Any]
+    model: Model, solver: Solver, options: Mapping[str, Any], folded: Net | None
 ) -> Result | Sequence[Diagnostic]:
     """Return the result of a solver, or why it gave up if simulation can take over."""
     budget.check()
-    solver = _configure(solver, model, options)
+    solver = _configure(solver, model, options, folded)
     try:
-        result = truncation.solve(solver, model, options.get("precision"))
+        result = lumped.solve(solver, model, folded, options.get("precision"))
     except (NotApplicableError, LimitExceededError) as error:
         if Simulation().check(model):
             raise

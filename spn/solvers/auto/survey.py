@@ -273,7 +273,9 @@ def verify(
 
 
 def _solve_without_counters(solver: Solver, model: Model) -> Result:
-    return solve_reduced(model, {}, lambda reduced, _: run_requested(solver, reduced))
+    return solve_reduced(
+        model, {}, lambda reduced, _: run_requested(solver, reduced, model.net.folded)
+    )
 
 
 def _shares_code(name: str, result: Result) -> bool:

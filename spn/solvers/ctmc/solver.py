@@ -31,14 +31,13 @@ from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
-from spn.solvers.ctmc.chain import Explored, linear_in, state_space
+from spn.solvers.ctmc.chain import Explored, state_space
 from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
 from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE
 from spn.statespace import Limits
 from spn.statespace.packing import Markings
 from spn.statespace.space import LARGE
 from spn.statespace.states import states
-from spn.structural.replicas.groups import reasons, symmetry
 
 NAME = "ctmc"
 TOLERANCE = 1e-10
@@ -103,7 +102,7 @@ class CTMCSolver(ChainSolver):
     solver : {"auto", "gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power"}
         Algorithm for the stationary distribution. Only "auto" tries more than one.
     lump : {"auto", "off"}
-        Whether to lump interchangeable replicas.
+        Whether :func:`spn.solve` lumps interchangeable replicas before it calls the solver.
     """
 
     name = NAME
@@ -126,8 +125,8 @@ class CTMCSolver(ChainSolver):
         return self._summarise(_Solution(model, self))
 
     def solve_markings(self, model: Model) -> tuple[Markings, LongRun, Result]:
-        """Return the marking in each state of the unlumped chain, its solution, and the notes."""
-        solution = _Solution(replace(model, measures=()), replace(self, lump="off"))
+        """Return the marking in each state of the chain, its solution, and the notes."""
+        solution = _Solution(replace(model, measures=()), self)
         assert solution.first is not None and solution.steady_state is not None
         markings = solution.first.space.markings.first(len(model.net.places))
         return markings, solution.steady_state, self._summarise(solution)
@@ -226,7 +225,6 @@ class _Solution:
         special = queries.special_queries(model)
         self.long_run = tuple(p for p in requested if not isinstance(p, Special))
         self.others = queries.QueryResults()
-        self.symmetry = symmetry(model.net, model.measures) if options.lump == "auto" else None
         self.first: Explored | None = None
         self.steady_state: LongRun | None = None
         self.solvers: list[str] = []
@@ -265,7 +263,7 @@ class _Solution:
         options = self.options
         rewards = explored.rewards
         solution = long_run(space.rates, space.initial, options.tolerance, solver=options.solver)
-        self.values = averages(rewards, self.long_run, solution.pi, explored.alike)
+        self.values = averages(rewards, self.long_run, solution.pi)
         bounds: dict[Reward, float] = {
             p: queries.bound_error(rewards[p], solution.absolute_error) for p in self.long_run
         }
@@ -276,7 +274,7 @@ class _Solution:
         ):
             retry = long_run(space.rates, space.initial, options.tolerance, solver=RELATIVE)
             if retry.converged:
-                self.values = averages(rewards, self.long_run, retry.pi, explored.alike)
+                self.values = averages(rewards, self.long_run, retry.pi)
                 return retry
         self.others.bounds.update(bounds)
         return solution
@@ -296,8 +294,7 @@ class _Solution:
         self.solvers.append("first passage")
 
     def _explore(self, net: Net, requested: Sequence[Reward]) -> Explored:
-        groups = self.symmetry.groups if self.symmetry is not None else ()
-        return state_space(net, requested, self.options.limits(), groups)
+        return state_space(net, requested, self.options.limits())
 
     def value(self, m: Measure) -> float:
         return value(m.body, self.model.net, self.values)
@@ -322,9 +319,8 @@ class _Solution:
             for m in self.model.measures
             if not any(isinstance(p, Special) for p in measure_rewards(m.body, self.model.net))
         )
-        linear = tuple(m for m in steady if linear_in(m.body, self.model.net, self.first.averaged))
         return describe_classes(
-            replace(self.model, measures=linear), self.first, self.rewards, self.steady_state
+            replace(self.model, measures=steady), self.first, self.rewards, self.steady_state
         )
 
     def details(self) -> dict[str, object]:
@@ -333,9 +329,6 @@ class _Solution:
         details = _details(
             self.first, ", ".join(dict.fromkeys([*self.solvers, *self.others.methods]))
         )
-        broken = reasons(self.symmetry) if self.symmetry is not None else []
-        if symmetry := "; ".join([*self.first.notes, *broken]):
-            details["symmetry"] = symmetry
         if self.steady_state is not None:
             details.update(
                 flow_balance=self.steady_state.balance, estimated_error=self.steady_state.error
@@ -348,30 +341,16 @@ class _Solution:
         return [*own, *self.others.notes]
 
 
-def _measures(
-    model: Model,
-    rewards: Mapping[Reward, Floats],
-    pi: Floats,
-    alike: Mapping[Reward, Reward],
-) -> dict[str, float]:
-    means = averages(rewards, rewards, pi, alike)
+def _measures(model: Model, rewards: Mapping[Reward, Floats], pi: Floats) -> dict[str, float]:
+    means = averages(rewards, rewards, pi)
     return {m.name: value(m.body, model.net, means) for m in model.measures}
 
 
 def averages(
-    rewards: Mapping[Reward, Floats],
-    requested: Iterable[Reward],
-    pi: Floats,
-    alike: Mapping[Reward, Reward],
+    rewards: Mapping[Reward, Floats], requested: Iterable[Reward], pi: Floats
 ) -> dict[Reward, float]:
-    """Return expected rewards under `pi`, computing those that are `alike` only once."""
-    means: dict[Reward, float] = {}
-    for p in requested:
-        first = alike.get(p, p)
-        if first not in means:
-            means[first] = average(rewards[p], pi)
-        means[p] = means[first]
-    return {p: means[p] for p in requested}
+    """Return expected rewards under `pi`."""
+    return {p: average(rewards[p], pi) for p in requested}
 
 
 def average(reward: Floats, pi: Floats) -> float:
@@ -407,14 +386,13 @@ def describe_classes(
 def _describe_class(
     model: Model, explored: Explored, rewards: Mapping[Reward, Floats], kind: str, c: ClosedClass
 ) -> RecurrentClass:
-    parts = {p: rewards[p][c.states] for p in rewards if explored.alike.get(p, p) == p}
-    inside = {p: parts[explored.alike.get(p, p)] for p in rewards}
+    inside = {p: rewards[p][c.states] for p in rewards}
     return RecurrentClass(
         probability=c.probability,
         size=len(c.states),
         kind=kind,
         marking=explored.shown(int(c.states[0])),
-        measures=_measures(model, inside, c.solution.pi, explored.alike),
+        measures=_measures(model, inside, c.solution.pi),
     )
 
 
@@ -428,20 +406,9 @@ def _details(explored: Explored, solver: str) -> dict[str, object]:
     }
     if space.vanishing is None:  # The explorer skipped them without counting.
         del details["vanishing"]
-    if explored.stands_for > space.n:
-        details["lumped"] = f"for {_format_count(explored.stands_for)} unlumped"
     if explored.phases:
         details["phases"] = dict(explored.phases)
     return details
-
-
-def _format_count(number: int) -> str:
-    """Format a count, as a power of ten if it is very large."""
-    if number < 10**12:
-        return f"{number:,}"
-    if number < 10**4000:
-        return f"10^{len(str(number)) - 1}"
-    return "very many"
 
 
 def _notes(

@@ -1,1 +1,1 @@
-"""Detection of interchangeable replicas, and state-space reduction by symmetry."""
+"""Reduction of folded nets, by counting the replicas in each local state."""

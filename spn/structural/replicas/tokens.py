@@ -14,18 +14,7 @@ from dataclasses import replace
 from spn.core import budget
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import (
-    ONE,
-    Atom,
-    BinaryOp,
-    Node,
-    Number,
-    Tokens,
-    as_node,
-    constant,
-    rebuild_expression,
-    walk,
-)
+from spn.core.expr.nodes import ONE, Atom, BinaryOp, Node, Number, as_node, constant, walk
 from spn.core.measure import Average, Throughput, Utilisation, atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
@@ -54,10 +43,9 @@ from spn.structural.replicas.fusion import (
     map_measures,
     simplify_average,
 )
-from spn.structural.replicas.groups import Group, Part
 from spn.structural.replicas.windows import number_rounds
 
-LARGE_NET = 2000  # nodes; the solvers find the symmetries of a smaller Markovian net themselves
+LARGE_NET = 2000  # nodes; a smaller Markovian net is counted only for its chain, in `lumping`
 # The allowance for counting replicas is in proportion to its alternative, the written-out net.
 UNFOLDED_NODE_WORK = 300  # to write out, check and compile one node
 MIN_ALLOWANCE = 2 * budget.WORK_PER_SECOND  # Counting may also lead to an exact method.
@@ -86,7 +74,9 @@ def reduce_replicas(folded: Model) -> Model | None:
         return None
     try:
         with budget.allow(allowance):
-            model = fuse_series(count_replicas(model))
+            if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
+                model = number_rounds(model)
+            model = fuse_series(count_replicas(model, ClassCounter))
     except (NotFoldableError, budget.WorkLimitError):
         return None
     # In a tie, each replica would count once, but a transition with many tokens counts once in all.
@@ -143,14 +133,12 @@ def average_over_replicas(folded: Model) -> Model:
     return map_measures(folded, rewrite)
 
 
-def count_replicas(model: Model) -> Model:
+def count_replicas(model: Model, counter_type: type[ClassCounter]) -> Model:
     """Replace each class of a folded model with tokens, or raise NotFoldableError."""
-    if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
-        model = number_rounds(model)
     assert model.net.folding is not None
     for replicas in model.net.folding.classes:
-        counter = _ClassCounter(model.net, replicas)
-        net = counter.result(()).net
+        counter = counter_type(model.net, replicas)
+        net = counter.build_net()
         budget.spend(COUNTING_WORK * (len(net.places) + len(net.transitions)))
         transitions = tuple(map(counter.finish, net.transitions))
         properties = tuple(
@@ -167,31 +155,27 @@ def _has_memory(t: Timed) -> bool:
     return not is_exponential or bool(t.transfer and t.transfer.latency)
 
 
-class _ClassCounter(Folder):
+class ClassCounter(Folder):
     """Counts the replicas of a class, of which the net has only the representative."""
 
     def __init__(self, net: Net, replicas: ReplicaClass) -> None:
         assert net.folding is not None
-        self.replicas = replicas
         owners = net.folding.owners
-        places, links, transitions = (
-            tuple(node.name for node in nodes if owners.get(node.name) is replicas)
-            for nodes in (net.places, net.links, net.transitions)
-        )
         for t in net.transitions:
             _check_transition(t, owners)
-        timed = [t for t in timed_transitions(net) if t.name in transitions]
+        timed = [t for t in timed_transitions(net) if owners.get(t.name) is replicas]
         self.clocks = [t for t in timed if _has_memory(t)]
-        label = f"[{replicas}]"
-        super().__init__(
-            net, Group(label, (Part(label, places, links, transitions),)), replicas.count
-        )
+        super().__init__(net, replicas, self._max_states(net, replicas))
         for t in self.clocks:
             self._check_cancellations(t)
 
-    def _max_states(self) -> int:
-        assert self.net.folding is not None  # A small class must not keep the others unfolded.
-        return super()._max_states() * sum(c.count for c in self.net.folding.classes) // self.n
+    def _max_states(self, net: Net, replicas: ReplicaClass) -> int:
+        """Return the local states above which counting does not pay."""
+        assert net.folding is not None
+        places = sum(net.folding.owners.get(p.name) is replicas for p in net.places)
+        limit = max(16, 2 * replicas.count * max(1, places))
+        # A small class must not keep the others unfolded.
+        return limit * sum(c.count for c in net.folding.classes) // replicas.count
 
     def _check_state(self, s: int) -> None:
         for t in (t for t in self.clocks if s in self.moves[t.name]):
@@ -201,7 +185,7 @@ class _ClassCounter(Folder):
                 raise NotFoldableError(f"a replica does other things during {t.name}")
             for u in (u for u in self.touching if s in self.moves[u.name]):
                 after = self.states[self.moves[u.name][s].after]
-                inputs = (self.place[a.place][1] for a in t.arcs if a.kind is INPUT)
+                inputs = (self.place[a.place] for a in t.arcs if a.kind is INPUT)
                 is_kept = t.name not in u.resets and (
                     t.memory is not Memory.RESTART or all(after[k] for k in inputs)
                 )
@@ -224,16 +208,6 @@ class _ClassCounter(Folder):
                 )
             if any(s in self.moves[clock.name] for s in reached for clock in self.clocks):
                 raise NotFoldableError(f"{u.name} interrupts {t.name} for no time")
-
-    def mentions(self, node: Node) -> frozenset[int]:
-        return super().mentions(node.body if isinstance(node, Aggregate) else node)
-
-    def _counts(self, node: Node, own: int | None) -> Node:
-        if isinstance(node, Aggregate) and node.replicas is self.replicas:
-            return combine(node.op, self._over_all(node.op, node.body, 0, None))
-        if isinstance(node, Tokens):
-            return super()._counts(node, own)
-        return rebuild_expression(node, lambda child: self._counts(child, own))
 
     def finish(self, t: Transition) -> Transition:
         """Let a transition reset the copies of those that it names, and drop its empty arcs."""

@@ -17,7 +17,7 @@ from spn.io.loading import load, parse
 from spn.solvers.ctmc.chain import state_space
 from spn.solvers.markov import long_run
 from spn.statespace.space import Limits, compressed
-from spn.structural.replicas.groups import symmetry
+from spn.structural.replicas.lumping import lump_replicas
 from tests.oracles.lumping import lump
 
 
@@ -153,23 +153,23 @@ measure c    = P(any(#w[i].c > 0 for i in 1..n))
     ("distribution", "more"),
     [
         ("exp(rate = 1)", ""),
+        ("erlang(2, rate = 1)", ""),
+        ("erlang(2, rate = 1)", "timed skip[i in 1..n] : w[i].a -> w[i].b ~ exp(rate = 1)"),
         (
             "exp(rate = 1)",
-            "timed ring[i in 1..n] : w[i].b, w[i mod n + 1].a -> w[i].a, w[i mod n + 1].b ~ "
-            "exp(rate = 1)",
+            "for i in 1..n { if i == 1 { timed odd[i] : w[i].b -> w[i].a ~ exp(rate = 1) } }",
         ),
-        ("erlang(2, rate = 1)", ""),
-        ("exp(rate = 1)", "timed odd : w[1].b -> w[1].a ~ exp(rate = 1)"),
     ],
 )
 def test_lumping_is_at_least_as_coarse_as_symmetry(distribution: str, more: str):
     model = parse(REPLICAS.format(distribution=distribution, more=more))
     rewards = tuple(p for m in model.measures for p in measure_rewards(m.body, model.net))
     whole = state_space(model.net, rewards, Limits())
-    groups = symmetry(model.net, model.measures).groups
-    by_symmetry = state_space(model.net, rewards, Limits(), groups)
+    lumped = lump_replicas(model, model.net.folded)
+    counted = tuple(p for m in lumped.measures for p in measure_rewards(m.body, lumped.net))
+    by_symmetry = state_space(lumped.net, counted, Limits())
     by_chain = lump(whole.space.rates, list(whole.rewards.values()))
-    assert groups and by_symmetry.space.n < whole.space.n
+    assert by_symmetry.space.n < whole.space.n
     assert by_chain.n <= by_symmetry.space.n
     again = lump(by_symmetry.space.rates, list(by_symmetry.rewards.values()))
     assert again.n == by_chain.n

@@ -1,0 +1,41 @@
+"""Running a solver, on the lumped chain if the method is ``ctmc`` and the net has replicas."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from spn.core.errors import LimitExceededError, NotApplicableError, SemanticsError
+from spn.core.model import Model
+from spn.core.net.model import Net
+from spn.core.result import Result
+from spn.solvers.auto import truncation
+from spn.solvers.base import Solver
+from spn.solvers.ctmc.solver import CTMCSolver
+from spn.structural.replicas.lumping import lump_replicas
+from spn.structural.token_delay import expand_mean_delays
+
+MAX_RETRY_STATES = 20_000  # A judgement: better names in an error are not worth a long wait.
+
+
+def solve(
+    solver: Solver, model: Model, folded: Net | None, precision: float | None = None
+) -> Result:
+    """Lump the replicas of a model where possible, and then call :func:`truncation.solve`.
+
+    `folded` is the folded form of the net, or of a net from which counters or independent
+    components were removed to obtain it.
+    """
+    if not (folded and isinstance(solver, CTMCSolver) and solver.lump == "auto"):
+        return truncation.solve(solver, model, precision)
+    lumped = None if solver.check(model) else lump_replicas(expand_mean_delays(model), folded)
+    if lumped is None or solver.check(lumped):
+        return truncation.solve(solver, model, precision)
+    try:
+        return truncation.solve(solver, lumped, precision)
+    except (NotApplicableError, SemanticsError):
+        # Try to reproduce the error in the written-out net, whose names the user knows.
+        with suppress(LimitExceededError):
+            brief = replace(solver, max_states=min(solver.max_states, MAX_RETRY_STATES))
+            return truncation.solve(brief, model, precision)
+        raise
