@@ -367,13 +367,10 @@ def unroll_model(
     what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None
 ) -> tuple[Source, str]:
     """Return the original source and a version with components, loops and parameters expanded."""
-    from spn.lang.source.unroll import unroll_file as flat
+    from spn.lang.source.netfile import model_text
 
     source, base, name = open_source(what)
-    file = parse_text(source)
-    settings = _apply_fallbacks(file, base, params or {})
-    files = Files(base, overrides=settings)
-    return source, flat(file, name=name, given=settings, resolver=files, reader=files)
+    return source, model_text(_build_model(parse_text(source), name, base, params or {}))
 
 
 def open_source(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
@@ -503,13 +500,13 @@ def serialize_model(
     Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
     """
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
-        from spn.lang.source.netfile import net_text
+        from spn.lang.source.netfile import model_text
 
-        size = int(_get_value(model, RECORDED_STEPS))
-        return ExportedModel(
-            files={"": net_text(model.net, size)},
-            warnings=tuple(omission_warnings(model, "the text", order=True)),
+        omitted_parts = replace(model, expectations=tuple(e for e in model.expectations if e.where))
+        warnings = omission_warnings(
+            omitted_parts, "the text", measures=True, properties=True, order=True
         )
+        return ExportedModel(files={"": model_text(model)}, warnings=tuple(warnings))
     target = target_of(to, path)
     if target is None:
         formats = [LANGUAGE, *(t.key for t in TARGETS)]
@@ -860,12 +857,6 @@ class Files(Resolver, Reader):
         paths = [folder / file.value for folder in folders]
         _track(*paths)
         return next(filter(Path.exists, paths), paths[0])
-
-    def locate(self, file: Text) -> str:
-        path = self._find(file)
-        if path == self.base / file.value:
-            return file.value
-        return Path(os.path.relpath(path.resolve(), self.base.resolve())).as_posix()
 
     @_remembered
     def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:

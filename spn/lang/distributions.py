@@ -81,9 +81,6 @@ class Resolver(Protocol):
 
     warnings: list[str]  # about the data just read; the caller removes them
 
-    def locate(self, file: ast.Text) -> str:
-        """Return the path with which the main model would name a data file."""
-
     def fit(self, file: ast.Text, options: Mapping[str, str]) -> Fitted:
         """Fit a distribution to the durations in a file, in seconds."""
 

@@ -102,12 +102,13 @@ def timeline():
 def kanban():
     """CPU seconds and peak GB of the whole process for a plain ``spn solve``."""
     from spn.cli.main import main
-    from spn.lang.source.netfile import net_text
+    from spn.core.model import Model
+    from spn.lang.source.netfile import model_text
     from tests.bench.scalable import kanban
 
     with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()):
         path = Path(folder, "kanban.spn")
-        path.write_text(net_text(kanban(5)) + "measure busy = E(#m1)")
+        path.write_text(model_text(Model(name="kanban", net=kanban(5))) + "measure busy = E(#m1)")
         assert main(["solve", str(path)]) == 0
     seconds, megabytes = read_usage()
     return [seconds, megabytes / 1e3]

@@ -13,7 +13,6 @@ from spn.core.errors import ModelError
 from spn.core.net.model import Timed, timed_transitions
 from spn.core.source import Source
 from spn.io.loading import load, parse, unroll_model
-from spn.lang.source.netfile import net_text
 from spn.lang.syntax.parse import parse as tree_of
 
 LISTED = """
@@ -71,11 +70,10 @@ def test_a_table_is_handed_on_through_components() -> None:
     assert columns(text)["one.p.go"].row == "one.p.step"
 
 
-def test_unrolled_and_written_nets_are_the_same_net() -> None:
+def test_unrolled_net_is_the_same_net() -> None:
     model = parse(LISTED, name="m.spn")
     _, flat = unroll_model(Source("m.spn", LISTED))
     assert parse(flat, name="m.spn").net == model.net
-    assert parse(net_text(model.net), name="m.spn").net.transitions == model.net.transitions
 
 
 def test_a_csv_has_a_column_for_each_operation(tmp_path: Path) -> None:

@@ -149,7 +149,7 @@ def test_operator_after_a_time_is_ambiguous(time: str) -> None:
 def test_operator_after_a_time_with_one_meaning(body: str) -> None:
     model = spn.parse(f"{QUEUE} measure m = {body}")
     text = unroll_model(model.source)[1]
-    assert spn.parse(text).measures == model.measures
+    assert spn.parse(text).measures[0].body == model.measures[0].body
 
 
 @pytest.mark.parametrize(

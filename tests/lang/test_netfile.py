@@ -23,12 +23,13 @@ from spn.core.expr.nodes import (
     conditional,
     tokens,
 )
+from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Memory, Net
 from spn.core.source import Source
 from spn.io.loading import load, parse
 from spn.lang.source.format import format_source
-from spn.lang.source.netfile import distribution_text, net_text
+from spn.lang.source.netfile import distribution_text, model_text
 from tests.core.distributions.samples import ALL, identify
 from tests.models.shipped import FLAT
 
@@ -134,7 +135,7 @@ def nets(draw: Any) -> Net:
 @pytest.mark.slow
 @given(nets())
 def test_net_round_trip(net: Net) -> None:
-    text = net_text(net)
+    text = model_text(Model(name=net.name, net=net))
     try:
         actual = parse(text, name="made.spn").net
     # the language rejects what the builder does not look at, such as a root of -1
@@ -156,4 +157,4 @@ def test_distribution_round_trip(distribution: Distribution) -> None:
 @pytest.mark.parametrize("path", FLAT[::3], ids=lambda p: p.name)
 def test_shipped_net_round_trip(path: Path) -> None:
     net = load(path).net
-    assert parse(net_text(net), name=f"{path.stem}.spn").net == net
+    assert parse(model_text(Model(name=net.name, net=net)), name=f"{path.stem}.spn").net == net

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
 
 import pytest
 
 from spn.core.model import Model
-from spn.core.net.model import Timed
+from spn.core.net.model import OUTPUT, Net, Timed
 from spn.core.source import Source
 from spn.io.loading import format_model, load, parse, unroll_model
 from spn.lang.source.format import format_source as canonical
@@ -28,10 +29,20 @@ def flat(path: Path, **params: str) -> tuple[Model, Model, str]:
     return load(path, params=params), parse(text, name=f"{path.stem}.spn", base=path.parent), text
 
 
+def with_outputs_last(net: Net) -> Net:
+    """Order the arcs as the syntax does. A reset of an instance alternates flushes and outputs."""
+    transitions = (
+        replace(t, arcs=tuple(sorted(t.arcs, key=lambda arc: arc.kind is OUTPUT)))
+        for t in net.transitions
+    )
+    return replace(net, transitions=tuple(transitions))
+
+
 def assert_equal(path: Path, **params: str) -> str:
     before, after, text = flat(path, **params)
-    assert after.net == before.net
-    assert after.measures == before.measures
+    assert after.net == with_outputs_last(before.net)
+    assert {m.name: m.body for m in after.measures} == {m.name: m.body for m in before.measures}
+    assert after.expectations == tuple(e for e in before.expectations if not e.where)
     assert after.properties == before.properties
     assert not after.parameters
     assert canonical(Source("m.spn", text)) == text
@@ -83,7 +94,7 @@ def test_components_indices_and_bools(tmp_path: Path) -> None:
     path.write_text(TEXT)
     text = assert_equal(path)
     assert "place `w[3].idle` = 1" in text and "component worker" not in text
-    assert "//   n = 3" in text and "sweep n in 1..3\n" in text and "// left out" in text
+    assert "// n = 3" in text and "sweep n in 1..3\n" in text and "// left out" in text
     text = assert_equal(path, n="5", fast="false")
     assert "`w[5].work`" in text and "when false or" in text
 
@@ -143,4 +154,11 @@ def test_freezing_a_fit(tmp_path: Path) -> None:
 def test_the_sides_of_before_are_conditions_and_not_transitions(tmp_path: Path) -> None:
     path = tmp_path / "race.spn"
     path.write_text("place a  timed t : -> a ~ det(1 s)  measure m = P(#a == 1 before #a == 2)")
+    assert_equal(path)
+
+
+def test_measures_of_single_gradients(tmp_path: Path) -> None:
+    path = tmp_path / "stale.spn"
+    path.write_text("""import "sgd/backup_workers.spn"
+        measure a = P(staleness > 3)  measure b = quantile(0.9, staleness)  measure c = P(discarded)""")
     assert_equal(path)

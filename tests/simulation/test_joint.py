@@ -18,11 +18,12 @@ from spn.core.distributions.random import Random
 from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import tokens
 from spn.core.measure import FiringRate, TimeAverage
+from spn.core.model import Model
 from spn.core.net.check import check
 from spn.core.net.model import Net, Place, Timed
 from spn.core.result import Estimate
 from spn.io.loading import parse
-from spn.lang.source.netfile import net_text
+from spn.lang.source.netfile import model_text
 from spn.simulation import simulate
 from spn.simulation.common_random_numbers import choice_words, synchronised_trajectory
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -300,4 +301,4 @@ def test_uses_of_a_shared_draw_get_one_sample(delay: str) -> None:
     assert (np.isclose(second, 2 * first) | np.isclose(second, first + 1)).all()
     marginal = net.transitions[0].distribution
     assert abs(first.mean() - marginal.mean()) < FAR * math.sqrt(marginal.variance() / len(first))
-    assert parse(net_text(net)).net == net
+    assert parse(model_text(Model(name=net.name, net=net))).net == net

@@ -1,7 +1,12 @@
-"""Conversion of a net to model source."""
+"""The writer of flat models, behind ``spn format --unroll`` and ``spn export --to spn``.
+
+A *flat* model has no parameters, components, arrays or loops. It is written from the compiled model,
+whose numbers no longer have dimensions, so the text says ``units none`` and is in seconds and bytes.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import singledispatch
 
 from spn.core.distributions.arithmetic import Maximum, Total
@@ -21,15 +26,32 @@ from spn.core.distributions.leaves import leaves
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import ONE, Exact
-from spn.core.model import declare_sample_size
+from spn.core.measure import (
+    DISCARDED,
+    STALENESS,
+    Average,
+    Delay,
+    Discarded,
+    Expectation,
+    Horizon,
+    Measure,
+    Passage,
+    Quantile,
+    Sojourn,
+    Staleness,
+    Throughput,
+    Utilisation,
+)
+from spn.core.model import RECORDED_STEPS, Model, Property, declare_sample_size
 from spn.core.net.joint import JointDraw, rows
 from spn.core.net.model import (
+    ROLES,
     Arc,
     ArcKind,
     Link,
     Memory,
-    Net,
     Place,
+    Roles,
     Servers,
     Timed,
     Transition,
@@ -39,31 +61,52 @@ from spn.core.source import Source, Span
 from spn.lang.joint import TABLE
 from spn.lang.source.write import decimal, format_file
 from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import COUNT_CLAIMS
 from spn.lang.syntax.parse import parse_constant
 
 _NOWHERE = Source("net", "")
 _SPAN = Span(_NOWHERE, 0, 0)
+_CONDITIONS = {*nodes.COMPARISONS, *nodes.LOGICAL, nodes.UnaryOp.NOT}
 
 
-def net_text(net: Net, recorded_steps: int = 0) -> str:
-    """Format a net as a model file in base units, with ``units none``.
+def model_text(model: Model) -> str:
+    """Format a model as a flat file, with its roles, measures, properties and expectations.
 
-    Loading the text gives an equal net if every transition lists its output arcs last. The size of
-    the smallest sample behind its distributions, or `recorded_steps`, is kept as a parameter.
+    Loading the text gives an equal net, except that output arcs come last. The size of the smallest
+    sample behind its distributions is kept as a parameter.
     """
+    net = model.net
     statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
     statements += [statement for row in rows(net) for statement in _declare_row(row)]
     statements += [_link(link) for link in net.links]
     statements += [_place(p) for p in net.places]
     statements += [_transition(t) for t in net.transitions]
-    text = format_file(ast.File(source=Source(net.name or "net", ""), statements=tuple(statements)))
+    statements += _roles(net.roles)
+    statements += [_measure(m) for m in model.measures]
+    statements += [_property(p) for p in model.properties]
+    statements += [_expectation(e) for e in model.expectations if not e.where]
+    file = ast.File(
+        source=Source(net.name or "net", ""), statements=tuple(statements), doc=model.doc
+    )
+    text = _write_header(model) + format_file(file)
+    recorded_steps = (int(p.value) for p in model.parameters if p.name == RECORDED_STEPS)
     sizes = (
         leaf.distribution.sample_size
         for t in timed_transitions(net)
         for leaf in leaves(t.distribution)
     )
-    size = min(filter(None, (recorded_steps, *sizes)), default=0)
+    size = min(filter(None, (*recorded_steps, *sizes)), default=0)
     return f"{text}\n{declare_sample_size(size)}\n" if size else text
+
+
+def _write_header(model: Model) -> str:
+    """Return a comment with the values of the parameters and the statements that are left out."""
+    lines = [] if model.unitless else ["All values and results are in seconds and bytes."]
+    lines += [f"{p.name} = {p.word or p.text or decimal(p.value)}" for p in model.parameters]
+    omitted = [s.span for s in model.sweeps] + [e.span for e in model.expectations if e.where]
+    lines += [f"left out, since it gives parameters other values: {s.text}" for s in omitted if s]
+    comment = "".join(f"// {' '.join(line.split())}\n" for line in lines)
+    return f"{comment}\n" if comment else ""
 
 
 def _name(text: str) -> ast.Name:
@@ -180,11 +223,113 @@ def _servers(servers: Servers) -> ast.Clause:
     return _clause("servers", None if servers == "inf" else _value(nodes.exact(servers)))
 
 
+# --- roles, measures and properties ---------------------------------------------------------------
+
+
+def _roles(roles: Roles) -> Iterator[ast.Role]:
+    for word in ROLES:
+        targets = ("none",) if word in roles.absent else getattr(roles, word)
+        if targets and word != "size":  # The size names a parameter.
+            yield ast.Role(name=_name(word), targets=tuple(map(_name, targets)), span=_SPAN)
+
+
+def _measure(m: Measure) -> ast.Measure:
+    unit = _name("%") if m.unit == "%" else None
+    return ast.Measure(
+        name=_name(m.name), unit=unit, body=expression(m.body), span=_SPAN, doc=m.doc
+    )
+
+
+def _property(p: Property) -> ast.Property:
+    if p.claim == "invariant":
+        arguments = [expression(nodes.equal(*p.conditions))]
+    elif p.claim in COUNT_CLAIMS:
+        arguments = [expression(count) for count in p.conditions]
+    else:
+        arguments = [_condition(condition) for condition in p.conditions]
+    return ast.Property(
+        name=_name(p.name),
+        claim=_name(p.claim),
+        arguments=tuple(arguments),
+        called=bool(arguments) and p.claim not in ("always", "invariant"),
+        span=_SPAN,
+        doc=p.doc,
+    )
+
+
+def _expectation(e: Expectation) -> ast.Expect:
+    return ast.Expect(
+        left=expression(e.left),
+        op=nodes.BinaryOp(e.op),
+        right=expression(e.right),
+        tolerance=_value(e.tolerance) if e.op == "==" else None,
+        absolute=e.absolute,
+        span=_SPAN,
+    )
+
+
+def _call(function: str, argument: ast.Expr, transition: str | None = None) -> ast.Call:
+    given = _name(transition) if transition else None
+    return ast.Call(_name(function), (ast.Argument(argument, _SPAN, given=given),), _SPAN)
+
+
+def _statistic(level: Exact | None, argument: ast.Expr, transition: str | None = None) -> ast.Call:
+    """Write the quantile at a level, or else the probability of a condition or the mean."""
+    is_condition = getattr(argument, "op", None) in _CONDITIONS
+    mean = _call("P" if is_condition else "E", argument, transition)
+    if level is None:
+        return mean
+    return ast.Call(_name("quantile"), (ast.Argument(_value(level), _SPAN), *mean.arguments), _SPAN)
+
+
+def _long_run_measure(atom: nodes.Node) -> ast.Call:
+    match atom:
+        case Average():
+            return _statistic(None, expression(atom.value), atom.given)
+        case Quantile():
+            return _statistic(atom.level, expression(atom.value), atom.given)
+        case Throughput():
+            return _call("throughput", _name(atom.transition))
+        case Utilisation():
+            return _call("utilisation", _name(atom.target))
+        case Sojourn():
+            return _call("sojourn", _name(atom.place))
+        case Staleness():
+            value = nodes.map_expression(atom.value, lambda _: _StalenessVariable())
+            return _statistic(atom.quantile, expression(value))
+        case Discarded():
+            return _call("P", _name(DISCARDED))
+    raise TypeError(f"not a marking expression or a measure: {atom!r}")
+
+
+class _StalenessVariable(nodes.Atom):
+    """The ``staleness`` in ``P(staleness > 3)``, which a compiled measure stores like a place."""
+
+
+def _passage(atom: Passage | Delay) -> ast.Expr:
+    op = None if atom.within is None else nodes.BinaryOp.LE
+    bound = None if atom.within is None else _value(atom.within)
+    if isinstance(atom, Delay):
+        delay = ast.FromTo(_name(atom.first), _name(atom.second), span=_SPAN, op=op, bound=bound)
+        return _statistic(atom.quantile, delay)
+    end = _condition(atom.condition)
+    if atom.reward is not None:
+        return ast.TotalUntil(_long_run_measure(atom.reward), end, _SPAN)
+    if atom.outcome is None:
+        return _statistic(atom.quantile, ast.Until(end, span=_SPAN, op=op, bound=bound))
+    match atom.condition:
+        case nodes.Binary(op=nodes.BinaryOp.OR, left=first, right=second) if (
+            atom.outcome == ~second
+        ):
+            return _call("P", ast.Before(_condition(first), _condition(second), _SPAN))
+    return _call("P", ast.Before(end, _condition(atom.condition & ~atom.outcome), _SPAN))
+
+
 # --- expressions ----------------------------------------------------------------------------------
 
 
 def expression(node: nodes.Node) -> ast.Expr:
-    """Convert a marking expression to a syntax tree."""
+    """Convert a marking expression or a measure to a syntax tree."""
     match node:
         case nodes.Number(value=value):
             return _value(value)
@@ -204,7 +349,17 @@ def expression(node: nodes.Node) -> ast.Expr:
             return ast.Call(
                 _name(f.value), tuple(ast.Argument(expression(a), _SPAN) for a in arguments), _SPAN
             )
-    raise TypeError(f"not a marking expression: {node!r}")
+        case _StalenessVariable():
+            return _name(STALENESS)
+        case Passage() | Delay():
+            return _passage(node)
+        case Horizon():
+            start = None if node.start is None else _value(node.start)
+            measure = _long_run_measure(node.measure)
+            return ast.Timed(
+                measure=measure, start=start, end=_value(node.end), total=node.total, span=_SPAN
+            )
+    return _long_run_measure(node)
 
 
 def _condition(node: nodes.Node) -> ast.Expr:
@@ -216,10 +371,7 @@ def _condition(node: nodes.Node) -> ast.Expr:
             _condition(node.test), _condition(node.then), _condition(node.otherwise), _SPAN
         )
     tree = expression(node)
-    conditions = nodes.COMPARISONS | nodes.LOGICAL
-    if (isinstance(node, nodes.Binary) and node.op in conditions) or (
-        isinstance(node, nodes.Unary) and node.op is nodes.UnaryOp.NOT
-    ):
+    if isinstance(node, nodes.Binary | nodes.Unary) and node.op in _CONDITIONS:
         return tree
     return ast.Binary(nodes.BinaryOp.NE, tree, _value(nodes.exact(0)), _SPAN)
 
