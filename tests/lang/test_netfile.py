@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from spn.core.distributions.base import Distribution
 from spn.core.errors import ModelError
+from spn.core.expr.dimensions import NUMBER, TIME, Dimension
 from spn.core.expr.nodes import (
     COMPARISONS,
     Binary,
@@ -147,9 +148,10 @@ def test_net_round_trip(net: Net) -> None:
 
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
-def test_distribution_round_trip(distribution: Distribution) -> None:
+@pytest.mark.parametrize(("header", "unit"), [("units none", NUMBER), ("", TIME)])
+def test_distribution_round_trip(distribution: Distribution, header: str, unit: Dimension) -> None:
     actual = parse(
-        f"units none place a = 1 timed t : a -> a ~ {distribution_text(distribution)}"
+        f"{header} place a = 1 timed t : a -> a ~ {distribution_text(distribution, unit)}"
     ).net.transitions[0]
     assert getattr(actual, "distribution", None) == distribution
 

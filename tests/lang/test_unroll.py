@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, rebuild_expression
 from spn.core.model import Model
 from spn.core.net.model import OUTPUT, Net, Timed
 from spn.core.source import Source
@@ -38,11 +39,25 @@ def with_outputs_last(net: Net) -> Net:
     return replace(net, transitions=tuple(transitions))
 
 
+def drop_ones(node: Node) -> Node:
+    """Remove the factors of 1 that only carry a unit, as in ``E(#queue) * 1 B``."""
+    if isinstance(node, Binary) and node.op is BinaryOp.MUL and node.right == ONE:
+        return drop_ones(node.left)
+    return rebuild_expression(node, drop_ones)
+
+
+def describe_measures(model: Model) -> tuple[dict, list]:
+    measures = {m.name: (drop_ones(m.body), m.dimension, m.unit_factor) for m in model.measures}
+    expectations = [e for e in model.expectations if not e.where]
+    return measures, [
+        replace(e, left=drop_ones(e.left), right=drop_ones(e.right)) for e in expectations
+    ]
+
+
 def assert_equal(path: Path, **params: str) -> str:
     before, after, text = flat(path, **params)
     assert after.net == with_outputs_last(before.net)
-    assert {m.name: m.body for m in after.measures} == {m.name: m.body for m in before.measures}
-    assert after.expectations == tuple(e for e in before.expectations if not e.where)
+    assert describe_measures(after) == describe_measures(before)
     assert after.properties == before.properties
     assert not after.parameters
     assert canonical(Source("m.spn", text)) == text
@@ -97,6 +112,23 @@ def test_components_indices_and_bools(tmp_path: Path) -> None:
     assert "// n = 3" in text and "sweep n in 1..3\n" in text and "// left out" in text
     text = assert_equal(path, n="5", fast="false")
     assert "`w[5].work`" in text and "when false or" in text
+
+
+def test_measures_keep_their_units(tmp_path: Path) -> None:
+    path = tmp_path / "m.spn"
+    path.write_text("""place a = 1, b
+        timed t : a -> b ~ lognormal(mean = 180 ms, cv = 0.08)
+        timed u : b -> a ~ lognormal(mu = 0.3, sigma = 0.7)
+        measure sent in Gbit/s = 100 MB * throughput(t)
+        measure stored in MB = E(2 MB * #b)
+        measure rate in 1/h = throughput(t)
+        measure wait in ms = max(sojourn(b) - 3 ms, 0 s) + sqrt(sojourn(a) * sojourn(b))
+        measure choice = if(throughput(t) > 1/s, sojourn(a)^2 / 1 s, 2 s)
+        measure early in % = P(time until #b == 1 <= 2 s) + P(#b == 1) at 1 s
+        measure fired = throughput(t) total over 0 s..1 min
+        expect wait == 2 s within abs 1 s""")
+    text = assert_equal(path)
+    assert "lognormal(mean = 0.18 s, cv = 0.08)" in text and "1e8 B * throughput(t)" in text
 
 
 def test_values_are_written_exactly() -> None:

@@ -1,18 +1,23 @@
 """The writer of flat models, behind ``spn format --unroll`` and ``spn export --to spn``.
 
 A *flat* model has no parameters, components, arrays or loops. It is written from the compiled model,
-whose numbers no longer have dimensions, so the text says ``units none`` and is in seconds and bytes.
+so its values are in seconds and bytes, and fitted distributions and samples are written out.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import singledispatch
+from contextlib import suppress
+from fractions import Fraction
+from functools import partial
+from typing import NamedTuple
 
 from spn.core.distributions.arithmetic import Maximum, Total
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.capped import Capped
+from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
+    FAMILIES,
     Deterministic,
     Empirical,
     Gamma,
@@ -24,8 +29,9 @@ from spn.core.distributions.families import (
 from spn.core.distributions.joint import SharedDraw
 from spn.core.distributions.leaves import leaves
 from spn.core.expr import nodes
-from spn.core.expr.dimensions import NUMBER
+from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension, base_unit
 from spn.core.expr.nodes import ONE, Exact
+from spn.core.expr.units import TIME_WORDS, UNITS
 from spn.core.measure import (
     DISCARDED,
     STALENESS,
@@ -43,13 +49,14 @@ from spn.core.measure import (
     Utilisation,
 )
 from spn.core.model import RECORDED_STEPS, Model, Property, declare_sample_size
-from spn.core.net.joint import JointDraw, rows
+from spn.core.net.joint import column_uses, rows
 from spn.core.net.model import (
     ROLES,
     Arc,
     ArcKind,
     Link,
     Memory,
+    Net,
     Place,
     Roles,
     Servers,
@@ -59,7 +66,8 @@ from spn.core.net.model import (
 )
 from spn.core.source import Source, Span
 from spn.lang.joint import TABLE
-from spn.lang.source.write import decimal, format_file
+from spn.lang.source.dimensions import Quantity, infer_dimension, restore_units
+from spn.lang.source.write import decimal, format_file, write
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COUNT_CLAIMS
 from spn.lang.syntax.parse import parse_constant
@@ -69,6 +77,14 @@ _SPAN = Span(_NOWHERE, 0, 0)
 _CONDITIONS = {*nodes.COMPARISONS, *nodes.LOGICAL, nodes.UnaryOp.NOT}
 
 
+class _Units(NamedTuple):
+    time: Dimension
+    data: Dimension
+
+
+_BASE_UNITS = _Units(TIME, DATA)
+
+
 def model_text(model: Model) -> str:
     """Format a model as a flat file, with its roles, measures, properties and expectations.
 
@@ -76,15 +92,19 @@ def model_text(model: Model) -> str:
     sample behind its distributions is kept as a parameter.
     """
     net = model.net
-    statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
-    statements += [statement for row in rows(net) for statement in _declare_row(row)]
-    statements += [_link(link) for link in net.links]
+    statements: list[ast.Statement] = []
+    units = _BASE_UNITS
+    if model.unitless or model.instantiate is None:  # A net from Python has no checked dimensions.
+        units = _Units(NUMBER, NUMBER)
+        statements.append(ast.UnitsNone(span=_SPAN))
+    statements += _declare_rows(net, units)
+    statements += [_link(link, units) for link in net.links]
     statements += [_place(p) for p in net.places]
-    statements += [_transition(t) for t in net.transitions]
+    statements += [_transition(t, units) for t in net.transitions]
     statements += _roles(net.roles)
-    statements += [_measure(m) for m in model.measures]
+    statements += [_measure(m, units) for m in model.measures]
     statements += [_property(p) for p in model.properties]
-    statements += [_expectation(e) for e in model.expectations if not e.where]
+    statements += [_expectation(e, units) for e in model.expectations if not e.where]
     file = ast.File(
         source=Source(net.name or "net", ""), statements=tuple(statements), doc=model.doc
     )
@@ -101,8 +121,7 @@ def model_text(model: Model) -> str:
 
 def _write_header(model: Model) -> str:
     """Return a comment with the values of the parameters and the statements that are left out."""
-    lines = [] if model.unitless else ["All values and results are in seconds and bytes."]
-    lines += [f"{p.name} = {p.word or p.text or decimal(p.value)}" for p in model.parameters]
+    lines = [f"{p.name} = {p.word or p.text or decimal(p.value)}" for p in model.parameters]
     omitted = [s.span for s in model.sweeps] + [e.span for e in model.expectations if e.where]
     lines += [f"left out, since it gives parameters other values: {s.text}" for s in omitted if s]
     comment = "".join(f"// {' '.join(line.split())}\n" for line in lines)
@@ -113,35 +132,36 @@ def _name(text: str) -> ast.Name:
     return ast.Name(text, _SPAN)
 
 
-def _value(value: Exact) -> ast.Expr:
-    return ast.Value(value, NUMBER, _SPAN)
+def _value(value: Exact, dimension: Dimension = NUMBER) -> ast.Expr:
+    return ast.Value(value, dimension, _SPAN)
 
 
-def _declare_row(row: JointDraw) -> list[ast.Dist]:
-    """Declare a joint table, or a shared draw and a name for each of its uses."""
-    if not isinstance(draw := row.columns[0], SharedDraw):
-        return [_table(row)]
-    shared = parse_constant(Source("distribution", f"shared({distribution_text(draw.marginal)})"))
-    uses = [(distribution_text(c).strip("`"), _name(row.name)) for c in row.columns]
-    return [
-        ast.Dist(name=_name(name), distribution=value, span=_SPAN)
-        for name, value in [(row.name, shared), *uses]
-    ]
+def _parse(text: str) -> ast.Expr:
+    return parse_constant(Source("net", text))
 
 
-def _table(row: JointDraw) -> ast.Dist:
-    """Declare a joint table with the columns that are in use."""
-    listed = (
-        ast.Argument(ast.ListOf(tuple(map(_value, c.values)), _SPAN), _SPAN, name=_name(c.column))
-        for c in row.columns
-    )
-    return ast.Dist(
-        name=_name(row.name), distribution=ast.Call(_name(TABLE), tuple(listed), _SPAN), span=_SPAN
-    )
+def _declare_rows(net: Net, units: _Units) -> Iterator[ast.Dist]:
+    """Declare each joint table, and each shared draw with a name for each of its uses."""
+    unit_of = {(c.row, c.column): _get_work_unit(t, units) for t, c in column_uses(net)}
+    for row in rows(net):
+        first = row.columns[0]
+        if isinstance(first, SharedDraw):
+            marginal = distribution_text(first.marginal, unit_of[row.name, first.column])
+            definitions = {row.name: _parse(f"shared({marginal})")}
+            definitions |= {f"{c.row} {c.column}": _name(row.name) for c in row.columns}
+        else:
+            columns = []
+            for c in row.columns:
+                values = tuple(_value(x, unit_of[row.name, c.column]) for x in c.values)
+                columns.append(ast.Argument(ast.ListOf(values, _SPAN), _SPAN, name=_name(c.column)))
+            definitions = {row.name: ast.Call(_name(TABLE), tuple(columns), _SPAN)}
+        for name, definition in definitions.items():
+            yield ast.Dist(name=_name(name), distribution=definition, span=_SPAN)
 
 
-def _link(link: Link) -> ast.Link:
-    capacity = ast.Argument(_value(link.capacity), _SPAN, name=_name("capacity"))
+def _link(link: Link, units: _Units) -> ast.Link:
+    rate = _value(link.capacity, units.data / units.time)
+    capacity = ast.Argument(rate, _SPAN, name=_name("capacity"))
     return ast.Link(name=_name(link.name), arguments=(capacity,), span=_SPAN, doc=link.doc)
 
 
@@ -156,14 +176,13 @@ def _place(place: Place) -> ast.Places:
     return ast.Places(items=(item,), span=_SPAN, doc=place.doc)
 
 
-def _transition(t: Transition) -> ast.Transition:
-    distribution = (
-        parse_constant(Source("distribution", distribution_text(t.distribution)))
-        if isinstance(t, Timed)
-        else None
-    )
+def _transition(t: Transition, units: _Units) -> ast.Transition:
+    distribution = None
+    clauses = _common(t)
+    if isinstance(t, Timed):
+        distribution = _parse(distribution_text(t.distribution, _get_work_unit(t, units)))
+        clauses += _of_timed(t, units)
     over = tuple(_name(x) for x in t.transfer.links) if isinstance(t, Timed) and t.transfer else ()
-    clauses = [*_common(t), *(_of_timed(t) if isinstance(t, Timed) else [])]
     arcs = tuple(_arc(a) for a in t.arcs)
     return ast.Transition(
         name=_name(t.name),
@@ -202,7 +221,7 @@ def _common(t: Transition) -> list[ast.Clause]:
     return clauses
 
 
-def _of_timed(t: Timed) -> list[ast.Clause]:
+def _of_timed(t: Timed, units: _Units) -> list[ast.Clause]:
     clauses = [_servers(t.servers)] if t.transfer is None or t.servers != "inf" else []
     if t.memory is not Memory.RESTART:
         clauses.append(_clause("memory", names=(t.memory.value,)))
@@ -214,8 +233,10 @@ def _of_timed(t: Timed) -> list[ast.Clause]:
     if t.transfer is not None:
         if t.transfer.share != ONE:
             clauses.append(_clause("share", expression(t.transfer.share)))
-        clauses += [_clause("cap", _value(t.transfer.cap))] if t.transfer.cap is not None else []
-        clauses += [_clause("latency", _value(t.transfer.latency))] if t.transfer.latency else []
+        if t.transfer.cap is not None:
+            clauses.append(_clause("cap", _value(t.transfer.cap, units.data / units.time)))
+        if t.transfer.latency:
+            clauses.append(_clause("latency", _value(t.transfer.latency, units.time)))
     return clauses
 
 
@@ -233,11 +254,22 @@ def _roles(roles: Roles) -> Iterator[ast.Role]:
             yield ast.Role(name=_name(word), targets=tuple(map(_name, targets)), span=_SPAN)
 
 
-def _measure(m: Measure) -> ast.Measure:
-    unit = _name("%") if m.unit == "%" else None
-    return ast.Measure(
-        name=_name(m.name), unit=unit, body=expression(m.body), span=_SPAN, doc=m.doc
-    )
+def _measure(m: Measure, units: _Units) -> ast.Measure:
+    unit: ast.Expr | None = None
+    if m.unit == "%":
+        unit = _name("%")
+    elif units is _BASE_UNITS and m.unit_factor != 1:
+        unit = _parse(m.unit)
+    # Other tools allow a measure to have the name of a unit, such as B.
+    name = f"{m.name}_" if m.name in UNITS.keys() - TIME_WORDS.keys() else m.name
+    body = _measured(m.body, m.dimension, units)
+    return ast.Measure(name=_name(name), unit=unit, body=body, span=_SPAN, doc=m.doc)
+
+
+def _measured(body: nodes.Node, dimension: Dimension, units: _Units) -> ast.Expr:
+    if units is _BASE_UNITS:
+        body = restore_units(body, dimension)
+    return expression(body, units.time)
 
 
 def _property(p: Property) -> ast.Property:
@@ -257,12 +289,14 @@ def _property(p: Property) -> ast.Property:
     )
 
 
-def _expectation(e: Expectation) -> ast.Expect:
+def _expectation(e: Expectation, units: _Units) -> ast.Expect:
+    dimension = infer_dimension(e.left, e.right) if units is _BASE_UNITS else NUMBER
+    tolerance = _value(e.tolerance, dimension if e.absolute else NUMBER)
     return ast.Expect(
-        left=expression(e.left),
+        left=_measured(e.left, dimension, units),
         op=nodes.BinaryOp(e.op),
-        right=expression(e.right),
-        tolerance=_value(e.tolerance) if e.op == "==" else None,
+        right=_measured(e.right, dimension, units),
+        tolerance=tolerance if e.op == "==" else None,
         absolute=e.absolute,
         span=_SPAN,
     )
@@ -306,9 +340,9 @@ class _StalenessVariable(nodes.Atom):
     """The ``staleness`` in ``P(staleness > 3)``, which a compiled measure stores like a place."""
 
 
-def _passage(atom: Passage | Delay) -> ast.Expr:
+def _passage(atom: Passage | Delay, time: Dimension) -> ast.Expr:
     op = None if atom.within is None else nodes.BinaryOp.LE
-    bound = None if atom.within is None else _value(atom.within)
+    bound = None if atom.within is None else _value(atom.within, time)
     if isinstance(atom, Delay):
         delay = ast.FromTo(_name(atom.first), _name(atom.second), span=_SPAN, op=op, bound=bound)
         return _statistic(atom.quantile, delay)
@@ -328,49 +362,62 @@ def _passage(atom: Passage | Delay) -> ast.Expr:
 # --- expressions ----------------------------------------------------------------------------------
 
 
-def expression(node: nodes.Node) -> ast.Expr:
-    """Convert a marking expression or a measure to a syntax tree."""
+def expression(node: nodes.Node, time: Dimension = NUMBER) -> ast.Expr:
+    """Convert a marking expression or a measure, whose horizons get the dimension `time`."""
     match node:
         case nodes.Number(value=value):
             return _value(value)
+        case Quantity():
+            return _value(node.value, node.dimension)
         case nodes.Tokens(place=place):
             return ast.Marking(_name(place), _SPAN)
         case nodes.Unary(op=nodes.UnaryOp.NOT, operand=x):
-            return ast.Unary(nodes.UnaryOp.NOT, _condition(x), _SPAN)
+            return ast.Unary(nodes.UnaryOp.NOT, _condition(x, time), _SPAN)
         case nodes.Unary(op=op, operand=x):
-            return ast.Unary(op, expression(x), _SPAN)
+            return ast.Unary(op, expression(x, time), _SPAN)
         case nodes.Binary(op=op, left=a, right=b) if op in nodes.LOGICAL:
-            return ast.Binary(op, _condition(a), _condition(b), _SPAN)
+            return ast.Binary(op, _condition(a, time), _condition(b, time), _SPAN)
         case nodes.Binary(op=op, left=a, right=b):
-            return ast.Binary(op, expression(a), expression(b), _SPAN)
+            return ast.Binary(op, expression(a, time), expression(b, time), _SPAN)
         case nodes.Conditional(test=c, then=a, otherwise=b):
-            return ast.Conditional(_condition(c), expression(a), expression(b), _SPAN)
+            return ast.Conditional(
+                _condition(c, time), expression(a, time), expression(b, time), _SPAN
+            )
         case nodes.Call(function=f, arguments=arguments):
             return ast.Call(
-                _name(f.value), tuple(ast.Argument(expression(a), _SPAN) for a in arguments), _SPAN
+                _name(f.value),
+                tuple(ast.Argument(expression(a, time), _SPAN) for a in arguments),
+                _SPAN,
             )
         case _StalenessVariable():
             return _name(STALENESS)
         case Passage() | Delay():
-            return _passage(node)
+            return _passage(node, time)
         case Horizon():
-            start = None if node.start is None else _value(node.start)
+            start = None if node.start is None else _value(node.start, time)
             measure = _long_run_measure(node.measure)
             return ast.Timed(
-                measure=measure, start=start, end=_value(node.end), total=node.total, span=_SPAN
+                measure=measure,
+                start=start,
+                end=_value(node.end, time),
+                total=node.total,
+                span=_SPAN,
             )
     return _long_run_measure(node)
 
 
-def _condition(node: nodes.Node) -> ast.Expr:
+def _condition(node: nodes.Node, time: Dimension = NUMBER) -> ast.Expr:
     """Convert to a Boolean syntax tree, comparing numeric expressions with 0."""
-    if isinstance(node, nodes.Number):
+    if isinstance(node, nodes.Number | Quantity):
         return ast.Truth(node.value != 0, _SPAN)
     if isinstance(node, nodes.Conditional):
         return ast.Conditional(
-            _condition(node.test), _condition(node.then), _condition(node.otherwise), _SPAN
+            _condition(node.test, time),
+            _condition(node.then, time),
+            _condition(node.otherwise, time),
+            _SPAN,
         )
-    tree = expression(node)
+    tree = expression(node, time)
     if isinstance(node, nodes.Binary | nodes.Unary) and node.op in _CONDITIONS:
         return tree
     return ast.Binary(nodes.BinaryOp.NE, tree, _value(nodes.exact(0)), _SPAN)
@@ -379,65 +426,52 @@ def _condition(node: nodes.Node) -> ast.Expr:
 # --- distributions --------------------------------------------------------------------------------
 
 
-@singledispatch
-def distribution_text(distribution: Distribution) -> str:
-    """Format a distribution without units, so that it parses back exactly."""
-    return distribution.literal()
+def _get_work_unit(t: Timed, units: _Units) -> Dimension:
+    return units.data if t.transfer else units.time
 
 
-@distribution_text.register
-def _(distribution: Gamma) -> str:
-    return f"gamma(shape = {decimal(distribution.shape)}, scale = {decimal(distribution.scale)})"
+def distribution_text(d: Distribution, unit: Dimension) -> str:  # noqa: PLR0912 (a case per family)
+    """Format a distribution of times, bytes or plain numbers, so that it parses back exactly."""
+
+    def amount(value: Exact) -> str:
+        return write(_value(value, unit))
+
+    inner = partial(distribution_text, unit=unit)
+    match d:
+        case Gamma() | Lognormal() if moments := _find_round_moments(d):
+            return f"{d.family}(mean = {amount(moments['mean'])}, cv = {decimal(moments['cv'])})"
+        case Gamma():
+            return f"gamma(shape = {d.shape!r}, scale = {d.scale!r} {base_unit(unit)})"
+        case Lognormal():
+            return f"lognormal(mu = {d.mu!r}, sigma = {d.sigma!r})"
+        case Deterministic():
+            return f"det({amount(d.value)})"
+        case Empirical():
+            values = ", ".join(map(amount, d.values))
+            if len(set(d.weights)) == 1:
+                return f"empirical([{values}])"
+            return f"empirical([{values}], weights = [{', '.join(map(decimal, d.weights))}])"
+        case Mixture():
+            return f"mix({', '.join(f'{decimal(p)}: {inner(part)}' for p, part in d.parts)})"
+        case Capped():
+            return f"min({inner(d.whole)}, {amount(d.cap)})"
+        case Scaled():
+            return f"scale({inner(d.distribution)}, {decimal(d.by)})"
+        case Shifted():
+            return f"shift({inner(d.distribution)}, {amount(d.by)})"
+        case Maximum(terms=[(n, part)]):
+            return f"maximum({inner(part)}, {n})"
+        case Total():
+            return f"total({', '.join(f'{n}: {inner(part)}' for n, part in d.terms)})"
+        case SharedDraw():
+            return f"`{d.row} {d.column}`"
+    return d.literal(base_unit(unit))
 
 
-@distribution_text.register
-def _(distribution: Lognormal) -> str:
-    return f"lognormal(mu = {decimal(distribution.mu)}, sigma = {decimal(distribution.sigma)})"
-
-
-@distribution_text.register
-def _(distribution: Deterministic) -> str:
-    return f"det({decimal(distribution.value)})"
-
-
-@distribution_text.register
-def _(distribution: Empirical) -> str:
-    same = len(set(distribution.weights)) == 1
-    weights = "" if same else f", weights = [{', '.join(decimal(w) for w in distribution.weights)}]"
-    return f"empirical([{', '.join(decimal(v) for v in distribution.values)}]{weights})"
-
-
-@distribution_text.register
-def _(distribution: Mixture) -> str:
-    return f"mix({', '.join(f'{decimal(p)}: {distribution_text(part)}' for p, part in distribution.parts)})"
-
-
-@distribution_text.register
-def _(distribution: Capped) -> str:
-    return f"min({distribution_text(distribution.whole)}, {decimal(distribution.cap)})"
-
-
-@distribution_text.register
-def _(distribution: Scaled) -> str:
-    return f"scale({distribution_text(distribution.distribution)}, {decimal(distribution.by)})"
-
-
-@distribution_text.register
-def _(distribution: Shifted) -> str:
-    return f"shift({distribution_text(distribution.distribution)}, {decimal(distribution.by)})"
-
-
-@distribution_text.register
-def _(distribution: Maximum) -> str:
-    ((n, part),) = distribution.terms
-    return f"maximum({distribution_text(part)}, {n})"
-
-
-@distribution_text.register
-def _(distribution: Total) -> str:
-    return f"total({', '.join(f'{n}: {distribution_text(d)}' for n, d in distribution.terms)})"
-
-
-@distribution_text.register
-def _(distribution: SharedDraw) -> str:
-    return f"`{distribution.row} {distribution.column}`"
+def _find_round_moments(d: Distribution) -> dict[str, Fraction] | None:
+    """Return the mean and the cv as the user probably wrote them, if they give exactly `d`."""
+    with suppress(ValueError):  # The variance may overflow.
+        moments = {"mean": Fraction(f"{d.mean():.12g}"), "cv": Fraction(f"{d.cv():.12g}")}
+        if build_distribution(FAMILIES[d.family], moments) == d:
+            return moments
+    return None
