@@ -306,6 +306,7 @@ def with_default_measures(model: Model) -> Model:
     """Give a model without measures the mean token counts and the throughputs."""
     if model.measures:
         return model
+    model.net.unfold()
     rate = NUMBER if model.unitless else RATE
     tokens = (
         Measure(name=f"E(#{quote(p.name)})", body=Average(Tokens(p.name))) for p in model.net.places
@@ -328,7 +329,9 @@ def validate_model(model: object) -> Model:
         raise TypeError(
             f"expected a Model (from spn.load, spn.parse or spn.Model), got {type(model).__name__}"
         )
-    if not get_folded(model) and (problems := check_measures(model.measures, model.net)):
+    if get_folded(model):  # The compiler has checked these measures.
+        return model
+    if problems := check_measures([m.unfold() for m in model.measures], model.net.unfold()):
         raise ModelError(*problems)
     return model
 

@@ -79,6 +79,7 @@ def check_expectations(
     """
     groups: dict[tuple[Any, ...], list[int]] = {}  # expectations that one run can evaluate
     for i, e in enumerate(model.expectations):
+        e.unfold()
         kinds = frozenset((*measure_kinds(e.left), *measure_kinds(e.right)) or [LONG_RUN])
         groups.setdefault((e.where, kinds), []).append(i)
     results: dict[int, ExpectationResult] = {}

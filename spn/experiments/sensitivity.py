@@ -230,7 +230,7 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
     net = model.net
     if net.folded and without_replicas(model) is not model:
         net = net.folded
-    capacities = {link.name: link.capacity for link in net.links}
+    capacities = {link.name: link.capacity for link in net.unfold().links}
     for t in timed_transitions(net):
         # The speed of a transfer is set by its links, unless its cap is lower.
         if t.transfer is None or all(
@@ -259,7 +259,7 @@ def _change_net(
     names = {name}
     if owner := folded.folding.owners.get(name):
         names = {name.replace(owner.label, str(index)) for index in owner.indices}
-    net = change(names, factor, model.net)
+    net = change(names, factor, model.net.unfold())
     if name in {t.name for t in folded.transitions} | {link.name for link in folded.links}:
         net = attach_folded(net, change({name}, factor, folded))
     return replace(model, net=net)

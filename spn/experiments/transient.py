@@ -106,6 +106,7 @@ def transient(
     require(is_time, "until", "a positive, finite number of seconds", until)
     for name in ("horizon", "warmup", "precise_for"):
         require(name not in options, name, "left out for measures over time", options.get(name))
+    model.net.unfold()
     measures = _select_measures(model, of)
     step = exact(float(until)) / (points - 1)
     times = [k * step for k in range(points)]

@@ -478,7 +478,7 @@ def _parse_query(
     files = Files(base, overrides=settings)
     extended = replace(file, statements=(*file.statements, *query.statements))
     model = elaborate(Instantiation(extended, name, settings, files, files))
-    return replace(next(m for m in model.measures if m.name == unique_name), name=text)
+    return replace(next(m for m in model.measures if m.name == unique_name).unfold(), name=text)
 
 
 def _variant(
@@ -499,6 +499,7 @@ def serialize_model(
 
     Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
     """
+    model.net.unfold()
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
         from spn.lang.source.netfile import model_text
 

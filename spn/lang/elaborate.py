@@ -32,6 +32,8 @@ from spn.lang.scope import EvaluationError, Report
 from spn.lang.syntax import ast
 
 SMALL_NET = 2000  # nodes; a user's net up to this size is written out to check all its replicas
+# Nodes that reading an attribute may build. That takes a few seconds; a longer wait would seem a hang.
+MAX_IMPLICIT_NODES = 50_000
 
 
 def elaborate(source: Instantiation) -> Model:
@@ -40,7 +42,7 @@ def elaborate(source: Instantiation) -> Model:
     Returns
     -------
     Model
-        If it has interchangeable replicas, its net is written out only when it is first used.
+        If it has interchangeable replicas, they are written out only by ``model.net.unfold()``.
 
     Raises
     ------
@@ -168,11 +170,19 @@ class _Unfolding:
             part.defer_unfolding(partial(self._unfold_part, kind, k), *fields) for k, part in parts
         )
 
-    def _unfold_net(self) -> Net:
-        return self.built[1].net
+    def _unfold(self, is_explicit: bool) -> Model:
+        is_built = "built" in vars(self)
+        if not (is_explicit or is_built) and MAX_IMPLICIT_NODES < self.nodes <= MAX_STATEMENTS:
+            message = f"the {self.nodes:,} nodes of {self.source.name} have not been written out"
+            help = "call model.net.unfold() first, or read one replica of each kind in model.net.folded"
+            raise make_error(ModelError, "E0431", message, help=help)
+        return self.built[1]
 
-    def _unfold_part(self, kind: str, k: int) -> Any:
-        parts = getattr(self.built[1], kind)
+    def _unfold_net(self, is_explicit: bool) -> Net:
+        return self._unfold(is_explicit).net
+
+    def _unfold_part(self, kind: str, k: int, is_explicit: bool) -> Any:
+        parts = getattr(self._unfold(is_explicit), kind)
         if k == len(parts):  # Only a measure that follows from roles can be missing.
             message = "the mean staleness does not follow from the roles of the single replicas"
             raise make_error(ModelError, "E0433", message, help="define it: measure staleness = …")

@@ -120,7 +120,7 @@ class _Recorder:
         self, model: Model, horizon: float, seed: int, control: Control, engine: EngineChoice
     ) -> None:
         self.horizon = horizon
-        self.simulator = Simulator(model.net, (), seed, control, engine)
+        self.simulator = Simulator(model.net.unfold(), (), seed, control, engine)
         self.engine = self.simulator.trajectory(0)
         self.engine.run(0, horizon)
         self.initial = self.engine.marking

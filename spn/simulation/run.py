@@ -306,6 +306,7 @@ def _prepare(model: Model, options: SimulationOptions) -> Model:
     """Return an equivalent model for the estimators."""
     if options.horizon is None and (folded := get_folded(model)):
         model = reduce_to_tokens(model) or copy_replicas(folded) or model
+    model.net.unfold()
     model = substitute_constant_averages(expand_mean_delays(model))
     return wrap_cyclic_counters(model)
 

@@ -342,6 +342,7 @@ def step_transitions(model: Model, name: str | None) -> tuple[str, ...]:
     ``name`` is a transition or a measure of throughputs, by default the first such measure, or
     else the role ``step``. Any other name raises AnalysisError E0705.
     """
+    model.net.unfold()
     throughputs = {
         m.name: counted for m in model.measures if (counted := _counted_transitions(m, model.net))
     }

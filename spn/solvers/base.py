@@ -65,6 +65,7 @@ class Solver(ABC):
 
         An empty list is no guarantee: unboundedness, for example, shows only in :meth:`solve`.
         """
+        model.net.unfold()
         unsupported = reject_gradient_measures(model.measures)
         if not self.passage_rewards:
             unsupported += reject_passage_rewards(model.measures)
@@ -100,6 +101,7 @@ class Solver(ABC):
             If the behaviour of the net is undefined in a reachable marking.
         """
         start = time.perf_counter()
+        model.net.unfold()
         model = substitute_constant_averages(expand_mean_delays(model))
         try:
             # Comparisons and maxima can hide a NaN, so it must not arise in the first place.

@@ -148,7 +148,7 @@ def check_graph(exploration: Exploration, properties: Pending) -> Findings:
         checker = exploration.checker
         restricting = time_limited(net, checker.rules, checker.graph)
         for i, p in properties.items():
-            verdict = checker.verdict(p)
+            verdict = checker.verdict(p.unfold())
             if p.claim == "progress" and verdict.holds:
                 yield i, _carry_over_progress(net, checker.graph, verdict, restricting)
             else:

@@ -184,7 +184,7 @@ def states(
         states=defaults.states if max_states is None else max_states,
         memory=defaults.memory if max_memory is None else max_memory,
     )
-    r = semantics.rules(untimed_net(net))
+    r = semantics.rules(untimed_net(net.unfold()))
     with qualify_growth(net):
         graph = explore_graph(r.net, limits)
     return _summary(name, net, r, graph)

@@ -203,7 +203,7 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
             "E0682",
             f"the limits are most = {most!r}, seconds = {seconds!r}; both must be positive",
         )
-    net = net_of(model)
+    net = net_of(model).unfold()
     matrix = incidence(net)
     limits = search.Limits(most=most, seconds=seconds)
     p_flows = _place_flows(matrix, limits)
@@ -259,7 +259,7 @@ def bounds(model: Net | HasNet, *transitions: str) -> tuple[ThroughputBound, ...
     >>> round(bounds(builder.build(), "work")[0].upper, 6)
     4.0
     """
-    net = net_of(model)
+    net = net_of(model).unfold()
     deadlock_free = (
         not inapplicable(net)
         and commoner(net, minimal_siphons(net, search.Limits(most=500, seconds=1.0))).deadlock_free

@@ -239,6 +239,7 @@ def _measure_lanes(job: Profile, steps: int, phases: Collection[str]) -> Lanes:
 
 def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> Lanes:
     model = configuration.load()
+    model.net.unfold()
     stages = next((int(p.value) for p in model.parameters if p.name == "stages"), 0)
     shown = _select_ranks(range(configuration.workers // configuration.tensor))
     owners = [_find_lanes(t, model.net.roles, shown, stages) for t in model.net.transitions]

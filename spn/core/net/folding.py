@@ -8,14 +8,21 @@ slower, it has ``worker[1*]`` and ``worker[25*]``. A node either belongs to a cl
 - An :class:`Aggregate` combines an expression over all replicas of a class.
 - Elsewhere in a measure or property, a node of a class belongs to one fixed replica.
 
-:func:`spn.core.model.get_folded` returns this form of a model.
+Loading a file builds the folded net, at a cost that does not grow with the workers. Writing out every
+replica is called *unfolding*, and takes seconds for thousands of workers. An analysis therefore says
+which form it needs::
+
+    model.net.folded     # one representative per class, or None if there are no replicas
+    model.net.unfold()   # all replicas; the first call builds them
+
+:func:`spn.core.model.get_folded` returns the folded form of a whole model, with its measures.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, fields, replace
-from typing import TYPE_CHECKING, Any, Self, SupportsIndex, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Self, SupportsIndex, TypeVar
 
 from spn.core.expr.nodes import Atom, BinaryOp, Function, Node, rebuild_expression
 from spn.core.immutable import immutable
@@ -83,54 +90,87 @@ def assume_equal_markings(node: Node) -> Node:
 
 
 class Unfoldable:
-    """Base of dataclasses with fields that are written out for all replicas only on first use."""
+    """Base of the parts of a model that have two forms: nets, measures, properties and expectations.
 
-    __slots__ = ("_deferred", "_folded", "_unfold")
+    The object in a loaded model stands for the unfolded form. Its fields that mention every replica,
+    such as ``places``, are *deferred*: they have no value until :meth:`unfold` is called. All parts of
+    a model are built together, so after ``model.net.unfold()`` its measures can be read too.
+
+    A user who inspects ``model.net.places`` of a small model should not have to know about folding.
+    Such an *implicit* read therefore unfolds the model as well, but raises E0431 instead of building
+    a huge net. The package itself never relies on this, as tests/lang/test_unfolding.py checks.
+    """
+
+    # These slots are unset in an object without a folded form. They are no dataclass fields, so
+    # `dataclasses.replace` drops them: the folded form would not describe the modified copy.
+    __slots__ = ("_build", "_deferred", "_folded")
+    if TYPE_CHECKING:
+        __dataclass_fields__: ClassVar[dict[str, Any]]
+        _build: Callable[[bool], Self]
+        _deferred: tuple[str, ...]
 
     @property
     def folded(self) -> Self | None:
         """The folded form, if there is one. A modified copy has none."""
         return getattr(self, "_folded", None)
 
-    def defer_unfolding(self, unfold: Callable[[], Self], *names: str) -> Self:
-        """Return a copy of this folded object that takes the fields `names` from ``unfold()``."""
-        copy = object.__new__(type(self))
-        record: Any = self
-        known = {f.name: getattr(self, f.name) for f in fields(record) if f.name not in names}
-        if "folding" in known:
-            known["folding"] = None
-        for name, value in {
-            **known,
-            "_folded": self,
-            "_unfold": unfold,
-            "_deferred": names,
-        }.items():
-            object.__setattr__(copy, name, value)
-        return copy
+    def unfold(self) -> Self:
+        """Write out all replicas, unless that has been done, and return this same object.
+
+        Raises
+        ------
+        ModelError
+            If the net would have more than 500,000 nodes (E0431).
+        """
+        if hasattr(self, "_build"):
+            self._fill_deferred(is_explicit=True)
+        return self
+
+    def _fill_deferred(self, is_explicit: bool) -> None:
+        unfolded = self._build(is_explicit)
+        for name in self._deferred:
+            object.__setattr__(self, name, getattr(unfolded, name))
+
+    def defer_unfolding(self, build: Callable[[bool], Self], *deferred: str) -> Self:
+        """Return the unfolded counterpart of this folded object, without building it yet.
+
+        ``build(is_explicit)`` will supply the `deferred` fields. The others are copied.
+        """
+        values = {f.name: getattr(self, f.name) for f in fields(self) if f.name not in deferred}
+        if "folding" in values:  # Only a folded net has classes.
+            values["folding"] = None
+        values |= {"_folded": self, "_build": build, "_deferred": deferred}
+        # The constructor would give the deferred fields their defaults, such as no places at all.
+        counterpart = object.__new__(type(self))
+        for name, value in values.items():
+            object.__setattr__(counterpart, name, value)
+        return counterpart
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         # Another process must get the folded form too, or it would choose another method.
         if self.folded is None:
             return super().__reduce_ex__(protocol)
-        record: Any = self
-        if hasattr(self, "_unfold"):
-            return self.folded.defer_unfolding, (record._unfold, *record._deferred)
-        return attach_folded, (replace(record), self.folded)
+        if hasattr(self, "_build"):  # The recipe is much smaller than the unfolded net.
+            return self.folded.defer_unfolding, (self._build, *self._deferred)
+        return attach_folded, (replace(self), self.folded)
 
     if not TYPE_CHECKING:  # The type checker would accept any attribute.
 
         def __getattr__(self, name):
+            """Serve an implicit read. Python calls this only for an attribute without a value."""
             if name not in self.__dataclass_fields__:
                 raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
-            value = getattr(self._unfold(), name)
-            object.__setattr__(self, name, value)
-            return value
+            self._fill_deferred(is_explicit=False)
+            return getattr(self, name)
 
 
 T = TypeVar("T", bound=Unfoldable)
 
 
 def attach_folded(unfolded: T, folded: T) -> T:
-    """Give a new object its folded form, and return it."""
+    """Give a new object its folded form, and return it.
+
+    A sensitivity analysis makes the same change to both forms of a net, and then joins them again.
+    """
     object.__setattr__(unfolded, "_folded", folded)
     return unfolded

@@ -91,7 +91,7 @@ def model_text(model: Model) -> str:
     Loading the text gives an equal net, except that output arcs come last. The size of the smallest
     sample behind its distributions is kept as a parameter.
     """
-    net = model.net
+    net = model.net.unfold()
     statements: list[ast.Statement] = []
     units = _BASE_UNITS
     if model.unitless or model.instantiate is None:  # A net from Python has no checked dimensions.

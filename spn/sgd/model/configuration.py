@@ -203,9 +203,12 @@ def _scale_measure(measure: Measure, factor: int) -> Measure:
     def scale(original: Measure) -> Measure:
         return replace(original, body=factor * original.body)
 
+    def build(is_explicit: bool) -> Measure:
+        return scale(measure.unfold() if is_explicit else measure)
+
     if measure.folded is None:
         return scale(measure)
-    return scale(measure.folded).defer_unfolding(partial(scale, measure), "body")
+    return scale(measure.folded).defer_unfolding(build, "body")
 
 
 def configure(

@@ -273,6 +273,8 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
             result = _simulate(model, options, f"{_summarise(reasons)}: simulated")
             return with_notes(result, folded_model, options)
 
+    reduced.net.unfold()
+
     # 2. By Little's law, a mean token delay becomes a population divided by a throughput.
     reduced = expand_mean_delays(reduced)
 
@@ -340,7 +342,9 @@ def solve_exactly(
     are applied again. Raises AnalysisError if simulation is no alternative either.
     """
     folded = folded or model.net.folded
-    model = counters.drop_unmeasured(expand_mean_delays(without_replicas(model)))
+    model = without_replicas(model)
+    model.net.unfold()
+    model = counters.drop_unmeasured(expand_mean_delays(model))
     allowance = find_exact_allowance()
     if math.isinf(allowance) or not _can_simulate(model):  # No time needs to be saved.
         return _first_exact(model, options, folded)

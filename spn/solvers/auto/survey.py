@@ -80,7 +80,9 @@ def methods(model: Model) -> tuple[Applicability, ...]:
     ModelError, SemanticsError
         If the model itself is invalid.
     """
-    model = drop_unmeasured(without_replicas(validate_model(model)))
+    model = without_replicas(validate_model(model))
+    model.net.unfold()
+    model = drop_unmeasured(model)
     return tuple(_assess(solver(), model) for solver in map(load_method, METHODS))
 
 

@@ -304,6 +304,7 @@ class ProofSearch(Exploration):
         if is_possible and added <= scale_work(MAX_UNFOLDED):
             if self.net.folded:
                 budget.spend(UNFOLDING_WORK * added + REBUILDING_WORK * (nodes - added))
+            self.net.unfold()
             self._is_unfolded = True
             return
         if is_possible:

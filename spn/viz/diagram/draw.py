@@ -303,13 +303,13 @@ def _describe_model(
     if unfold or model.instantiate is None or model.has_edited_net:
         _reject("when every node is drawn", open=set(opened) - {"all"})
         content = describe_net(
-            net, UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc
+            net.unfold(), UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc
         )
     else:
         if not results and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
             net = net.folded or (net if values else Net())
         overview = Overview(Outline(model.instantiate(), values=values), opened)
-        content = replace(describe_overview(overview, net), title=model.name)
+        content = replace(describe_overview(overview, net.unfold()), title=model.name)
     if results is None:
         return content
     from spn.viz.diagram.overlay import with_results

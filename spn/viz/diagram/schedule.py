@@ -101,8 +101,8 @@ def record_schedule(
     require(horizon is None or 0 < horizon < math.inf, "horizon", "positive", horizon)
     original = model
     model = _limit_size(model, max_workers)
+    net = model.net.unfold()
     activities = dict(_list_activities(model))
-    net = model.net
     computing = [t for t, a in activities.items() if a.kind == "compute"]
     work = _sum_work(net, activities)
     hidden = _choose_hidden(work)

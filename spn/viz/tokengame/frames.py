@@ -48,7 +48,7 @@ class View:
 
     def __init__(self, model: Model) -> None:
         self.model = validate_model(model)
-        self.net = model.net
+        self.net = model.net.unfold()
         self.rules = semantics.rules(model.net)
         self.measures = tuple(m for m in model.measures if measure_kinds(m.body) == (LONG_RUN,))
         self._tokens = tuple(TimeAverage(Tokens(p.name)) for p in self.net.places)
