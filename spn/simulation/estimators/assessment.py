@@ -1,4 +1,10 @@
-"""The current intervals and convergence problems of a simulation, compared with its target."""
+"""The current intervals and convergence problems of a simulation, compared with its target.
+
+The estimator writes an :class:`Assessment` after each sample, and the stopping rule reads it. The
+*excess* of a measure is its half-width divided by its target: 8.0 ± 0.12 has the excess 1.5 at a
+precision of 1 %. A measure is *relevant* if it must meet the target, as all do unless the option
+``precise_for`` selects some.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +34,19 @@ from spn.simulation.estimators.quantiles import QuantileInterval
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.options import SimulationOptions
 
-# default absolute half-width of probabilities, utilisations and mean token counts
+# The default absolute half-width of probabilities, utilisations and mean token counts, by
+# judgement. Without it, P(#q >= 4) = 0.0001 in a queue at load 0.1 would miss 1 % after ten million
+# firings.
 NEAR_ZERO = 0.001
-# The relative half-width of an estimate of an infinite mean falls at best as 1 / log(n).
+# The relative half-width of an estimate of an infinite mean falls at best as 1 / log(n), which is
+# still 0.05 for a billion observations. Such an estimate should never reach this width.
 MAX_HEAVY_TAIL_WIDTH = 0.03
-MARGIN = 1.1  # safety factor on the estimated sample size
+# A safety factor on a planned sample size, by judgement. Without it, about every second plan would
+# just miss the target.
+MARGIN = 1.1
+# The most that a sample grows in one step, by judgement. A plan rests on the variance of the
+# smaller sample, which can be far too large.
+MAX_GROWTH = 4.0
 
 
 def _is_fraction(atom: Node, *, means: bool = True) -> bool:
@@ -114,18 +128,14 @@ class Assessment:
         )
 
     def blocked(self, severity: Severity) -> set[str]:
-        """Return the measures that must be precise and have a problem of at least this severity."""
-        names = {
-            name
-            for problem in self.problems
-            if problem.severity >= severity
-            for name in problem.measures
-        }
-        return (
-            names
-            if self.options.precise_for is None
-            else names.intersection(self.options.precise_for)
-        )
+        """Return the relevant measures that have a problem of at least this severity."""
+        names: set[str] = set()
+        for problem in self.problems:
+            if problem.severity >= severity:
+                names |= problem.measures
+        if self.options.precise_for is None:
+            return names
+        return names.intersection(self.options.precise_for)
 
     def has_absolute_tolerance(self, name: str) -> bool:
         """Return whether the default absolute tolerance applies to a measure."""
@@ -143,14 +153,14 @@ class Assessment:
             and abs(interval.value) + interval.half_width <= NEAR_ZERO
         )
 
-    def is_rough(self, name: str) -> bool:
+    def may_hide_infinite_mean(self, name: str) -> bool:
         """Return whether a run could end with an interval too wide to exclude an infinite mean."""
-        return (
-            self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
-            and (self.excess(name) <= 1 or self.has_own_rule or self.effort >= LONG_RUN)
-            and not (name in self.probabilities or name in self.unseen or self.is_negligible(name))
-            and self.options.replications is None
-        )
+        if self.options.replications is not None:  # The user has chosen the size of the sample.
+            return False
+        if name in self.probabilities or name in self.unseen or self.is_negligible(name):
+            return False
+        may_end = self.excess(name) <= 1 or self.has_own_rule or self.effort >= LONG_RUN
+        return may_end and self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
 
     def find_bias(self, name: str) -> float:
         """Return the largest error that any problem may cause in a measure, in base units."""
@@ -175,58 +185,58 @@ class Assessment:
                 yield problem
 
     def plan_growth(self, min_growth: float) -> list[float]:
-        """Allocate further work to the sources in proportion to their share of the variance."""
+        """Return the factor by which each source of variance must grow to meet all targets.
+
+        A single source must grow by the square of the excess. A net with several recurrent classes
+        has several sources, and each may keep an equal part of the target variance. With the excess
+        2, sources with 75 % and 25 % of the variance grow by 6 and 2, times the margin. The largest
+        factor is at least `min_growth`.
+        """
         factors: list[float] = []
-        for name, i in self.relevant().items():
+        for name, interval in self.relevant().items():
             excess = self.excess(name)
-            if not math.isfinite(excess) or not i.parts:
+            if not math.isfinite(excess) or not interval.parts:
                 continue
-            total = math.fsum(p.variance for p in i.parts)
+            total = math.fsum(part.variance for part in interval.parts)
             shares = [
-                len(i.parts) * p.variance / total if 0 < total < math.inf else 1.0 for p in i.parts
+                len(interval.parts) * part.variance / total if 0 < total < math.inf else 1.0
+                for part in interval.parts
             ]
             required = [excess**2 * MARGIN * share for share in shares]
             factors = [max(a, b) for a, b in zip(factors or required, required, strict=True)]
-        if not factors or any(
-            not math.isfinite(self.excess(name))
-            for name in self.relevant()
-            if name not in self.unseen
-        ):
-            return [4.0]
+        varying = self.relevant().keys() - self.unseen.keys()
+        if not factors or not all(math.isfinite(self.excess(name)) for name in varying):
+            return [MAX_GROWTH]  # There is no variance to plan with.
         return [max(n, min_growth) if n == max(factors) else max(n, 1.0) for n in factors]
 
     def estimates(self) -> dict[str, Estimate]:
         """Return the estimate of each measure."""
         return {m.name: self._estimate(m, self.intervals[m.name]) for m in self.measures}
 
-    def _estimate(self, m: Measure, i: Interval) -> Estimate:
+    def _estimate(self, measure: Measure, interval: Interval) -> Estimate:
         return Estimate(
-            value=i.value,
+            value=interval.value,
             kind="statistical",
-            error=math.nan if math.isnan(i.value) else i.half_width,
-            confidence=i.confidence,
-            unit=m.unit,
-            unit_factor=float(m.unit_factor),
-            samples=i.samples,
-            note=self._note(m.name, i),
+            error=math.nan if math.isnan(interval.value) else interval.half_width,
+            confidence=interval.confidence,
+            unit=measure.unit,
+            unit_factor=float(measure.unit_factor),
+            samples=interval.samples,
+            note=self._note(measure.name, interval),
         )
 
-    def _note(self, name: str, i: Interval) -> str:
+    def _note(self, name: str, interval: Interval) -> str:
         if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
             return NOT_CONVERGED
         if name in self.unseen:
             return "never seen to vary"
-        if isinstance(i, QuantileInterval) and i.half_width > 0:
-            return f"from {i.low / self._units[name]:.6g} to {i.high / self._units[name]:.6g}"
-        if (
-            i.near_zero
-            and i.half_width > (self.options.precision or 0.0) * abs(i.value)
-            and self._by_value(name)
-        ):
+        if isinstance(interval, QuantileInterval) and interval.half_width > 0:
+            return f"from {interval.low / self._units[name]:.6g} to {interval.high / self._units[name]:.6g}"
+        absolute = self.options.absolute
+        misses_absolute = absolute is None or interval.half_width > absolute
+        misses_relative = interval.half_width > (self.options.precision or 0.0) * abs(
+            interval.value
+        )
+        if interval.near_zero and misses_relative and misses_absolute:
             return "indistinguishable from 0"
         return ""
-
-    def _by_value(self, name: str) -> bool:
-        """Return whether a measure has missed the absolute target, so the relative one applies."""
-        absolute = self.options.absolute
-        return absolute is None or self.intervals[name].half_width > absolute

@@ -1,4 +1,17 @@
-"""The choice between long runs and replications for averages over time."""
+"""Averages over time: the choice between long runs and replications.
+
+A few long runs pay for the warm-up only a few times, so the method of batch means is the default.
+It requires that all runs have the same limit. The first case that applies decides:
+
+1. With a horizon, independent replications run up to it.
+2. If the user fixes the number of replications, each runs until it is in its steady state.
+3. If the reachability graph shows a deadlock or several recurrent classes, each class is estimated
+   separately (:mod:`spn.simulation.estimators.mixture`).
+4. Otherwise, batch means are used.
+
+If case 3 or 4 fails because runs turn out to be absorbed or to have different limits, the
+estimation starts again as in case 2, which is the replication-deletion method.
+"""
 
 from __future__ import annotations
 
@@ -33,10 +46,15 @@ from spn.simulation.estimators.batch_means import (
 from spn.simulation.estimators.convergence.facts import Problem, Severity, family_labels
 from spn.simulation.estimators.convergence.influence import find_thresholds
 from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoClassReachedError
+from spn.simulation.estimators.stopping import DOUBLE, STOP
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
 
 MAX_THRESHOLDS = 8  # that a run observes; each slows it down a little
+# Replications are checked over this many times their length, and are lengthened to this many times
+# the point at which a check last failed. The margin is a judgement. It keeps the bias of each
+# replication's ratio estimate small, which averaging many replications would not reduce.
+LENGTH_MARGIN = 4
 
 
 class AverageEstimation(Estimation):
@@ -44,52 +62,50 @@ class AverageEstimation(Estimation):
 
     @cached_property
     def _thresholds(self) -> list[Node]:
+        """The conditions at which the net changes its behaviour, which the run also observes.
+
+        A server that collapses unless ``#q < 40`` looks stable in a run that never reaches 40 jobs.
+        No rule can detect that, so a note names the conditions that never changed.
+        """
         return list(dict.fromkeys(islice(find_thresholds(self.model.net), MAX_THRESHOLDS)))
 
     def _list_extra_terms(self) -> Iterable[Node]:
         return map(Average, self._thresholds)
 
-    def _replications(self) -> Replications | None:
-        options = self.options
-        if options.horizon is None:
-            return None
-        start = options.warmup or 0.0
-        self.reason = (
-            f"averages over {start:g} s to {options.horizon:g} s, by independent replications"
-        )
-        task = partial(over_horizon, horizon=options.horizon, start=start)
-        return self._replicate(task, self._count_repeats(), options.horizon - start)
-
     def _sample(self) -> Outcome | None:
-        options = self.options
-        if options.horizon is not None:
-            sample = super()._sample()
-            if isinstance(sample, Sample):
-                return replace(sample, warm_up=options.warmup or 0.0)
-            return sample
-        one_long_run = self.graph is None or self.graph.one_long_run
-        if options.replications is None:
+        if self.options.horizon is not None:
+            return self._sample_horizon(self.options.horizon)
+        may_be_ergodic = self.graph is None or self.graph.one_long_run
+        reason = "long-run averages, by independent replications"
+        if self.options.replications is None:
             try:
                 return self._long_runs()
             except NotErgodicError as error:
-                self.reason = f"long-run averages, by independent replications, since {error.why}"
-        else:
-            self.reason = "long-run averages, by independent replications" + (
-                "" if one_long_run else f", since {self._ends()}"
-            )
+                reason += f", since {error.why}"
+        elif not may_be_ergodic:
+            reason += f", since {self._describe_endings()}"
+        self.reason = reason
         sample = self._replicate_long_runs()
-        if (
-            one_long_run
-            and sample is not None
-            and not sample.random
-            and not all(g.absorbed for g in sample.groups())
-        ):
+        if sample is None or sample.random:
+            return sample
+        if may_be_ergodic and not all(group.absorbed for group in sample.groups()):
             return self._sample_deterministic(sample)
         return sample
 
+    def _sample_horizon(self, horizon: float) -> Outcome | None:
+        start = self.options.warmup or 0.0
+        self.reason = f"averages over {start:g} s to {horizon:g} s, by independent replications"
+        task = partial(over_horizon, horizon=horizon, start=start)
+        sample = self._replicate(task, self._count_repeats(), horizon - start)
+        if isinstance(sample, Sample):
+            return replace(sample, warm_up=start)
+        return sample
+
     def _replicate_long_runs(self) -> Outcome | None:
-        """Run replications, and repeat them with a greater length until they reach their steady
-        state.
+        """Run replications, and start again with longer ones until they reach their steady state.
+
+        A replication keeps no batches, so it cannot show whether it was long enough. The first few
+        that are not absorbed are therefore repeated as long runs, with the same random numbers.
         """
         classes = (
             self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
@@ -105,34 +121,30 @@ class AverageEstimation(Estimation):
             if survivors != verified:
                 verified = survivors
                 required = self._required_length(survivors, length)
-            return [1.0] if self.settling_problems else self._judge(sample)
+            return STOP if self.settling_problems else self._review(sample)
 
         sample = None
         while True:
             task = partial(
                 until_settled, classes=classes, warmup=self.options.warmup, length=length
             )
-            sample = (
-                collect(
-                    Replications(self.simulator, task, self.options.replications),
-                    judge,
-                    self.control,
-                )
-                or sample
-            )
+            replications = Replications(self.simulator, task, self.options.replications)
+            sample = collect(replications, judge, self.control) or sample
             if required <= length or self.control.exhausted():
                 return sample
             length = required
             verified = []
 
     def _required_length(self, numbers: Sequence[int], length: int) -> int:
-        """Follow some replications until they pass the convergence checks, and return the firings
-        that each needs.
+        """Return the firings that replications need to pass the convergence checks.
 
-        Sets ``settling_problems`` unless ``length`` is enough. Returns ``length`` if the checks
-        never pass, since longer replications would not help.
+        The replications with these `numbers` are followed as long runs. If a sender starts with a
+        large credit, for example, they continue until it is used up.
+
+        Sets ``settling_problems`` unless `length` is enough. Returns `length` if the checks never
+        pass, since longer replications would not help.
         """
-        state = self.assessment
+        assessment = self.assessment
         streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
         too_short = Problem(
             Severity.UNSAMPLED,
@@ -145,16 +157,15 @@ class AverageEstimation(Estimation):
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required
             # All replications share the initial phases, so more of them would not reduce that bias.
-            state.problems = list(self._diagnose_long_runs(sample, must_forget_start=True))
-            if state.blocked(Severity.UNSAMPLED):
-                self.settling_problems = state.problems
-                # The margin keeps the bias of each replication's ratio estimate small.
-                required = max(length, 4 * streams[0].firings)
-                return [1.0 if state.blocked(Severity.UNRESOLVABLE) else 2.0]
-            if streams[0].firings < 4 * length and required == length:
-                return [4.0]  # look beyond the end of the replications
+            assessment.problems = list(self._diagnose_long_runs(sample, must_forget_start=True))
+            if assessment.blocked(Severity.UNSAMPLED):
+                self.settling_problems = assessment.problems
+                required = max(length, LENGTH_MARGIN * streams[0].firings)
+                return STOP if assessment.blocked(Severity.UNRESOLVABLE) else DOUBLE
+            if streams[0].firings < LENGTH_MARGIN * length and required == length:
+                return [LENGTH_MARGIN]  # Look beyond the end of the replications.
             self.settling_problems = [too_short] if required > length else []
-            return [1.0]
+            return STOP
 
         try:
             collect(
@@ -162,22 +173,24 @@ class AverageEstimation(Estimation):
                 judge,
                 self.control,
             )
-        except NotErgodicError:  # one of them is absorbed later
-            return 4 * max(length, *(s.firings for s in streams if s.absorbed))
-        return length if state.blocked(Severity.UNSAMPLED) else required
+        except NotErgodicError:  # A run was absorbed after its replication had ended.
+            return LENGTH_MARGIN * max(length, *(s.firings for s in streams if s.absorbed))
+        return length if assessment.blocked(Severity.UNSAMPLED) else required
 
     def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
         """Estimate a deterministic net from one long run.
 
         Its replications are identical, so they would hide the error of ending in mid-period.
         """
-        previous = self.reason, self.settled
+        previous_reason = self.reason
+        previous_decision = self.decision
         try:
             long_run = self._one_long_run()
         except NotErgodicError:
             long_run = None
         if long_run is None:
-            self.reason, self.settled = previous
+            self.reason = previous_reason
+            self.decision = previous_decision
             return sample
         self.reason += "; no random number is used, so all replications are identical"
         return long_run
@@ -187,25 +200,23 @@ class AverageEstimation(Estimation):
         if self.graph is None or self.graph.one_long_run:
             return self._one_long_run()
         if sum(not c.absorbing for c in self.graph.closed) > MAX_CLASSES:
-            raise NotErgodicError(self._ends())
+            raise NotErgodicError(self._describe_endings())
         collector = MixtureCollector(self.simulator, self.graph, self.options.warmup)
-        weighting = (
-            "their exact absorption probabilities"
-            if collector.exact is not None
-            else "absorption probabilities from many short runs"
-        )
-        description = (
-            "by long runs in each class, " + weighting
-            if len(self.graph.closed) > 1
-            else "in the marking that absorbs every run"
-        )
-        self.reason = f"long-run averages, {description}"
+        if len(self.graph.closed) == 1:
+            method = "in the marking that absorbs every run"
+        elif collector.exact is not None:
+            method = "by long runs in each class, their exact absorption probabilities"
+        else:
+            method = "by long runs in each class, absorption probabilities from many short runs"
+        self.reason = f"long-run averages, {method}"
         try:
             return self._collect(collector)
         except NoClassReachedError:
+            # Constant delays can keep a net out of a deadlock that its untimed graph contains.
             return self._one_long_run()
 
     def _one_long_run(self) -> Outcome | None:
+        """Sample by batch means, on the assumption that all runs have the same limit."""
         self.reason = "long-run averages, by batches of independent long runs"
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 
@@ -228,7 +239,11 @@ class AverageEstimation(Estimation):
             )
 
     def _watched(self) -> list[list[int]]:
-        """Return the groups of rewards whose sums must be stationary."""
+        """Return the groups of rewards whose sums must be stationary.
+
+        Measures without a target do not count. If only the steps of SSP must be precise, waiting
+        for its rarely blocked workers to look stationary would cost millions of firings.
+        """
         names = [
             name
             for name in self.options.precise_for or self.functions
@@ -238,22 +253,23 @@ class AverageEstimation(Estimation):
 
     @cached_property
     def _reward_groups(self) -> dict[str, list[list[int]]]:
-        """Each measure's rewards, with replicas pooled: among hundreds of separate series, one
-        always looks transient.
+        """The columns of each measure's rewards, with those of replicas in one group.
+
+        Among the separate series of hundreds of workers, one would always look transient.
         """
-        index = {p: k for k, p in enumerate(self.rewards)}
+        index = {reward: k for k, reward in enumerate(self.rewards)}
         groups = {}
-        for m in self.model.measures:
-            own = measure_rewards(m.body, self.model.net)
-            columns = np.array([index[p] for p in own])
-            labels = family_labels(map(repr, own))
-            groups[m.name] = [columns[labels == label].tolist() for label in np.unique(labels)]
+        for measure in self.model.measures:
+            rewards = measure_rewards(measure.body, self.model.net)
+            columns = np.array([index[reward] for reward in rewards])
+            labels = family_labels(map(repr, rewards))
+            groups[measure.name] = [
+                columns[labels == label].tolist() for label in np.unique(labels)
+            ]
         return groups
 
     def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
-        """Return the recurrent classes by decreasing probability, unless there is only a live
-        one.
-        """
+        """Return the recurrent classes by decreasing probability; none for a single live class."""
         groups = sample.groups()
         if self.options.horizon is not None or (
             len(groups) < 2 and not any(g.absorbed for g in groups)

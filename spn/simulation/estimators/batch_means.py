@@ -27,7 +27,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.immutable import immutable
 from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
-from spn.simulation.engines.protocol import Engine, StopReason
+from spn.simulation.engines.protocol import Counter, Engine, StopReason
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.barriers import (
     WaveStream,
@@ -219,6 +219,14 @@ class Outcome(Protocol):
     def disagree(self) -> bool: ...
     def constant(self, column: int) -> float | None: ...
     def groups(self) -> list[ClassEstimate]: ...
+
+
+def get_mean_activity(sample: Outcome) -> tuple[Floats, float] | None:
+    """Return the mean counters and seconds of the first replications, or None for long runs."""
+    if not isinstance(sample, Sample) or sample.mean_activity is None:
+        return None
+    counters = np.array(np.split(sample.mean_activity[1:], len(Counter)))
+    return counters, float(sample.mean_activity[0])
 
 
 class Collector(Protocol):

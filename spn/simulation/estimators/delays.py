@@ -233,7 +233,7 @@ class TokenDelayEstimation(Estimation):
             raise make_error(
                 AnalysisError,
                 "E0628",
-                f"token delays cannot be estimated where {self._ends()}",
+                f"token delays cannot be estimated where {self._describe_endings()}",
                 span=self._first_delay().span,
             )
 
@@ -354,7 +354,7 @@ class TokenDelayEstimation(Estimation):
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
         return isinstance(p, Delay) and p.within is not None and value in (0.0, 1.0)
 
-    def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
+    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
         """Bound an unobserved probability, counting batches rather than tokens as independent."""
         return unobserved_probability_bound(
             self.options.confidence, sample.batches * sample.streams

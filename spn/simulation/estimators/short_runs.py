@@ -29,9 +29,11 @@ from spn.simulation.estimators.batch_means import GROUPS, Batches, Outcome, Samp
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.convergence.rules import check_short_runs
+from spn.simulation.estimators.stopping import MIN_PLANNED_GROWTH, Decision
 
 WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
-MIN_GROWTH = 1.2
+# The least growth towards `min_events`. A collector takes a factor below 1.02 for the end of a run.
+MIN_EXTENSION = 1.05
 MIN_EVENT_SHARE = 0.99  # of the events that are asked for; their number is itself an estimate
 
 
@@ -84,6 +86,7 @@ class _ShortBatches(Batches):
         return replace(sample, forgets_slowly=False)
 
     def _round_count(self, count: int) -> int:
+        """Round up so that the batches after the warm-up divide evenly into groups."""
         return count + -count % self.first_count
 
     def _cut(self, runs: Sequence[Floats]) -> int:
@@ -101,16 +104,19 @@ class ShortRunEstimation(AverageEstimation):
         self._batches = _ShortBatches(self.simulator, None, runs=self.until.count)
         return self._collect(self._batches)
 
-    def _judge(self, sample: Outcome) -> Sequence[float]:
+    def _judge(self, sample: Outcome) -> Decision:
+        """Bring the runs to their minimum length before spending time on an assessment."""
         rate = self.functions[self.until.rate](sample.averages())
         events = rate * sample.exposure / sample.streams
         if sample.batches and 0 < events < MIN_EVENT_SHARE * self.until.min_events:
-            return [max(1.05, self.until.min_events / events)]
+            growth = max(MIN_EXTENSION, self.until.min_events / events)
+            return replace(self.decision, growth=[growth])
         return super()._judge(sample)
 
     def _plan_own_growth(self) -> float:
+        """Plan for a half-width that falls with the square root of the length of the runs."""
         excess = self.until.measure_excess(self.assessment.estimates())
-        return max(MIN_GROWTH, MARGIN * excess**2)
+        return max(MIN_PLANNED_GROWTH, MARGIN * excess**2)
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
         """Add whether the full rules would have continued the runs because of a drift."""

@@ -46,6 +46,7 @@ from spn.simulation.estimators.quantiles import (
     is_integer_valued,
     spanning_interval,
 )
+from spn.simulation.estimators.stopping import DOUBLE, STOP, Decision
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.streams import EngineChoice, Simulator
@@ -186,18 +187,17 @@ class SteadyStateQuantiles(AverageEstimation):
     def _watched(self) -> list[list[int]]:
         return [[k] for k in range(len(self.rewards))]
 
-    def _judge(self, sample: Outcome) -> list[float]:
-        """Allow a restart only when the run is twice as long as the previous one."""
-        factors = list(super()._judge(sample))
+    def _decide(self, sample: Outcome) -> Decision:
+        """End a run whose cuts are too coarse, once it is twice as long as the previous one."""
+        decision = super()._decide(sample)
         if not self.finer:
-            return factors
-        self.settled = False
+            return decision
         firings = self.control.firings - self.begun
         if firings >= self.min_firings:
             self.min_firings = 2 * firings
-            return [1.0]  # restart
+            return Decision(STOP)  # `_sample` restarts with the finer cuts.
         self.finer = set()
-        return [2.0]
+        return Decision(DOUBLE)
 
     def _estimate(self, sample: Outcome) -> None:
         band = cache(lambda confidence: [sample.interval(f, confidence) for f in self.cuts.shares])
@@ -216,7 +216,7 @@ class SteadyStateQuantiles(AverageEstimation):
         shares = band(c)
         n = max(s.samples for s in shares)
         if any(math.isnan(s.value) for s in shares):
-            if self.given is not None and self.proofs.unseen(FiringRate(self.given), 0.0):
+            if self.given is not None and self.value_ranges.may_vary(FiringRate(self.given), 0.0):
                 self.assessment.unseen[m.name] = (FiringRate(self.given),)
             return spanning_interval(math.nan, [], confidence=c, samples=n)
         at = crossing(self.cuts.at, shares, level)

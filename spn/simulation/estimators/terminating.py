@@ -27,7 +27,7 @@ from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import initial_marking, timed_transitions
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
-from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
+from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.intervals import (
     Function,
@@ -57,7 +57,7 @@ class TransientEstimation(Estimation):
     """Estimates transient measures from independent replications."""
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
-        self.proofs = ValueRanges(self.graph, closed=False)
+        self.value_ranges = ValueRanges(self.graph, closed=False)
         return Simulator(
             self.model.net,
             transient_rewards(self.rewards, self.model.net),
@@ -66,7 +66,7 @@ class TransientEstimation(Estimation):
             engine,
         )
 
-    def _replications(self) -> Replications:
+    def _sample(self) -> Outcome | None:
         self.reason = "transient values, by independent replications"
         task = partial(at_times, queries=self.rewards, net=self.model.net)
         # A single trajectory returns to Python at each time. With the 41 times of a curve, that
@@ -92,11 +92,11 @@ class TransientEstimation(Estimation):
             return False
         scale = length(p) if p.total else 1.0
         return any(
-            self.proofs.unseen(inner, value / scale)
+            self.value_ranges.may_vary(inner, value / scale)
             for inner in ratio(p.measure, self.model.net).numerators
         )
 
-    def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
+    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
         """Use a Poisson bound for firing rates and a binomial bound for other measures."""
         assert isinstance(p, Horizon)
         inner = ratio(p.measure, self.model.net).numerators[0]
@@ -109,7 +109,7 @@ class TransientEstimation(Estimation):
                 if counts
                 else math.inf
             )
-        low, high = self.proofs.range(inner) or (0.0, math.inf)
+        low, high = self.value_ranges.range(inner) or (0.0, math.inf)
         return (
             scale
             * (high - low)
@@ -130,11 +130,11 @@ class PassageEstimation(TransientEstimation):
         self.passages = [p for p in self.rewards if isinstance(p, Passage)]
         self.condition = self.passages[0].condition
         self.stopped = make_absorbing(self.model.net, self.condition)
-        self.proofs = ValueRanges(marking_graph(self.stopped), closed=False)
+        self.value_ranges = ValueRanges(marking_graph(self.stopped), closed=False)
         totals = dict.fromkeys(accumulated_reward(p) for p in self.passages if p.reward is not None)
         return Simulator(self.stopped, tuple(totals), self.options.seed, self.control, engine)
 
-    def _replications(self) -> Replications:
+    def _sample(self) -> Outcome | None:
         self.reason = "first passages, by independent replications"
         horizon = self._replication_end()
         task = partial(
@@ -234,10 +234,10 @@ class PassageEstimation(TransientEstimation):
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
         assert isinstance(p, Passage)
         if p.reward is not None:
-            return value == 0 and self.proofs.range(accumulated_reward(p)) != (0, 0)
+            return value == 0 and self.value_ranges.range(accumulated_reward(p)) != (0, 0)
         return p.is_probability
 
-    def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
+    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
         assert isinstance(p, Passage)
         if p.reward is not None:
             return math.inf  # Nothing bounds what a rare run accumulates.

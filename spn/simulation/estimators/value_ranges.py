@@ -36,7 +36,7 @@ class ValueRanges:
         if graph is not None:
             self._markings = graph.lasting if closed else tuple(graph.successors)
 
-    def unseen(self, p: Reward, value: float) -> bool:
+    def may_vary(self, p: Reward, value: float) -> bool:
         """Return whether a reward that was always ``value`` could have taken other values."""
         if isinstance(p, StampReward):
             return value == 0

@@ -22,6 +22,7 @@ from spn.simulation.estimators.batch_means import BIAS_PER_DRIFT, Outcome, Sampl
 from spn.simulation.estimators.convergence.facts import Problem, Severity
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
 from spn.simulation.estimators.intervals import Function, averages
+from spn.simulation.estimators.stopping import Decision
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.max_plus.graph import NoRecursionError, PrecedenceGraph
 from spn.simulation.max_plus.runs import Runner
@@ -150,7 +151,7 @@ class MaxPlusEstimation(Estimation):
 
     def _set_up(self, engine: EngineChoice) -> None:
         self.graph = None
-        self.proofs = ValueRanges(None, closed=True)
+        self.value_ranges = ValueRanges(None, closed=True)
         rewards = np.zeros((len(self.rewards), 2 + len(self._precedence.sources)))
         for reward, row in zip(self.rewards, rewards, strict=True):
             self._express(reward, row)
@@ -189,12 +190,13 @@ class MaxPlusEstimation(Estimation):
     def _sample(self) -> Outcome | None:
         return self._collect(self._runs)
 
-    def _judge(self, sample: Outcome) -> Sequence[float]:
-        growth = max(super()._judge(sample))
+    def _decide(self, sample: Outcome) -> Decision:
+        decision = super()._decide(sample)
+        growth = max(decision.growth)
         # The interval allows for the drift, but the value should not lie at its edge.
         if self._runs.drift > MAX_DRIFT * (self.options.precision or PRECISION):
             growth = max(growth, 2.0)
-        return [growth]
+        return Decision([growth], decision.meets_target)
 
     def _widen_interval(self, sample: Outcome, name: str) -> None:
         super()._widen_interval(sample, name)

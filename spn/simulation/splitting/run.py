@@ -36,10 +36,17 @@ from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine
-from spn.simulation.estimators.base import Estimation, get_mean_activity
-from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Outcome, Replications
+from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.batch_means import (
+    Batches,
+    NotErgodicError,
+    Outcome,
+    Replications,
+    get_mean_activity,
+)
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.intervals import unobserved_probability_bound
+from spn.simulation.estimators.stopping import DOUBLE, Decision
 from spn.simulation.estimators.terminating import TransientEstimation
 from spn.simulation.estimators.transient import check_measures_supported, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
@@ -329,13 +336,12 @@ class _Split(Estimation):
         self.reason = f"{self.HOW}, split by RESTART; importance: {self.importance.how}"
         return True
 
-    def _judge(self, sample: Outcome) -> Sequence[float]:
+    def _decide(self, sample: Outcome) -> Decision:
         """Extend the stopping rule to continue while few roots carry an estimate."""
-        factors = super()._judge(sample)
+        decision = super()._decide(sample)
         if any(self._doubts()) or self.assessment.unseen.keys() & self.assessment.relevant():
-            self.settled = False
-            return factors if max(factors) > 1 else [2.0]
-        return factors
+            return Decision(decision.growth if max(decision.growth) > 1 else DOUBLE)
+        return decision
 
     def _assess(self, sample: Outcome) -> None:
         """Add the problems that matter only for an event that the main paths hardly reach."""
@@ -478,7 +484,7 @@ class _LongRun(_Split):
 
     def _sample(self) -> Outcome | None:
         if self.graph is not None and not self.graph.one_long_run:
-            raise self._no_long_run(self._ends())
+            raise self._no_long_run(self._describe_endings())
         if not self._prepare():
             return None
         try:
@@ -505,7 +511,7 @@ class _ToHorizon(_Split, TransientEstimation):
     HOW: ClassVar[str] = "up to a time, by independent replications"
 
     def _simulator(self, engine: EngineChoice) -> SplittingSimulator:
-        self.proofs = ValueRanges(self.graph, closed=False)
+        self.value_ranges = ValueRanges(self.graph, closed=False)
         c = self.sort.condition
         net = self.model.net if c is None else make_absorbing(self.model.net, c)
         return SplittingSimulator(
@@ -564,5 +570,5 @@ class _ToHorizon(_Split, TransientEstimation):
     def _may_vary(self, p: Reward, value: float) -> bool:
         return value == 0 or not isinstance(p, Horizon) or super()._may_vary(p, value)
 
-    def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
+    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
         return unobserved_probability_bound(self.options.confidence, sample.replications)

@@ -1,0 +1,109 @@
+"""Checks for estimates to which a jackknife interval does not apply.
+
+The interval assumes that a measure is a smooth function of nearly normal averages, and that all
+runs have the same limit. Each function here looks for one way in which that fails. Behaviour of the
+net that a run has not sampled is the subject of :mod:`spn.simulation.estimators.convergence`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from spn.simulation.estimators.assessment import MARGIN, Assessment
+from spn.simulation.estimators.batch_means import Outcome
+from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, NetFacts, Problem, Severity
+from spn.simulation.estimators.intervals import Interval
+
+# A count of n rare events has the skewness 1 / sqrt(n), so this is Cochran's rule for any estimate.
+MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5
+# A staircase with more steps within an interval counts as a smooth function, by judgement. Without
+# a limit, a large estimate that is rounded would have to be known to its last digit.
+MAX_STEPS = 16
+
+
+def check_episodes(
+    assessment: Assessment, name: str, skewness: float, *, is_time_average: bool
+) -> Iterator[Problem]:
+    """Report an estimate that rests on a few episodes, and widen it if it is a time average.
+
+    In an M/M/1 queue at load 0.8, ``P(#q < 25)`` differs from 1 only during rare congestions. A
+    sample with few of them usually lacks the long ones, so its variance is far too small. The
+    absolute `skewness` of the estimate reveals this: it approaches 1 for a single episode. It also
+    stays large if the true mean is infinite.
+    """
+    skewness = min(1.0, skewness)
+    excess = MARGIN * assessment.excess(name)
+    if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
+        return
+    measures = frozenset([name])
+    unreliable = (
+        f"a few episodes dominate {name}, so its interval is unreliable; simulate longer "
+        "or, if its mean may be infinite, measure a quantile"
+    )
+    if assessment.may_hide_infinite_mean(name):
+        yield Problem(Severity.UNSAMPLED, unreliable, measures)
+    elif is_time_average:
+        # This heuristic falls from 1 at MAX_SKEWNESS to 0 for a single episode, which says nothing
+        # about the size of others. The divisor `excess` ends the widening just below the target.
+        reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
+        interval = assessment.intervals[name]
+        half_width = interval.half_width / min(1.0, max(reliability, excess))
+        assessment.intervals[name] = replace(interval, half_width=half_width)
+        message = (
+            f"{name} varied in only a few episodes, so its interval is rough; set a "
+            "smaller precision or more replications"
+        )
+        yield Problem(Severity.INCONCLUSIVE, message, measures)
+    elif skewness > 2 * MAX_SKEWNESS and name not in assessment.probabilities:
+        # This is the skewness of about six events. A probability cannot have a heavy tail.
+        yield Problem(Severity.MINOR, unreliable, measures)
+
+
+def check_jump(name: str, term: Interval, step: Callable[[float], float]) -> Iterator[Problem]:
+    """Report a rounding or comparison, ``step(term)``, that may go either way.
+
+    If ``P(#a > 0)`` is about 0.5, ``ceil(8 * P(#a > 0))`` may be 4 or 5. Leaving out one batch
+    seldom changes which, so the jackknife would report no error at all.
+    """
+    # Twice the half-width allows for the repeated tests of a sequential procedure.
+    low = step(term.value - 2 * term.half_width)
+    high = step(term.value + 2 * term.half_width)
+    if 0 < high - low <= MAX_STEPS:
+        message = f"{name} rounds or compares an estimate that is too close to a threshold"
+        yield Problem(Severity.UNSAMPLED, message, frozenset([name]), bias=math.inf)
+
+
+def check_quantile(
+    name: str, level: float, observations: float, max_observations: float
+) -> Iterator[Problem]:
+    """Report a quantile beyond which too few observations are expected to show its error.
+
+    The 99.9th percentile needs 25,000 observations, so that 25 lie above it. The limits of the run
+    allow `max_observations`.
+    """
+    required = MIN_RARE_EVENTS / min(level, 1 - level)
+    if observations < required:
+        yield Problem(
+            Severity.UNSAMPLED if required < max_observations else Severity.UNRESOLVABLE,
+            f"the quantile in {name} needs at least {required:,.0f} observations; allow a "
+            "longer run, or use an exact method",
+            frozenset([name]),
+        )
+
+
+def made_irreversible_choice(facts: NetFacts, sample: Outcome) -> bool:
+    """Return whether a run has permanently disabled a relevant transition that had a rival.
+
+    If a machine turns out slow at the start with probability 0.05, four runs usually agree that it
+    is fast. Only the structure of the net shows that they could have ended elsewhere.
+    """
+    graph = facts.graph
+    if not graph.conflicting:
+        return False
+    disabled: set[int] = set()
+    for runs in sample.activity:
+        for run in runs:
+            disabled |= graph.conflicting - graph.potentially_firable(run.marking)
+    return bool(disabled and facts.affected(*graph.elements(disabled)))

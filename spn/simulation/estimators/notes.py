@@ -1,0 +1,101 @@
+"""Notes that tell the user why a simulation ended early, and what its intervals leave out.
+
+They are written after the run, and affect neither its length nor its estimates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from spn.core.compiled import CompiledNet
+from spn.core.compiled.clocks import find_rounded_races
+from spn.core.expr.nodes import places_of
+from spn.core.formatting import join_names
+from spn.core.measure import FiringRate, Reward
+from spn.core.net.model import Net
+from spn.simulation.engines.protocol import Counter
+from spn.simulation.estimators.assessment import Assessment
+from spn.simulation.estimators.batch_means import REPLICATIONS, Outcome, get_mean_activity
+from spn.simulation.estimators.convergence.events import extrapolate_firings, list_unfired
+from spn.simulation.estimators.convergence.facts import RUN_LONGER, NetFacts
+from spn.simulation.estimators.recurrent_classes import MarkingGraph
+from spn.simulation.estimators.stopping import MAX_BATCH_CORRELATION
+from spn.simulation.remote import OBSERVED
+
+MAX_NAMES = 5  # transitions listed in a note, so that it stays readable
+
+
+def explain_missed_target(assessment: Assessment, sample: Outcome) -> str:
+    """Advise on a run that ended before its target although it has no severe problem."""
+    for problem in assessment.problems:
+        if problem.slow_start:
+            return problem.message
+    is_correlated = any(
+        interval.correlation >= MAX_BATCH_CORRELATION and interval.half_width > 0
+        for interval in assessment.relevant().values()
+    )
+    if sample.batches and (is_correlated or not sample.warmed):
+        return (
+            "the estimates still drift: the run is too short, or there is no steady state; "
+            f"{RUN_LONGER}"
+        )
+    planned = min(REPLICATIONS, assessment.options.replications or REPLICATIONS)
+    if not sample.batches and sample.replications < planned:
+        return (
+            f"only {sample.replications} replications finished, too few to show unusual "
+            f"outcomes; allow time for {planned}, or set their number"
+        )
+    return "the intervals are still too wide; allow a longer run, or ask for less precision"
+
+
+def describe_certain_deadlock(graph: MarkingGraph | None) -> str:
+    """Describe a dead marking if every run must end in one; otherwise return "".
+
+    A machine that fails for good after a million steps gives no long-run estimate before then.
+    """
+    if graph is None or graph.evadable or not all(c.absorbing for c in graph.closed):
+        return ""
+    marking = zip(graph.net.places, min(graph.closed[0].markings), strict=True)
+    tokens = ", ".join(f"{place.name}={k}" for place, k in marking if k) or "no tokens"
+    return (
+        f"the net ends in a deadlock, such as ({tokens}), that takes long to reach; remove it, "
+        "or set a horizon"
+    )
+
+
+def note_unfired(facts: NetFacts, sample: Outcome) -> Iterator[str]:
+    """Name the transitions that never fired, whose effect the intervals cannot contain."""
+    firings = [run.firings for runs in sample.activity for run in runs]
+    where = "the simulated time"
+    if activity := get_mean_activity(sample):
+        counters, _ = activity
+        firings = [counters[Counter.FIRINGS]]
+        if sample.replications > OBSERVED:  # Later replications keep no counters.
+            firings = [extrapolate_firings(facts, counters, sample.replications)]
+            where = f"a sample of {OBSERVED} replications"
+    if firings and (names := list_unfired(facts, np.sum(firings, axis=0))):
+        yield f"{_list_names(names)} never fired in {where}"
+
+
+def note_ties(net: Net, compiled: CompiledNet, rewards: Sequence[Reward]) -> Iterator[str]:
+    """Name the transitions whose ties rounding may decide."""
+    if compiled.inexact:
+        yield (
+            f"the discrete delays of {_list_names(compiled.inexact)} have no common tick with the "
+            "others; ties between them are decided by rounding"
+        )
+    # A measure such as E(#q | t) depends on the order of simultaneous firings.
+    observed = {r.transition for r in rewards if isinstance(r, FiringRate) and places_of(r.value)}
+    if rivals := find_rounded_races(net, compiled.clockwork, observed):
+        yield (
+            f"a tie of {join_names(rivals[:3])} can be decided by rounding, not by priority, "
+            "because the net also has delays that can be extremely short or close together"
+        )
+
+
+def _list_names(names: Sequence[str]) -> str:
+    if len(names) > MAX_NAMES:
+        names = [*names[:MAX_NAMES], f"{len(names) - MAX_NAMES:,} more"]
+    return join_names(names)

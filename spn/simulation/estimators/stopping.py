@@ -1,0 +1,109 @@
+"""The stopping rule: whether a sample is large enough, and if not, by how much it should grow.
+
+Convergence problems come first, because a run that has missed a rare failure has a narrow interval
+around a wrong value. Without problems, the usual sequential rule applies: continue until each
+half-width meets its target. The functions here only read the assessment of the latest sample.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from spn.core.immutable import immutable
+from spn.simulation.estimators.assessment import MARGIN, Assessment
+from spn.simulation.estimators.batch_means import Outcome
+from spn.simulation.estimators.convergence.facts import LONG_RUN, Severity
+from spn.simulation.estimators.value_ranges import MIN_EFFORT
+
+STOP = (1.0,)
+# If the required size is unknown, doubling overshoots it by a factor of 2 at most.
+DOUBLE = (2.0,)
+# The least growth after a missed target, by judgement. With smaller steps, the rule would be tested
+# so often that it would tend to stop on a variance that is low by accident.
+MIN_PLANNED_GROWTH = 1.2
+# Batches are too short above this lag-1 autocorrelation. The value is a judgement: for 64
+# independent rows, it is 2.4 standard errors, so a lower one would often prolong a sound run.
+MAX_BATCH_CORRELATION = 0.3
+
+
+@immutable()
+class Decision:
+    """What to do after a sample has been assessed.
+
+    Attributes
+    ----------
+    growth : sequence of float
+        The factor by which the sample should grow, or one factor for each of its independent
+        sources of variance. Sampling ends if none exceeds 1.
+    meets_target : bool
+        Whether the sample is precise enough, should it be the last. This does not follow from
+        `growth`: a hopeless run stops short of its target, and a cheap run may continue beyond it.
+    """
+
+    growth: Sequence[float]
+    meets_target: bool = False
+
+
+def decide_on_problems(assessment: Assessment, sample: Outcome) -> Decision | None:
+    """Return the decision that the convergence problems require, or None if they require none."""
+    if assessment.effort < MIN_EFFORT:
+        # Continuing is still cheap, so follow up even weak doubts, and give up on nothing.
+        min_severity = Severity.INCONCLUSIVE
+        hopeless = set()
+    else:
+        min_severity = Severity.UNSAMPLED
+        hopeless = assessment.blocked(Severity.UNRESOLVABLE)
+
+    if resolvable := assessment.blocked(min_severity) - hopeless:
+        problems = [p for p in assessment.problems if p.severity >= min_severity]
+        growth = max(p.growth for p in problems if p.measures & resolvable)
+        # A fixed number of replications cannot grow, and should not fail for a weak doubt. The
+        # result accounts for the severe problems separately.
+        meets_target = not (assessment.has_own_rule or sample.batches) and assessment.worst() <= 1
+        return Decision([MARGIN * max(1.0, growth)], meets_target)
+
+    if hopeless:
+        # An overloaded queue has no mean length, but its throughput is still worth estimating.
+        others = assessment.relevant().keys() - hopeless - assessment.unseen.keys()
+        is_imprecise = any(assessment.excess(name) > 1 for name in others)
+        return Decision(DOUBLE if is_imprecise else STOP)
+    return None
+
+
+def decide_on_precision(assessment: Assessment, sample: Outcome, *, is_steady: bool) -> Decision:
+    """Compare the half-widths with their targets. `is_steady` says if the start is forgotten."""
+    # A timer that fires once in 2,000 s has the throughput 0 in all early batches.
+    has_unseen = not assessment.unseen.keys().isdisjoint(assessment.relevant())
+    awaits_first_event = has_unseen and assessment.effort < MIN_EFFORT
+    is_reliable = is_steady and not awaits_first_event
+
+    if is_reliable and assessment.worst() <= 1:
+        return Decision(
+            DOUBLE if is_worth_extending(assessment, sample) else STOP, meets_target=True
+        )
+
+    # Unreliable intervals cannot predict the required size, so the sample then at least doubles.
+    growth = assessment.plan_growth(MIN_PLANNED_GROWTH if is_reliable else 2.0)
+    if sample.forgets_slowly and assessment.effort >= LONG_RUN:
+        # The interval includes a bias of the warm-up, which a doubling may remove altogether.
+        # Without this limit, round robin with 256 workers often runs twice as long as needed.
+        growth = [min(factor, 2.0) for factor in growth]
+    return Decision(growth)
+
+
+def is_worth_extending(assessment: Assessment, sample: Outcome) -> bool:
+    """Return whether a long warm-up may have left a bias that is still cheap to reduce.
+
+    An example is 48 workers that start together on saturated links, and only slowly spread out.
+    """
+    return sample.forgets_slowly and assessment.effort < LONG_RUN
+
+
+def has_independent_batches(assessment: Assessment) -> bool:
+    """Return whether batches are nearly uncorrelated in each measure whose error matters."""
+    return all(
+        interval.correlation < MAX_BATCH_CORRELATION
+        or interval.half_width == 0
+        or assessment.is_negligible(name)
+        for name, interval in assessment.relevant().items()
+    )
