@@ -17,7 +17,7 @@ from spn.simulation import simulate
 from spn.simulation.estimators.absorption import absorption_probabilities
 from spn.simulation.estimators.batch_means import GROUPS
 from spn.simulation.estimators.intervals import (
-    NEARBY,
+    MAGNITUDE_SHARE,
     VarianceComponent,
     combine_variances,
     interval,
@@ -65,7 +65,7 @@ def test_near_zero_a_width_is_judged_by_the_terms() -> None:
     part = VarianceComponent(variance=1e-8, freedom=60)
     difference = combine_variances(1e-5, (part,), 0.95, samples=64, magnitude=2.0)
     assert difference.near_zero
-    assert difference.relative() == pytest.approx(difference.half_width / (NEARBY * 2.0))
+    assert difference.relative() == pytest.approx(difference.half_width / (MAGNITUDE_SHARE * 2.0))
     alone = combine_variances(1e-5, (part,), 0.95, samples=64)
     assert alone.relative() == pytest.approx(difference.half_width / 1e-5)
     clear = combine_variances(1.0, (part,), 0.95, samples=64, magnitude=2.0)
@@ -90,7 +90,7 @@ def test_zero_value_terminates() -> None:
     result = simulate(model, seed=1, max_firings=3e7)
     gap = result.measures["gap"]
     assert result.converged
-    assert gap.half_width is not None and gap.half_width <= 0.01 * NEARBY * result["rate"]
+    assert gap.half_width is not None and gap.half_width <= 0.01 * MAGNITUDE_SHARE * result["rate"]
     assert abs(gap.value) <= 2 * gap.half_width
     assert gap.note
 

@@ -2,6 +2,11 @@
 
 They are available if the transient markings form a Markov chain: in each of them, either all
 enabled transitions are memoryless or only one is enabled.
+
+The marking after each firing then follows the embedded jump chain. With P its probabilities among
+the transient markings and e the initial distribution, the expected visits v solve v (I - P) = e.
+The probability of a class is the flow from these visits into it. Unlike counting replications, this
+gives the right weight even to a class with the probability 1e-7.
 """
 
 from __future__ import annotations
@@ -20,35 +25,39 @@ from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.core.net.semantics import Rules
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
-ACCURATE = 1e-9  # tolerance on the sum of the probabilities
+# The probabilities must sum to 1 within this tolerance, or they are simulated instead. It is a
+# judgement: far above rounding errors, and far below sampling errors.
+SUM_TOLERANCE = 1e-9
 
 
 def absorption_probabilities(graph: MarkingGraph) -> Floats | None:
     """Return the probability of each closed class, or None if it cannot be computed exactly."""
     if graph.evadable:
         return None
-    r = semantics.rules(graph.net)
+    rules = semantics.rules(graph.net)
     class_index = graph.class_of()
-    transient = [m for m in graph.successors if m not in class_index]
+    transient = [marking for marking in graph.successors if marking not in class_index]
     probabilities = np.zeros(len(graph.closed))
     if len(probabilities) == 1:
         return np.ones(1)
-    first = initial_marking(graph.net)
-    if first in class_index:
-        probabilities[class_index[first]] = 1.0
+    initial = initial_marking(graph.net)
+    if initial in class_index:
+        probabilities[class_index[initial]] = 1.0
         return probabilities
-    try:
-        steps = {m: _successor_distribution(r, m) for m in transient}
-    except SpnError:
-        return None
-    if any(s is None for s in steps.values()):
-        return None
-    visits = _visits(transient, [s or {} for s in steps.values()])
-    for m, count in zip(transient, visits.tolist(), strict=True):
-        for successor, p in (steps[m] or {}).items():
+    steps = []
+    for marking in transient:
+        try:
+            step = _successor_distribution(rules, marking)
+        except SpnError:
+            return None
+        if step is None:
+            return None
+        steps.append(step)
+    for step, count in zip(steps, _visits(transient, steps).tolist(), strict=True):
+        for successor, p in step.items():
             if successor in class_index:
                 probabilities[class_index[successor]] += count * p
-    if not abs(probabilities.sum() - 1) < ACCURATE:
+    if not abs(probabilities.sum() - 1) < SUM_TOLERANCE:
         return None  # the system is too ill-conditioned
     return np.asarray(probabilities / probabilities.sum(), dtype=np.float64)
 
@@ -56,15 +65,14 @@ def absorption_probabilities(graph: MarkingGraph) -> Floats | None:
 def entry_markings(graph: MarkingGraph, number: int) -> list[Marking]:
     """Return the markings through which a closed class can be entered."""
     inside = graph.closed[number].markings
-    first = initial_marking(graph.net)
-    targets = {
-        s: None
-        for m, after in graph.successors.items()
-        if m not in inside
-        for s in after
-        if s in inside
-    }
-    return [first] if first in inside else sorted(targets)
+    initial = initial_marking(graph.net)
+    if initial in inside:
+        return [initial]
+    entries: set[Marking] = set()
+    for marking, successors in graph.successors.items():
+        if marking not in inside:
+            entries |= inside.intersection(successors)
+    return sorted(entries)
 
 
 def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floats:
@@ -74,9 +82,12 @@ def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floa
     from scipy.sparse import csc_matrix, eye
     from scipy.sparse.linalg import MatrixRankWarning, spsolve
 
-    number = {m: i for i, m in enumerate(transient)}
+    number = {marking: i for i, marking in enumerate(transient)}
     inside = [
-        (number[s], i, p) for i, after in enumerate(steps) for s, p in after.items() if s in number
+        (number[successor], i, p)
+        for i, after in enumerate(steps)
+        for successor, p in after.items()
+        if successor in number
     ]
     n = len(transient)
     rows, columns, values = zip(*inside, strict=True) if inside else ((), (), ())
@@ -91,43 +102,45 @@ def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floa
         return np.asarray(spsolve(csc_matrix(eye(n) - moves), start), dtype=np.float64).reshape(n)
 
 
-def _successor_distribution(r: Rules, m: Marking) -> dict[Marking, float] | None:
+def _successor_distribution(rules: Rules, marking: Marking) -> dict[Marking, float] | None:
     """Return the distribution of the next marking, or None if it depends on the clocks."""
-    chosen = [(t, float(w)) for t, w in semantics.enabled_immediates(r, m)]
-    if not chosen:
+    candidates = [(t, float(w)) for t, w in semantics.enabled_immediates(rules, marking)]
+    if not candidates:
         rates = {
-            t: rate * semantics.running_clocks(r, t, m)
-            for t, rate in semantics.clock_rates(r, m).items()
+            t: rate * semantics.running_clocks(rules, t, marking)
+            for t, rate in semantics.clock_rates(rules, marking).items()
         }
-        chosen = _race(r, {t: rate for t, rate in rates.items() if rate > 0})
-    total = sum(w for _, w in chosen)
+        candidates = _race(rules, {t: rate for t, rate in rates.items() if rate > 0})
+    total = sum(w for _, w in candidates)
     if not 0 < total < math.inf:
         return None
     after: dict[Marking, float] = {}
-    for t, w in chosen:
-        s = semantics.fire(r, t, m)
-        after[s] = after.get(s, 0.0) + w / total
+    for t, w in candidates:
+        successor = semantics.fire(rules, t, marking)
+        after[successor] = after.get(successor, 0.0) + w / total
     return after
 
 
-def _race(r: Rules, rates: dict[int, float]) -> list[tuple[int, float]]:
+def _race(rules: Rules, rates: dict[int, float]) -> list[tuple[int, float]]:
     """Return the competing transitions with their weights, or nothing if those are unknown."""
     if len(rates) == 1:
         return [(next(iter(rates)), 1.0)]
     unit_rates = {
         t: memoryless_rate(transition)
         for t in rates
-        if isinstance(transition := r.transitions[t].transition, Timed)
+        if isinstance(transition := rules.transitions[t].transition, Timed)
     }
-    return (
-        [(t, rate * (unit_rates[t] or 0.0)) for t, rate in rates.items()]
-        if None not in unit_rates.values()
-        else []
-    )
+    if None in unit_rates.values():
+        return []
+    return [(t, rate * (unit_rates[t] or 0.0)) for t, rate in rates.items()]
 
 
 def memoryless_rate(t: Timed) -> float | None:
-    """Return the rate of a clock at speed 1, or None if it is not memoryless."""
+    """Return the rate of a clock at speed 1, or None if it is not memoryless.
+
+    Even an exponential delay has a memory if it is repeated with the same work, is scaled by the
+    marking in which it started, or follows a latency.
+    """
     if not isinstance(t.distribution, Exponential):
         return None
     scale = constant(fold(t.scale))

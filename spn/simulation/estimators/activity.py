@@ -1,4 +1,9 @@
-"""Transition and place statistics of a long run, for the convergence checks."""
+"""Transition and place statistics of a long run, for the convergence checks.
+
+The checks need the counters of a run after its warm-up, whose length is known only later. Keeping
+the counters of every batch would take too much memory for a large net. So they are stored at
+geometrically spaced points, and a summary starts at the first such point after the warm-up.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,9 @@ from spn.core.net.model import Net, initial_marking
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.intervals import regroup
 
-SPACING = 1.25  # ratio of the lengths of the run at two consecutive stored observations
+# The ratio of the lengths of the run at two consecutive stored observations, by judgement. A
+# summary then starts up to about a quarter later than the warm-up ends.
+SPACING = 1.25
 STORED = 12  # observations; the oldest is then at about a tenth of the run
 
 
@@ -47,29 +54,29 @@ class Activity:
 
 
 class ActivityLog:
-    """Observations at the end of each batch of a long run.
-
-    Counters are stored at geometrically spaced points only, which bounds the memory of large nets.
-    """
+    """Observations at the end of each batch of a long run."""
 
     def __init__(self, net: Net) -> None:
         self._initial = self._marking = np.array(initial_marking(net), dtype=np.float64)
         self._shape = (len(Counter), len(net.transitions))
         self._times: list[float] = []
+        # Single precision halves the memory. Storing differences from the initial marking keeps a
+        # small change of a large count, such as a credit of 10^10, from being rounded away.
         self._token_changes: list[NDArray[np.float32]] = []
         self._latest: tuple[float, Floats] = (0.0, np.zeros(self._shape))
         self._stored = [self._latest]
 
     def record(self, observation: Floats) -> int:
-        """Store the result of :func:`spn.simulation.record.observe` and return where its counters
-        start.
+        """Store an observation, and return the index at which its counters start.
+
+        It comes from :func:`spn.simulation.record.observe`. It begins with the time, and ends with
+        the counters and the marking.
         """
         end = len(observation) - len(self._initial)
         start = end - self._shape[0] * self._shape[1]
-        if (
-            self._latest[1][Counter.FIRINGS].sum()
-            > SPACING * self._stored[-1][1][Counter.FIRINGS].sum()
-        ):
+        latest_firings = self._latest[1][Counter.FIRINGS].sum()
+        stored_firings = self._stored[-1][1][Counter.FIRINGS].sum()
+        if latest_firings > SPACING * stored_firings:
             self._stored = [*self._stored[1 - STORED :], self._latest]
         self._latest = float(observation[0]), observation[start:end].reshape(self._shape)
         self._marking = observation[end:]
@@ -91,9 +98,7 @@ class ActivityLog:
         self._token_changes = self._token_changes[1::2]
 
     def summarise(self, warm_up: int, groups: int) -> Activity:
-        """Return the activity after the first ``warm_up`` batches, with markings in ``groups``
-        groups.
-        """
+        """Return the activity after `warm_up` batches, with markings averaged in `groups` parts."""
         earliest = self.time_after(warm_up)
         start, before = next(
             (stored for stored in self._stored if stored[0] >= earliest), self._stored[-1]

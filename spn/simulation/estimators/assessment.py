@@ -231,7 +231,8 @@ class Assessment:
         if name in self.unseen:
             return "never seen to vary"
         if isinstance(interval, QuantileInterval) and interval.half_width > 0:
-            return f"from {interval.low / self._units[name]:.6g} to {interval.high / self._units[name]:.6g}"
+            unit = self._units[name]
+            return f"from {interval.low / unit:.6g} to {interval.high / unit:.6g}"
         absolute = self.options.absolute
         misses_absolute = absolute is None or interval.half_width > absolute
         misses_relative = interval.half_width > (self.options.precision or 0.0) * abs(

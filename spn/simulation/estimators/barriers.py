@@ -1,4 +1,13 @@
-"""Rounds of barriers and of large populations, which make better batches than fixed firings do."""
+"""Batch boundaries for nets that work in rounds.
+
+In synchronous training, all workers compute and then all communicate. A batch with a fixed number
+of firings ends anywhere in such a round, so batches vary far more than rounds do, and the interval
+is needlessly wide. Batches should instead consist of whole rounds, as in the regenerative method.
+
+Rounds arise in two ways. A *barrier* is a transition that waits for many tokens. A *population* is
+many jobs that start in one place: 500 jobs whose delays vary by 0.1 % move as a wave for a long
+time, although nothing synchronises them.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +24,12 @@ from spn.simulation.record import RunLog
 from spn.simulation.streams import Simulator, Stream
 from spn.structural.incidence import constant
 
+# These limits are judgements. A net beyond them gets ordinary batches, and may need a longer run.
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
-MIN_POPULATION = 64  # tokens
-MAX_APPROACHES = 100  # steps towards the end of a batch
-MAX_LOGGED_FIRINGS = 5_000_000
+MIN_POPULATION = 64  # tokens, for the same reason
+MAX_APPROACHES = 100  # steps towards the end of a batch, which never comes if the rounds cease
+MAX_LOGGED_FIRINGS = 5_000_000  # bounds the memory of the pilot run
+ROUNDING_ULPS = 1000  # Durations that differ by fewer units in the last place count as equal.
 
 
 def count_inputs(t: Transition) -> int:
@@ -40,6 +51,7 @@ def count_round_firings(
     With `must_vary`, the result is also 0 if all rounds take equally long.
     """
     engine = CompiledTrajectory(compiled, np.random.default_rng(0))
+    # Resolve a vanishing initial marking before the log begins.
     engine.run(0, math.inf)
     engine.take_log()
     engine.run(min(firings, MAX_LOGGED_FIRINGS), math.inf)
@@ -49,7 +61,7 @@ def count_round_firings(
     durations = np.diff(log["time"][ends])
     if len(lengths) < 2 or np.ptp(lengths):
         return 0
-    if must_vary and np.ptp(durations) <= 1000 * math.ulp(engine.time):
+    if must_vary and np.ptp(durations) <= ROUNDING_ULPS * math.ulp(engine.time):
         return 0
     return int(lengths[0])
 
@@ -96,6 +108,7 @@ class WaveStream(Stream):
             missing = (self._jobs // 2 - started) % self._jobs
             if not missing:
                 break
+            # A firing starts at most one job, so this many firings do not pass the boundary.
             if self.simulator.run(engine, missing, math.inf) is StopReason.STILL:
                 return False
         return True

@@ -665,7 +665,8 @@ class Estimation:
     def _details(self, sample: Outcome) -> dict[str, Any]:
         simulated_time = sum(run.end for runs in sample.activity for run in runs)
         if activity := get_mean_activity(sample):
-            simulated_time = sample.replications * activity[1]
+            _, mean_duration = activity
+            simulated_time = sample.replications * mean_duration
         return {
             "simulated_time": simulated_time,
             "firings": self.control.firings,

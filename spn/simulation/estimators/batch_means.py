@@ -1,14 +1,20 @@
 """Collection of samples by batch means and by independent replications.
 
-For batch means, ``STREAMS`` independent long runs are divided into batches with equal numbers of
-firings. Batches are joined in pairs as the runs grow, so that each run has between ``BATCHES`` and
-twice as many. The warm-up is removed by MSER-5, and the rest of each run is summed into ``GROUPS``
-rows of the sample. The rounds of a large marked graph that regenerates at a barrier need no warm-up
-and no grouping, so ``GROUPS`` of them per run can be enough.
+Successive observations of a run are correlated, but sums over long stretches of it are nearly
+independent and normal. For this method of batch means, ``STREAMS`` independent long runs are
+divided into *batches* with equal numbers of firings. Batches are joined in pairs as the runs grow,
+so that each run has between ``BATCHES`` and twice as many. The warm-up is removed by MSER-5, and
+the rest of each run is summed into ``GROUPS`` *rows* of the sample. For example, a run of 90
+batches with a warm-up of 10 gives 16 rows of 5 batches each.
+
+The rounds of a large marked graph that regenerates at a barrier need no warm-up and no grouping, so
+``GROUPS`` of them per run can be enough.
 
 Replications start in the initial marking. They run to a horizon or, if the net has several
-recurrent classes, until they are in steady state. An absorbed replication contributes the values
-of its final marking.
+recurrent classes, until they are in steady state. An absorbed replication contributes the values of
+its final marking.
+
+:class:`Batches` and :class:`Replications` are *collectors*, which :func:`collect` drives.
 """
 
 from __future__ import annotations
@@ -29,6 +35,7 @@ from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Engine, StopReason
 from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.assessment import MAX_GROWTH
 from spn.simulation.estimators.barriers import (
     WaveStream,
     count_round_firings,
@@ -36,7 +43,7 @@ from spn.simulation.estimators.barriers import (
     find_population,
 )
 from spn.simulation.estimators.intervals import (
-    UNLIKE,
+    SIGNIFICANT_ERRORS,
     Function,
     Interval,
     averages,
@@ -54,25 +61,36 @@ from spn.simulation.remote import Task
 from spn.simulation.streams import Simulator, Stream, check_distinct_streams, generator
 from spn.structural.marked_graph import count_steps_across, regenerates_at
 
-STREAMS = 4
-BATCHES = 64
+# Unless a source is given, these values are judgements. tests/verify/test_interval_coverage.py
+# checks the coverage of the intervals that result from them.
+STREAMS = 4  # Several runs can be compared and run in parallel, but each needs its own warm-up.
+BATCHES = 64  # per run, at least; MSER-5 then locates the warm-up to a twelfth of the run
+GROUPS = 16  # rows of the sample per run; more would be shorter, and so more correlated
+FIRST_BATCH = 64  # firings; the first sample then takes 16,384
 PILOT_ROUNDS = 4  # of a barrier, from which the length of a round is taken
-FIRST_BATCH = 64  # firings
-GROUPS = 16  # rows of the sample per run
-REPLICATIONS = 64  # size of the first round, and number of rows after grouping
-# Firings of a replication's warm-up and of its measurement; fewer in small known classes.
-SETTLE = 10_000
-SETTLE_LEAST = 1000
-SETTLE_PER_MARKING = 20
-NEVER_SETTLES = 100  # attempts of that length to reach a closed class
-# Also the margin by which a sample stays below the limit on firings, so that it is still judged.
+REPLICATIONS = 64  # size of the first sample, and number of rows after grouping
+# The first guess of the firings in a replication's warm-up, and again in its measurement. It is
+# smaller in small known classes. The convergence checks correct a guess that is too low.
+MAX_SETTLING_FIRINGS = 10_000
+MIN_SETTLING_FIRINGS = 1000
+SETTLING_FIRINGS_PER_MARKING = 20
+MAX_SETTLING_ATTEMPTS = 100  # warm-ups after which the delays are taken to avoid all closed classes
+# A sample that cannot grow by this factor is final. It is also the margin by which a sample stays
+# below the limit on firings, so that it is still judged.
 MIN_GROWTH = 1.02
 MAX_WARM_UP = 0.1  # of the rest of a run; a little more than the resolution of MSER-5
-# After a warm-up of a quarter, a transient that decays as slowly as 1 / sqrt(t) leaves a bias of this
-# many times the difference between the two halves of the rest.
+# MSER searches the first half of a run. A truncation near that end means that the transient lasts.
+MAX_TRUNCATED_SHARE = 0.4
+# After a warm-up of a quarter, a transient that decays as slowly as 1 / sqrt(t) leaves a bias of
+# about this many times the difference between the two halves of the rest.
 BIAS_PER_DRIFT = 3.0
-CONSTANT = 1e-12  # relative difference attributed to rounding
-DISAGREE = 1e-6  # significance level for different means of the runs
+CONSTANT_TOLERANCE = 1e-12  # relative difference attributed to rounding
+# Runs disagree if their means differ at this significance level in so many successive samples. The
+# test is strict because correlated batches also fail it, and a false alarm discards the runs.
+DISAGREEMENT_LEVEL = 1e-6
+MIN_DISAGREEMENTS = 4
+# Runs show the same wave if their differences make up less of the variance of batch durations.
+MAX_WAVE_NOISE = 0.25
 
 
 @immutable(kw_only=True)
@@ -97,13 +115,19 @@ class Sample:
     ----------
     rows : ndarray, shape (n, 1 + rewards)
         Weight and reward totals, with the rows of the ``streams`` runs one after another.
+    batches : int
+        The batches of each run after its warm-up; 0 for replications.
+    warm_up : float
+        The mean seconds that were discarded from each run.
+    halves : float
+        The largest difference between the two halves of the rest, in standard errors.
     warmed : bool
         Whether the warm-up was a minor part and the two ``halves`` of the rest agree.
     forgets_slowly : bool
         Whether the warm-up was longer than a group of batches, which may then be dependent and
         biased too weakly for a test to show it.
     later : ndarray or None
-        For long runs, the totals for slightly later starting points.
+        For long runs, the totals for slightly later starting points, which reveal periodic events.
     first : ndarray or None
         For long runs, the totals of their first batches.
     ends, each
@@ -147,6 +171,7 @@ class Sample:
         )
         if not (self.forgets_slowly and result.half_width > 0):
             return result
+        # After a long warm-up, estimate the remaining bias from the two halves of the runs.
         totals = self.rows.reshape(self.streams, 2, -1, self.rows.shape[1]).sum(axis=(0, 2))
         early, late = (function(row[1:] / row[0]) for row in totals)
         # MSER favours truncations after which the halves happen to agree, hence the lower limit.
@@ -156,7 +181,11 @@ class Sample:
         )
 
     def estimate_initial_bias(self, function: Function) -> float:
-        """Return the bias of an estimate if the excess of the first batches decays as 1 / sqrt(t)."""
+        """Return the bias of an estimate if the excess of the first batches decays as 1 / sqrt(t).
+
+        The bias of a mean up to time t is then c / sqrt(t). In a run that is 64 times as long as
+        its first batch, that batch has 8 times the bias, and differs from the whole by 7 times.
+        """
         if self.first is None or not 0 < self.first[0] < self.exposure:
             return 0.0
         excess = abs(function(self.first[1:] / self.first[0]) - function(self.averages()))
@@ -165,7 +194,7 @@ class Sample:
     def constant(self, column: int) -> float | None:
         """Return the value of a reward if it is the same in all rows, else None."""
         values = self.rows[:, 1 + column] / self.rows[:, 0]
-        return float(values[0]) if np.ptp(values) <= CONSTANT * abs(values[0]) else None
+        return float(values[0]) if np.ptp(values) <= CONSTANT_TOLERANCE * abs(values[0]) else None
 
     def groups(self) -> list[ClassEstimate]:
         """Return the classes in which the replications ended, most frequent first."""
@@ -189,7 +218,7 @@ class Sample:
 
 
 class Outcome(Protocol):
-    """The interface of a sample that the estimators use."""
+    """What the estimators use of a :class:`Sample` or of a mixture of recurrent classes."""
 
     @property
     def replications(self) -> int: ...
@@ -230,7 +259,11 @@ def get_mean_activity(sample: Outcome) -> tuple[Floats, float] | None:
 
 
 class Collector(Protocol):
-    """A growing sample. ``grow`` takes one factor per independent source of variance."""
+    """A growing sample.
+
+    ``extend`` simulates what is planned, and ``sample`` returns the observations so far. ``grow``
+    plans more, by one factor per independent source of variance, and returns whether it could.
+    """
 
     def extend(self) -> None: ...
     def grow(self, factors: Sequence[float]) -> bool: ...
@@ -246,10 +279,26 @@ class NotErgodicError(ControlFlowError):
 
 
 class Batches:
-    """Collects batch means from long runs, which start with `first_count` batches each."""
+    """Collects batch means from long runs, which start with `first_count` batches each.
+
+    Parameters
+    ----------
+    simulator : Simulator
+        Creates the runs.
+    warmup : float or None
+        The seconds to discard from each run, or None to find them by MSER-5.
+    streams : sequence of Stream, optional
+        Runs that the caller has prepared. Otherwise, batches follow any rounds of the net.
+    watched : callable, optional
+        Returns the groups of rewards, by index, whose sums must be stationary. The default is every
+        reward.
+    runs : int
+        The number of runs to create.
+    """
 
     first_count = BATCHES
-    # Batches of rounds that are all alike have no variance, from which a slow change could show.
+    # Whether batches also follow rounds that all take equally long. Such batches have no variance,
+    # so a run could end before a slow change shows.
     aligns_equal_rounds = False
 
     def __init__(
@@ -260,9 +309,6 @@ class Batches:
         watched: Callable[[], list[list[int]]] | None = None,
         runs: int = STREAMS,
     ) -> None:
-        """``watched`` returns the groups of rewards, by index, whose sums must be stationary.
-        The default is every reward.
-        """
         self.simulator = simulator
         self.watched = watched
         self.runs = runs
@@ -270,9 +316,12 @@ class Batches:
         # Each batch ends with an observation of the whole net, which must not dominate the cost.
         size = len(simulator.net.transitions)
         batch = max(FIRST_BATCH, size // GROUPS)
-        self._barrier = barrier = find_barrier(simulator.net) if streams is None else None
-        is_free = streams is None and barrier is None
-        self._population = find_population(simulator.net) if is_free else None
+        barrier = find_barrier(simulator.net) if streams is None else None
+        # These two are reset to None once alignment with them has been tried.
+        self._barrier = barrier
+        self._population = None
+        if streams is None and barrier is None:
+            self._population = find_population(simulator.net)
         self.count = self.first_count
         self.has_whole_rounds = False  # whether each batch consists of whole rounds of a barrier
         # In a large net, a round is about one firing per transition. Finding it now saves runs.
@@ -288,7 +337,7 @@ class Batches:
             else [Stream(simulator, k, batch) for k in range(self.runs)]
         )
         check_distinct_streams([generator(simulator.seed, s.number) for s in self.streams])
-        self._disagreed = 0
+        self._disagreements = 0
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan longer runs; return False if the limit on firings does not allow it."""
@@ -324,7 +373,7 @@ class Batches:
         self._population = None
         n = min(len(s.rows) for s in self.streams)
         durations = np.array([s.rows[n // 2 : n] for s in self.streams])[:, :, 0]
-        if durations.var(axis=0).mean() >= durations.var() / 4:
+        if durations.var(axis=0).mean() >= MAX_WAVE_NOISE * durations.var():
             return False
         self.streams = [WaveStream(self.simulator, k, batch=first.batch) for k in range(self.runs)]
         self.count = self.first_count
@@ -353,7 +402,9 @@ class Batches:
         length = count_round_firings(
             self.simulator.compiled, self._barrier, pilot, must_vary=not self.aligns_equal_rounds
         )
-        batch = length and length * math.ceil(batch / length)
+        if not length:
+            return 0
+        batch = length * math.ceil(batch / length)
         is_affordable = self.runs * self.first_count * batch < control.remaining_firings()
         return batch if is_affordable else 0
 
@@ -365,21 +416,21 @@ class Batches:
 
     def sample(self) -> Sample | None:
         """Return the current sample, or None if there are too few batches."""
-        n = min(len(s.rows) for s in self.streams)
-        if n < min(self.count, 2 * GROUPS):
+        n_batches = min(len(s.rows) for s in self.streams)
+        if n_batches < min(self.count, 2 * GROUPS):
             return None
-        runs = [np.array(s.rows[:n]) for s in self.streams]
-        cut = self._cut([self._watched(run) for run in runs])
-        groups = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
+        runs = [np.array(s.rows[:n_batches]) for s in self.streams]
+        cut = self._cut([self._select_watched(run) for run in runs])
+        groups = [regroup(run[cut:], GROUPS) for run in runs if n_batches - cut >= GROUPS]
         if not groups:
             return None
-        self._disagreed = (
-            self._disagreed + 1
-            if disagreement([self._watched(run) for run in groups]) < DISAGREE
-            else 0
-        )
-        drift = halves([self._watched(run) for run in groups])
-        time = float(np.mean([run[:cut, 0].sum() for run in runs]))
+        watched = [self._select_watched(run) for run in groups]
+        if disagreement(watched) < DISAGREEMENT_LEVEL:
+            self._disagreements += 1
+        else:
+            self._disagreements = 0
+        drift = halves(watched)
+        warm_up_seconds = float(np.mean([run[:cut, 0].sum() for run in runs]))
         return Sample(
             rows=np.concatenate(groups),
             later=_shifted_totals(runs, cut),
@@ -388,13 +439,13 @@ class Batches:
             exposure=float(sum(run[:, 0].sum() for run in groups)),
             streams=len(runs),
             replications=len(runs),
-            batches=n - cut,
-            warm_up=time,
-            warmed=cut <= 0.4 * n and drift <= UNLIKE,
-            forgets_slowly=self.warmup is None and cut > MAX_WARM_UP * (n - cut),
+            batches=n_batches - cut,
+            warm_up=warm_up_seconds,
+            warmed=cut <= MAX_TRUNCATED_SHARE * n_batches and drift <= SIGNIFICANT_ERRORS,
+            forgets_slowly=self.warmup is None and cut > MAX_WARM_UP * (n_batches - cut),
             halves=drift,
             activity=(self.summarise(cut),),
-            disagree=self._disagreed >= 4,
+            disagree=self._disagreements >= MIN_DISAGREEMENTS,
         )
 
     def _is_spreading(self) -> bool:
@@ -402,6 +453,8 @@ class Batches:
 
         Until then the throughput approaches its limit like a power law, too slowly for MSER to see
         it. That takes about length^1.5 steps (Kardar, Parisi and Zhang, Phys. Rev. Lett. 56, 1986).
+
+        For a ring of 256 workers that wait for their neighbours, these are 4,096 steps.
         """
         net = self.simulator.net
         first = self.streams[0]
@@ -409,7 +462,8 @@ class Batches:
             return False
         return first.firings < len(net.transitions) * math.pow(count_steps_across(net), 1.5)
 
-    def _watched(self, run: Floats) -> Floats:
+    def _select_watched(self, run: Floats) -> Floats:
+        """Return the weights of some rows, and the total of each watched group of rewards."""
         if self.watched is None:
             return run
         return np.column_stack(
@@ -418,12 +472,10 @@ class Batches:
 
     def _cut(self, runs: Sequence[Floats]) -> int:
         """Return the number of warm-up batches."""
+        if self.warmup == 0:
+            return 0
         if self.warmup is not None:
-            return (
-                int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs))
-                if self.warmup > 0
-                else 0
-            )
+            return int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs))
         cut = warm_up(np.mean([run[:, 1:] / run[:, :1] for run in runs], axis=0))
         if self._is_spreading():
             return max(cut, len(runs[0]) // 4)
@@ -435,27 +487,30 @@ class Batches:
 
 
 def _few_rounds_suffice(net: Net, barrier: int) -> bool:
-    """Return whether rounds are independent, and ``GROUPS`` of them draw each random delay at least
-    ``BATCHES`` times. With fewer draws, values that do not count as rare could be missed.
+    """Return whether ``GROUPS`` rounds of a barrier are enough for a run.
+
+    The rounds must be independent, and together draw each random delay at least ``BATCHES`` times.
+    With fewer draws, values that do not count as rare could be missed. A fork and join of 1,100
+    equal tasks qualifies, but not if it also has a random delay that is drawn once per round.
     """
     sources: dict[object, set[str]] = {}
-    for t in timed_transitions(net):
-        d = t.distribution
-        if isinstance(d, Deterministic):
+    for transition in timed_transitions(net):
+        distribution = transition.distribution
+        if isinstance(distribution, Deterministic):
             continue
-        parts = leaves(d)
+        parts = leaves(distribution)
         if len(parts) == 1 and isinstance(parts[0].distribution, Deterministic):
             continue
         # replicas share their distribution
-        kind = id(d)
-        source = t.name
+        kind = id(distribution)
+        source = transition.name
         if len(parts) == 1 and isinstance(column := parts[0].distribution, Column):
             # the columns of a row are one draw
             kind = id(column.marginal)
             source = column.row
         sources.setdefault((kind, float(parts[0].scale)), set()).add(source)
-    often = all(len(names) * GROUPS >= BATCHES for names in sources.values())
-    return often and regenerates_at(net, net.transitions[barrier].name)
+    is_drawn_often = all(len(names) * GROUPS >= BATCHES for names in sources.values())
+    return is_drawn_often and regenerates_at(net, net.transitions[barrier].name)
 
 
 def _shifted_totals(runs: Sequence[Floats], cut: int) -> Floats:
@@ -530,16 +585,20 @@ class Replications:
 def settling_length(classes: Sequence[ClosedClass] | None) -> int:
     """Return the first guess of the firings that a replication needs to reach its steady state."""
     firings = (
-        SETTLE if classes is None else SETTLE_PER_MARKING * max(len(c.markings) for c in classes)
+        MAX_SETTLING_FIRINGS
+        if classes is None
+        else SETTLING_FIRINGS_PER_MARKING * max(len(c.markings) for c in classes)
     )
-    return min(SETTLE, max(SETTLE_LEAST, firings))
+    return min(MAX_SETTLING_FIRINGS, max(MIN_SETTLING_FIRINGS, firings))
 
 
 def until_settled(
     simulator: Simulator, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
-    """Return a task that discards a warm-up of ``length`` firings and averages over as many
-    more.
+    """Return a task that discards `length` firings and averages over as many more.
+
+    If the closed `classes` are known, the warm-up is repeated until the run is in one of them.
+    Every row has the weight 1, so that a class counts by its probability and not by its duration.
     """
 
     def settle(engine: Engine) -> bool:
@@ -547,7 +606,7 @@ def until_settled(
         # The convergence checks choose `length`, so a shorter warm-up would escape them.
         if warmup is not None and simulator.run(engine, 2**62, warmup) is StopReason.STILL:
             return True
-        for _ in range(NEVER_SETTLES):
+        for _ in range(MAX_SETTLING_ATTEMPTS):
             if simulator.run(engine, length, np.inf) is StopReason.STILL:
                 return True
             if classes is None or _class_of(classes, engine.marking) is not None:
@@ -572,27 +631,20 @@ def until_settled(
     return replicate
 
 
-def _class_of(classes: Sequence[ClosedClass], m: Marking) -> int | None:
-    return next((i for i, c in enumerate(classes) if m in c.markings), None)
+def _class_of(classes: Sequence[ClosedClass], marking: Marking) -> int | None:
+    return next((i for i, c in enumerate(classes) if marking in c.markings), None)
 
 
 def _final_state(
-    classes: Sequence[ClosedClass] | None, m: Marking, *, absorbed: bool
+    classes: Sequence[ClosedClass] | None, marking: Marking, *, absorbed: bool
 ) -> FinalState:
-    index = None if classes is None else _class_of(classes, m)
-    if index is not None and classes is not None:
-        return FinalState(
-            key=index,
-            marking=m,
-            absorbed=absorbed,
-            size=1 if absorbed else len(classes[index].markings),
-        )
-    return FinalState(
-        key=("still", m) if absorbed else "recurrent",
-        marking=m,
-        absorbed=absorbed,
-        size=1 if absorbed else 0,
-    )
+    """Describe the end of a replication. Those with equal keys are reported as one class."""
+    if classes is not None and (index := _class_of(classes, marking)) is not None:
+        size = 1 if absorbed else len(classes[index].markings)
+        return FinalState(key=index, marking=marking, absorbed=absorbed, size=size)
+    if absorbed:
+        return FinalState(key=("still", marking), marking=marking, absorbed=True, size=1)
+    return FinalState(key="recurrent", marking=marking, absorbed=False, size=0)
 
 
 def collect(
@@ -609,11 +661,9 @@ def collect(
             sample = collector.sample()
             last = sample or last
             factors = judge(sample) if sample is not None else [2.0]
-            if (
-                max(factors) <= 1
-                or control.exhausted()
-                or not collector.grow([min(f, 4.0) for f in factors])
-            ):
+            if max(factors) <= 1 or control.exhausted():
+                return sample
+            if not collector.grow([min(factor, MAX_GROWTH) for factor in factors]):
                 return sample
     except SimulationStoppedError:
         pass

@@ -1,4 +1,8 @@
-"""The number of tokens that each firing in a log has moved."""
+"""The number of tokens that each firing in a log has moved.
+
+Following tokens through a bulk service, such as a train that takes the first ten people, needs the
+size of each departure. A *batch* here is such a set of tokens, not a part of a run.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,9 @@ from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.net.model import Marking, Net, place_index
 from spn.structural.incidence import express_changes
 
-MAX_CACHED = 2**14  # pairs of a marking and a transition
+# Pairs of a marking and a transition. A queue keeps returning to the same lengths, so few are
+# needed. The limit only bounds the memory.
+MAX_CACHED = 2**14
 
 
 class BatchSizes:

@@ -3,6 +3,13 @@
 The log of firings moves each token's arrival time through the stages of its path
 (:mod:`spn.structural.token_path`). Long runs are divided into batches of equally many tokens.
 The interval of a quantile inverts the interval of the empirical distribution function there.
+
+That is Woodruff's method (JASA 47, 1952). If 90 % ± 1 % of the tokens take at most the estimated
+90th percentile, its interval runs from the 89th to the 91st percentile of the sample. Batch means
+give the ± 1 %, because the delays of successive tokens in a queue are strongly correlated.
+
+An *instant* is a pair of doubles whose sum is a time in ticks. It keeps short delays exact late in
+a long run.
 """
 
 from __future__ import annotations
@@ -52,14 +59,22 @@ from spn.simulation.record import observe
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream
 from spn.structural.token_path import TokenPath, find_token_path
 
-MAX_KEPT = 16_384  # delays per batch from which quantiles are estimated
-ROUNDING = 1e-10  # relative error of a delay that is a sum of many shares of a link
+# Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
+# most 8 million, in 64 MiB.
+MAX_KEPT = 16_384
+# Relative error of a delay that is a sum of many shares of a link, by judgement. In an M/D/1 queue,
+# many tokens take exactly the service time, and rounding must not put them beyond such a limit.
+ROUNDING = 1e-10
 
 
 class StageQueue:
-    """The tokens in one stage, numbered from 1 in order of entry, as the clocks that serve them.
+    """The tokens in one stage of a path.
 
-    ``arrivals`` holds the instants at which they entered the path; nan for initial tokens.
+    Tokens leave in the order of their entry, unless the stage has `parallel` servers. Tokens and
+    clocks are both numbered from 1 in that order, so the logged clock then identifies the token.
+
+    ``arrivals``, of shape (tokens, 2), holds the instants at which they entered the path; nan for
+    initial tokens.
     """
 
     def __init__(self, transition: int, tokens: int, *, parallel: bool) -> None:
@@ -75,12 +90,12 @@ class StageQueue:
         ``sizes`` holds the number of tokens that each firing moves.
         """
         arrivals = np.vstack([self.arrivals, entering])
-        is_own = log["transition"] == self.transition
+        is_departure = log["transition"] == self.transition
         if not self.parallel:
-            count = int(sizes @ is_own)
+            count = int(sizes @ is_departure)
             self.arrivals = arrivals[count:]
             return arrivals[:count]
-        clocks = log["clock"][is_own]
+        clocks = log["clock"][is_departure]
         numbers = np.append(self.numbers, self.entered + 1 + np.arange(len(entering)))
         self.entered += len(entering)
         leaving = np.searchsorted(numbers, clocks)
@@ -111,27 +126,31 @@ class TokenStream(Stream):
         self.summarise = summarise
         index = transition_index(simulator.net)
         places = place_index(simulator.net)
-        self.ends = [index[p.transition] for p in simulator.rewards if isinstance(p, FiringRate)]
+        self.ends = [
+            index[reward.transition]
+            for reward in simulator.rewards
+            if isinstance(reward, FiringRate)
+        ]
         self.engine.run(0, np.inf)  # resolve a vanishing initial marking first
         self.engine.take_log()
         self.queues = []
         for stage in token_path.stages:
-            tokens = sum(self.engine.marking[places[p]] for p in stage.places)
+            tokens = sum(self.engine.marking[places[reward]] for reward in stage.places)
             self.queues.append(StageQueue(index[stage.transition], tokens, parallel=stage.parallel))
         moved = {index[stage.transition]: stage.batch for stage in token_path.stages}
         moved[self.ends[0]] = token_path.arrivals
         self.sizes = BatchSizes(simulator.net, moved, self.engine.marking)
         self.times: list[Floats] = []  # of each batch
-        self.open: Floats = np.zeros(0)
+        self.pending: Floats = np.zeros(0)  # delays that are not yet in a batch
         self._rng = np.random.default_rng(number)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
         """Run until there are ``count`` batches, the net is absorbed or no firings are left."""
         while simulate and self.can_extend(count):
-            if len(self.open) < self.batch:
+            if len(self.pending) < self.batch:
                 self._advance()
                 continue
-            times, self.open = np.split(self.open, [self.batch])
+            times, self.pending = np.split(self.pending, [self.batch])
             totals = self.summarise(times)
             self.rows.append(np.array([float(len(times)), *totals]))
             self.times.append(self._thin(times))
@@ -141,7 +160,7 @@ class TokenStream(Stream):
         """Fire about as often as is needed to fill the batch, and match the departures."""
         observed = self.engine.firings / ((len(self.rows) + 1) * self.batch)
         per_token = max(FIRST_BATCH / self.first_batch, observed)
-        tokens = max(self.first_batch, self.batch - len(self.open))
+        tokens = max(self.first_batch, self.batch - len(self.pending))
         firings = min(CHUNK, math.ceil(per_token * tokens))
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
         self.firings = self.engine.firings
@@ -151,7 +170,7 @@ class TokenStream(Stream):
         for queue in self.queues:
             arrived = queue.advance(arrived, log, sizes)
         high, low = (departed - arrived)[~np.isnan(arrived[:, 0])].T
-        self.open = np.append(self.open, (high + low) / float(self.simulator.compiled.ticks))
+        self.pending = np.append(self.pending, (high + low) / float(self.simulator.compiled.ticks))
 
     def _thin(self, times: Floats) -> Floats:
         """Bound the memory by a random subset; a regular one could alias with periodic delays."""
@@ -180,7 +199,7 @@ class TokenBatches(Batches):
             # Tokens that arrive together are one observation, so a batch needs many such groups.
             pilot = TokenStream(simulator, STREAMS, batch, token_path, summarise)
             pilot.extend(1)
-            batch *= 1 + len(pilot.open) // max(1, pilot.firings)
+            batch *= 1 + len(pilot.pending) // max(1, pilot.firings)
         self.token_streams = [
             TokenStream(simulator, k, batch, token_path, summarise) for k in range(STREAMS)
         ]
@@ -238,7 +257,7 @@ class TokenDelayEstimation(Estimation):
             )
 
     def _first_delay(self) -> Delay:
-        return next(p for p in self.rewards if isinstance(p, Delay))
+        return self._delays()[0]
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         delay = self._first_delay()
@@ -257,18 +276,16 @@ class TokenDelayEstimation(Estimation):
 
     def _batch_totals(self, times: Floats) -> Floats:
         """Total a batch for each measure. Quantiles use the sum of delays, to find the warm-up."""
-        return np.array(
-            [
-                (times <= float(p.within) * (1 + ROUNDING)).sum()
-                if p.within is not None
-                else times.sum()
-                for p in self._delays()
-            ],
-            dtype=np.float64,
-        )
+        totals = []
+        for delay in self._delays():
+            if delay.within is None:
+                totals.append(times.sum())
+            else:
+                totals.append((times <= float(delay.within) * (1 + ROUNDING)).sum())
+        return np.array(totals, dtype=np.float64)
 
     def _delays(self) -> list[Delay]:
-        return [p for p in self.rewards if isinstance(p, Delay)]
+        return [reward for reward in self.rewards if isinstance(reward, Delay)]
 
     def _sample(self) -> Outcome | None:
         self.reason = "token delays, by equal-sized batches of tokens from independent long runs"
@@ -289,21 +306,25 @@ class TokenDelayEstimation(Estimation):
         assert isinstance(sample, Sample)
         super()._estimate(sample)
         runs = self.runs.pooled
-        for m in self.model.measures:
-            for p in measure_rewards(m.body, self.model.net):
-                if isinstance(p, Delay) and p.quantile is not None:
-                    function = self.functions[m.name]
-                    column = self.rewards.index(p)
-                    estimate = partial(self._quantile, runs, float(p.quantile), function, column)
-                    self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
-                    self.assessment.unseen.pop(m.name, None)
+        for measure in self.model.measures:
+            for reward in measure_rewards(measure.body, self.model.net):
+                if isinstance(reward, Delay) and reward.quantile is not None:
+                    function = self.functions[measure.name]
+                    column = self.rewards.index(reward)
+                    estimate = partial(
+                        self._quantile, runs, float(reward.quantile), function, column
+                    )
+                    self.assessment.intervals[measure.name] = confirm_single_value(
+                        estimate, self.options
+                    )
+                    self.assessment.unseen.pop(measure.name, None)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         tokens = sum(len(x) for run in self.runs.pooled for x in run)
-        for m in self.model.measures:
-            for p in measure_rewards(m.body, self.model.net):
-                if isinstance(p, Delay) and p.quantile is not None:
-                    yield m.name, float(p.quantile), tokens, STREAMS * BATCHES * MAX_KEPT
+        for measure in self.model.measures:
+            for reward in measure_rewards(measure.body, self.model.net):
+                if isinstance(reward, Delay) and reward.quantile is not None:
+                    yield measure.name, float(reward.quantile), tokens, STREAMS * BATCHES * MAX_KEPT
 
     def _quantile(
         self,
@@ -315,11 +336,11 @@ class TokenDelayEstimation(Estimation):
     ) -> QuantileInterval:
         """Estimate a measure that depends on one quantile."""
         ordered = np.sort(np.concatenate([x for run in runs for x in run]))
-        middle = _empirical_quantile(ordered, level)
-        rounding = 2 * ROUNDING * middle
+        quantile = _empirical_quantile(ordered, level)
+        rounding = 2 * ROUNDING * quantile
         # At an atom, the distribution function can cross the level on either side.
         share = max(
-            (self._share(runs, middle + side, confidence) for side in (-rounding, rounding)),
+            (self._share(runs, quantile + side, confidence) for side in (-rounding, rounding)),
             key=lambda share: share.half_width,
         )
         ends = [
@@ -327,15 +348,16 @@ class TokenDelayEstimation(Estimation):
             _empirical_quantile(ordered, level + share.half_width),
         ]
         inside = ordered[np.searchsorted(ordered, ends[0]) : np.searchsorted(ordered, ends[1]) + 1]
+        # Between two adjacent atoms, the interval may never shrink; see `QuantileInterval.share`.
         adjacent = (np.diff(inside) > rounding).sum() == 1
         relative_error = share.half_width / min(level, 1 - level) if adjacent else math.inf
 
-        def of(x: float) -> float:
+        def transform(x: float) -> float:
             return function(np.where(np.arange(len(self.rewards)) == column, x, 0.0))
 
         return spanning_interval(
-            of(middle),
-            [of(x) for x in (*ends, middle)],
+            transform(quantile),
+            [transform(x) for x in (*ends, quantile)],
             confidence=confidence,
             samples=share.samples,
             share=relative_error,
@@ -345,16 +367,16 @@ class TokenDelayEstimation(Estimation):
     def _share(self, runs: list[list[Floats]], limit: float, confidence: float) -> Interval:
         """Estimate the fraction of tokens whose delay is at most ``limit``."""
         rows = [np.array([[len(x), (x <= limit).sum()] for x in run], dtype=float) for run in runs]
-        grouped = np.concatenate([_group_rows(run) for run in rows])
+        grouped = np.concatenate([regroup(run, min(GROUPS, len(run))) for run in rows])
         return Sample(rows=grouped, streams=len(runs), replications=len(runs)).interval(
             lambda a: float(a[0]), confidence
         )
 
-    def _may_vary(self, p: Reward, value: float) -> bool:
+    def _may_vary(self, reward: Reward, value: float) -> bool:
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
-        return isinstance(p, Delay) and p.within is not None and value in (0.0, 1.0)
+        return isinstance(reward, Delay) and reward.within is not None and value in (0.0, 1.0)
 
-    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
+    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
         """Bound an unobserved probability, counting batches rather than tokens as independent."""
         return unobserved_probability_bound(
             self.options.confidence, sample.batches * sample.streams
@@ -368,10 +390,8 @@ def _list_instants(log: NDArray[np.void], sizes: NDArray[np.int64], transition: 
     return instants
 
 
-def _group_rows(run: Floats) -> Floats:
-    return regroup(run, min(GROUPS, len(run)))
-
-
 def _empirical_quantile(ordered: Floats, level: float) -> float:
     """Return the empirical quantile, clamped to the range of the sample."""
-    return float(ordered[min(len(ordered) - 1, max(0, math.ceil(level * len(ordered) - 1e-9) - 1))])
+    # The tolerance keeps 0.07 * 100, which is rounded to just above 7, from giving the rank 8.
+    rank = math.ceil(level * len(ordered) - 1e-9)
+    return float(ordered[min(len(ordered), max(1, rank)) - 1])

@@ -4,6 +4,15 @@ A sample is an array whose rows hold a weight and the totals of the rewards. The
 duration of a batch, or 1 for a replication. A reward is estimated by its column sum over the
 total weight, and a measure is a function of these ratios. Standard errors come from the jackknife.
 
+The jackknife recomputes a measure without each of the n rows in turn. The *pseudo-value* of a row
+is n times the full estimate minus n - 1 times the estimate without it. Pseudo-values are treated
+like independent observations, which for a plain mean they are. This needs no derivatives, so it
+works for any smooth formula. The Student-t interval is then widened for their autocorrelation and
+skewness.
+
+The module also has three tests of stationarity: :func:`warm_up` finds the initial transient,
+:func:`halves` a remaining trend, and :func:`disagreement` runs with different limits.
+
 References
 ----------
 R. G. Miller, "The jackknife: a review", Biometrika 61, 1974.
@@ -31,12 +40,24 @@ from spn.core.measure import (
 )
 from spn.core.net.model import Net
 
-ROUNDING = 1e-12  # rounding error relative to the magnitude of the terms
-# A value near zero is judged against this fraction of the magnitude of its terms.
-NEARBY = 0.1
-MSER = 5  # rows per mean in MSER
-MAX_CORRELATED = 0.9  # the correction is unreliable beyond this
-UNLIKE = 4.0  # standard errors between a warm-up and the rest
+# The thresholds in this module are judgements, apart from the 5 that defines MSER-5.
+# Differences below these relative sizes are rounding errors, since a double has 16 digits and long
+# sums lose some. A test would otherwise find significant changes in a constant.
+ROUNDING = 1e-12  # of the magnitude of a measure's terms
+EXACT_TOLERANCE = 1e-13  # of the value itself
+VISIBLE_ROUNDING = 1e-9  # A rounding error above this share of the value is reported.
+# The difference of two equal throughputs is 0, and can reach no relative precision. Such a value is
+# judged against this fraction of its terms. Halving it would make those runs four times as long.
+MAGNITUDE_SHARE = 0.1
+MSER = 5  # rows per mean in MSER-5
+MIN_MSER_MEANS = 4  # The half that remains needs two means to have a variance.
+MSER_TOLERANCE = (
+    1.05  # The minimum is flat and noisy, so an earlier truncation near it is preferred.
+)
+MAX_CORRELATION = 0.9  # The correction multiplies a variance by 19 here, and diverges at 1.
+# Standard errors beyond which two parts of a run differ. Every reward is tested in every sample, so
+# the usual 2 would often raise a false alarm.
+SIGNIFICANT_ERRORS = 4.0
 Function = Callable[[Floats], float]  # of the averages of the rewards
 
 
@@ -97,7 +118,11 @@ class Interval:
         """Return the half-width relative to the value or, near zero, to a fraction of the terms."""
         if self.half_width == 0:
             return 0.0
-        size = max(abs(self.value), NEARBY * self.magnitude) if self.near_zero else abs(self.value)
+        size = (
+            max(abs(self.value), MAGNITUDE_SHARE * self.magnitude)
+            if self.near_zero
+            else abs(self.value)
+        )
         return self.half_width / size if size > 0 and math.isfinite(self.half_width) else math.inf
 
     def with_width(self, half_width: float) -> Interval:
@@ -128,7 +153,10 @@ def averages(rows: Floats) -> Floats:
 
 
 def measure_function(body: Node, net: Net, rewards: Sequence[Reward]) -> Function:
-    """Return a measure as a function of the averages of the rewards; nan if undefined."""
+    """Return a measure as a function of the averages of the rewards; nan if undefined.
+
+    The jackknife calls the function once per row, so the columns of all terms are looked up here.
+    """
 
     column = {p: k for k, p in enumerate(rewards)}
 
@@ -156,12 +184,10 @@ def measure_function(body: Node, net: Net, rewards: Sequence[Reward]) -> Functio
             and isinstance(right, Throughput | Utilisation)
             and ratios[id(left)][0] == ratios[id(right)][0]
         ):
-            total = replace(left)
-            ratios[id(total)] = (
-                ratios[id(left)][0],
-                ratios[id(left)][1] + ratios[id(right)][1],
-                None,
-            )
+            factor, left_columns, _ = ratios[id(left)]
+            _, right_columns, _ = ratios[id(right)]
+            total = replace(left)  # The copy has an id of its own.
+            ratios[id(total)] = (factor, left_columns + right_columns, None)
             return total
         return replace(node, left=left, right=right)
 
@@ -212,9 +238,9 @@ def jackknife(
 ) -> VarianceComponent:
     """Estimate the variance of ``function``, whose value for the whole sample is ``centre``.
 
-    ``later`` holds the totals for slightly later starting points. A slow periodic event can occur
-    equally often in all rows and show no variance, although the estimate depends on where the runs
-    start. The largest such shift therefore counts as at most two standard errors.
+    ``later`` holds the totals for slightly later starting points. A timer that fires once in 2,001
+    s can occur equally often in all rows and show no variance, although the estimate depends on
+    where the runs start. The standard error is therefore at least half of the largest such shift.
     """
     n = len(rows)
     if n < 2:
@@ -243,15 +269,20 @@ def jackknife(
 
 
 def _effective_fraction(correlation: float) -> float:
-    """Return the effective sample size per row of a first-order autoregression (Law and Kelton,
-    section 4.4).
+    """Return the effective sample size per row of a first-order autoregression.
+
+    At a correlation of 0.5, three rows are worth one (Law and Kelton, section 4.4).
     """
-    r = min(MAX_CORRELATED, max(0.0, correlation))
+    r = min(MAX_CORRELATION, max(0.0, correlation))
     return (1 - r) / (1 + r)
 
 
 def _third_moment(pseudo: Floats, variance: float) -> float:
-    """Estimate the third central moment of the mean, shrunk by its standard error."""
+    """Estimate the third central moment of the mean, shrunk by its standard error.
+
+    The skewness of n normal values has the standard error sqrt(6 / n). Subtracting it keeps noise
+    from widening most intervals of symmetric data.
+    """
     n = len(pseudo)
     if n < 3 or not 0 < variance < math.inf:
         return 0.0
@@ -277,22 +308,20 @@ def combine_variances(
     elif abs(centre) <= ROUNDING * magnitude:
         centre = 0.0
     variance = math.fsum(p.variance for p in parts)
-    spread = math.sqrt(variance)
-    if not math.isfinite(spread):
-        half = math.inf if math.isfinite(centre) else math.nan
-    elif spread < 1e-13 * abs(centre) or spread <= ROUNDING * magnitude:
+    standard_error = math.sqrt(variance)
+    if not math.isfinite(standard_error):
+        half_width = math.inf if math.isfinite(centre) else math.nan
+    elif standard_error < EXACT_TOLERANCE * abs(centre) or standard_error <= ROUNDING * magnitude:
         # Terms that almost cancel, as in a variance of a large count, can hide a real difference.
-        is_hidden = spread > 0 and ROUNDING * magnitude > 1e-9 * abs(centre)
-        half = ROUNDING * magnitude if is_hidden else 0.0
+        is_hidden = standard_error > 0 and ROUNDING * magnitude > VISIBLE_ROUNDING * abs(centre)
+        half_width = ROUNDING * magnitude if is_hidden else 0.0
     else:
         freedom = 1 / math.fsum((p.variance / variance) ** 2 / p.freedom for p in parts)
-        half = (
-            longer_side(student(confidence, freedom), math.fsum(p.third for p in parts) / spread**3)
-            * spread
-        )
+        skewness = math.fsum(p.third for p in parts) / standard_error**3
+        half_width = longer_side(student(confidence, freedom), skewness) * standard_error
     return Interval(
         value=centre,
-        half_width=half,
+        half_width=half_width,
         confidence=confidence,
         samples=samples,
         magnitude=magnitude,
@@ -348,27 +377,24 @@ def warm_up(rates: Floats) -> int:
     Simulation Conference, 2000.
     """
     groups = len(rates) // MSER
-    if groups < 4 or rates.shape[1] == 0:
+    if groups < MIN_MSER_MEANS or rates.shape[1] == 0:
         return 0
     return MSER * _mser_truncation(rates[: groups * MSER].reshape(groups, MSER, -1).mean(axis=1))
 
 
 def _mser_truncation(rates: Floats) -> int:
+    """Apply the marginal standard error rule to each column, and return the latest truncation."""
     n = len(rates)
-    cuts = np.arange(n // 2 + 1)
-    left = (n - cuts)[:, None]
+    # Row d of these arrays describes what remains without the first d rows of `rates`.
+    remaining = (n - np.arange(n // 2 + 1))[:, None]
     sums = np.cumsum(rates[::-1], axis=0)[::-1][: n // 2 + 1]
     squares = np.cumsum((rates**2)[::-1], axis=0)[::-1][: n // 2 + 1]
-    error = np.maximum(squares - sums**2 / left, 0.0) / left**2
-    least = error.min(axis=0)
-    tiny = 1e-24 * (rates**2).mean(axis=0) / n
-    first = (error <= 1.05 * least + tiny).argmax(axis=0)
+    squared_error = np.maximum(squares - sums**2 / remaining, 0.0) / remaining**2
+    squared_rounding = 1e-24 * (rates**2).mean(axis=0) / n  # the square of ROUNDING
+    is_near_minimum = squared_error <= MSER_TOLERANCE * squared_error.min(axis=0) + squared_rounding
+    cuts: list[int] = is_near_minimum.argmax(axis=0).tolist()
     return max(
-        (
-            int(cut)
-            for cut, series in zip(first, rates.T, strict=True)
-            if cut and _differs(series, int(cut))
-        ),
+        (cut for cut, series in zip(cuts, rates.T, strict=True) if cut and _differs(series, cut)),
         default=0,
     )
 
@@ -384,6 +410,7 @@ def halves(runs: Sequence[Floats]) -> float:
     )
     error = np.sqrt((early.var(axis=0, ddof=1) + late.var(axis=0, ddof=1)) / len(early))
     difference = np.abs(early.mean(axis=0) - late.mean(axis=0))
+    # A rate that is constant to ten digits varies only by rounding.
     varying = error > 1e-10 * np.abs(late.mean(axis=0))
     return float(np.max(difference[varying] / error[varying], initial=0.0))
 
@@ -393,25 +420,26 @@ def _differs(series: Floats, cut: int) -> bool:
     early = series[:cut]
     rest = series[cut:]
     error = float(rest.std(ddof=1)) * math.sqrt(1 / len(early) + 1 / len(rest))
-    return abs(float(early.mean() - rest.mean())) > UNLIKE * error
+    return abs(float(early.mean() - rest.mean())) > SIGNIFICANT_ERRORS * error
 
 
 def disagreement(streams: Sequence[Floats]) -> float:
     """Return the p-value of a one-way ANOVA between runs, Bonferroni-corrected over rewards."""
     from scipy.special import fdtrc
 
-    k = len(streams)
-    n = len(streams[0])
-    if k < 2 or n < 2:
+    n_runs = len(streams)
+    n_rows = len(streams[0])
+    if n_runs < 2 or n_rows < 2:
         return 1.0
     rates = np.array([s[:, 1:] / s[:, :1] for s in streams])
     means = rates.mean(axis=1)
-    between = n * means.var(axis=0, ddof=1)
+    between = n_rows * means.var(axis=0, ddof=1)
     within = rates.var(axis=1, ddof=1).mean(axis=0)
     scale = (rates**2).mean(axis=(0, 1))
+    # Means that agree to ten digits differ only by rounding.
     varying = between > 1e-20 * scale
     if not varying.any():
         return 1.0
     with np.errstate(divide="ignore"):
         ratio = between[varying] / within[varying]
-    return float(min(1.0, varying.sum() * np.min(fdtrc(k - 1, k * (n - 1), ratio))))
+    return float(min(1.0, varying.sum() * np.min(fdtrc(n_runs - 1, n_runs * (n_rows - 1), ratio))))

@@ -1,9 +1,13 @@
-"""The magnitude of the terms of a measure, for the stopping rule.
+"""Features of a measure's formula that a plain relative interval would handle badly.
 
-A difference may be so close to 0 that no simulation reaches a relative precision. Its half-width is
-then compared with its largest term. Linear combinations of time averages are merged first:
-``1 - P(up)`` is the average of ``1 - up``, so a rare event keeps its relative precision however it
-is written.
+**Cancellation.** A difference such as ``throughput(a) - throughput(b)`` may be so close to 0 that
+no simulation reaches a relative precision. Its half-width is then compared with its *magnitude*,
+the size of its largest term. Linear combinations of time averages are merged first: ``1 - P(up)``
+is the average of ``1 - up``, so a rare event keeps its relative precision however it is written.
+
+**Jumps.** ``ceil(x)`` and ``x > 0.5`` look exact unless the interval of x itself is examined.
+
+**Extremes.** The least of many estimates is biased, the more so the more *candidates* there are.
 """
 
 from __future__ import annotations
@@ -36,18 +40,18 @@ SUMS = frozenset({BinaryOp.ADD, BinaryOp.SUB})
 
 def magnitude(body: Node) -> Node | None:
     """Return a measure for the size of the terms of ``body``, or None if it has no sums."""
-    summing = any(
-        (isinstance(n, Binary) and n.op in SUMS)
-        or (isinstance(n, Average) and n.given is None and _may_be_negative(n.value))
-        for n in walk(body)
+    may_cancel = any(
+        (isinstance(node, Binary) and node.op in SUMS)
+        or (isinstance(node, Average) and node.given is None and _may_be_negative(node.value))
+        for node in walk(body)
     )
-    return fold(_magnitude(body)) if summing else None
+    return fold(_magnitude(body)) if may_cancel else None
 
 
 def find_jumps(body: Node) -> Iterator[tuple[Node, Callable[[float], float]]]:
     """Yield the terms at whose values a measure can jump, each with a step function of the term."""
-    for n in walk(body):
-        match n:
+    for node in walk(body):
+        match node:
             case Binary(op=op, left=a, right=b) if op in COMPARISONS:
                 yield a - b, np.sign
             case Binary(op=BinaryOp.IDIV | BinaryOp.MOD, left=a, right=b):
@@ -63,71 +67,67 @@ def find_jumps(body: Node) -> Iterator[tuple[Node, Callable[[float], float]]]:
 
 def count_candidates(body: Node) -> int:
     """Return the number of estimates among which a measure selects a minimum or maximum."""
-    selections = (
-        {x for x in walk(n) if isinstance(x, Atom)}
-        for n in walk(body)
-        if isinstance(n, Call)
-        and n.function in (Function.MIN, Function.MAX)
-        and sum(map(_has_atoms, n.arguments)) > 1
-    )
-    return len(set[Node]().union(*selections))
+    candidates: set[Node] = set()
+    for node in walk(body):
+        if isinstance(node, Call) and node.function in (Function.MIN, Function.MAX):
+            estimated = [argument for argument in node.arguments if _has_atoms(argument)]
+            if len(estimated) > 1:  # max(0, x) only clips one estimate.
+                candidates.update(x for x in walk(node) if isinstance(x, Atom))
+    return len(candidates)
 
 
-def _magnitude(n: Node) -> Node:
-    match n:
+def _magnitude(node: Node) -> Node:
+    match node:
         case Average(value=v, given=None) if _may_be_negative(v):
             return Average(call(Function.ABS, v))
         case Unary(op=UnaryOp.NEGATE, operand=x) | Call(function=Function.ABS, arguments=(x,)):
             return _magnitude(x)
         case Binary(op=op, left=a, right=b) if op in SUMS:
-            joined = _time_average_of(n)
-            return (
-                call(Function.MAX, _magnitude(a), _magnitude(b))
-                if joined is None
-                else _magnitude(Average(fold(joined)))
-            )
+            joined = _time_average_of(node)
+            if joined is not None:
+                return _magnitude(Average(fold(joined)))
+            return call(Function.MAX, _magnitude(a), _magnitude(b))
         case Binary(op=BinaryOp.MUL, left=a, right=b):
             return _magnitude(a) * _magnitude(b)
         case Binary(op=BinaryOp.DIV, left=a, right=b):
             return _magnitude(a) / call(Function.ABS, b)
         case _:
-            return call(Function.ABS, n)
+            return call(Function.ABS, node)
 
 
-def _time_average_of(n: Node) -> Node | None:
-    """Return the marking expression whose time average is ``n``, or None if there is none."""
-    match n:
+def _time_average_of(node: Node) -> Node | None:
+    """Return the marking expression whose time average is ``node``, or None if there is none."""
+    match node:
         case Number():
-            return n
+            return node
         case Average(value=v, given=None):
             return v
         case Unary(op=UnaryOp.NEGATE, operand=x):
             inner = _time_average_of(x)
             return None if inner is None else -inner
-        case Binary(op=op, left=a, right=b) if (
-            op in SUMS or (op is BinaryOp.MUL and _one_is_constant(a, b)) or _divides(op, b)
-        ):
+        case Binary(op=op, left=a, right=b) if _is_linear(op, a, b):
             left = _time_average_of(a)
             right = _time_average_of(b)
             return None if left is None or right is None else Binary(op, left, right)
     return None
 
 
-def _one_is_constant(a: Node, b: Node) -> bool:
-    return not (_has_atoms(a) and _has_atoms(b))
+def _is_linear(op: BinaryOp, left: Node, right: Node) -> bool:
+    """Return whether an operation commutes with averaging over time."""
+    if op is BinaryOp.MUL:
+        return not (_has_atoms(left) and _has_atoms(right))
+    if op is BinaryOp.DIV:
+        return not _has_atoms(right)
+    return op in SUMS
 
 
-def _divides(op: BinaryOp, b: Node) -> bool:
-    return op is BinaryOp.DIV and not _has_atoms(b)
+def _has_atoms(node: Node) -> bool:
+    return any(isinstance(x, Atom) for x in walk(node))
 
 
-def _has_atoms(n: Node) -> bool:
-    return any(isinstance(x, Atom) for x in walk(n))
-
-
-def _may_be_negative(n: Node) -> bool:
+def _may_be_negative(node: Node) -> bool:
     """Return whether the syntax of a marking expression allows negative values."""
-    match n:
+    match node:
         case Number(value=v):
             return v < 0
         case Unary(op=op):

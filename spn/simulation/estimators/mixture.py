@@ -3,13 +3,16 @@
 The probability of each class is computed exactly if possible, and otherwise estimated from short
 runs. An absorbing class has the values of its marking, and every other class is estimated by batch
 means. These sources are independent, so their jackknife variances add up.
+
+This is stratified sampling with the classes as strata. If a net deadlocks with the probability 0.75
+and otherwise fires once in 3 s, its throughput is 0.75 * 0 + 0.25 / 3. The rewards are mixed first,
+and a measure is a function of the mixture. A class is *live* if it is not absorbing.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
 from functools import partial
 
 import numpy as np
@@ -25,6 +28,7 @@ from spn.simulation.estimators.absorption import absorption_probabilities, entry
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
+    MIN_GROWTH,
     REPLICATIONS,
     STREAMS,
     Batches,
@@ -45,8 +49,10 @@ from spn.simulation.parallel import ReplicationRunner
 from spn.simulation.record import FinalState
 from spn.simulation.streams import Simulator, Stream
 
-MAX_CLASSES = 16  # live classes; a net with more is estimated by replications
-# firings after which a run is assumed never to reach a closed class
+# Each live class needs its own long runs, so a net with more of them uses replications instead.
+# This limit and the next are judgements.
+MAX_CLASSES = 16
+# If timing may keep a run out of all closed classes, it is taken to do so after this many firings.
 MAX_TRANSIENT_FIRINGS = 2**14
 
 
@@ -73,7 +79,6 @@ class ClassMixture:
     warmed: bool = True
     forgets_slowly: bool = False
     halves: float = 0.0
-    absorbed: frozenset[int] = field(default_factory=frozenset)
     exposure: float = 0.0  # unknown, because it differs between classes
     streams: int = 1
     random: bool = True
@@ -98,11 +103,12 @@ class ClassMixture:
         class_means = self._class_means()
         mixed = self._mix(self.probabilities, class_means)
         centre = function(mixed)
-        parts = [self._probability_variance(function, class_means)] if self.ends is not None else []
+        parts = []
+        samples = sum(len(s.rows) for s in self.live.values())
+        if self.ends is not None:
+            parts.append(self._probability_variance(function, class_means))
+            samples += self.replications
         parts += [self._class_variance(c, function, class_means, centre) for c in self.live]
-        samples = sum(len(s.rows) for s in self.live.values()) + (
-            self.replications if self.ends is not None else 0
-        )
         size = magnitude(mixed) if magnitude is not None else 0.0
         return combine_variances(centre, parts, confidence, samples=samples, magnitude=size)
 
@@ -128,6 +134,7 @@ class ClassMixture:
     def _class_variance(
         self, c: int, function: Function, class_means: dict[int, Floats], centre: float
     ) -> VarianceComponent:
+        """Apply the jackknife to the batches of class `c`, with all other sources held fixed."""
         sample = self.live[c]
         return jackknife(
             sample.rows,
@@ -151,7 +158,7 @@ class ClassMixture:
             ClassEstimate(
                 probability=float(self.probabilities[c]),
                 marking=self.members[c][0],
-                absorbed=c in self.absorbed,
+                absorbed=c in self.absorbing,
                 size=self.members[c][1],
                 averages=class_means[c],
             )
@@ -207,7 +214,7 @@ class MixtureCollector:
         if self.exact is None:
             factor = class_factors.pop(0)
             if factor > 1:
-                self.count = math.ceil(self.count * max(factor, 1.02))
+                self.count = math.ceil(self.count * max(factor, MIN_GROWTH))
                 grown = True
         for batches, factor in zip(self.live.values(), class_factors, strict=True):
             grown |= factor > 1 and batches.grow([factor])
@@ -215,16 +222,18 @@ class MixtureCollector:
 
     def sample(self) -> ClassMixture | None:
         samples = {c: b.sample() for c, b in self.live.items()}
+        # Count runs only up to the first unfinished one, or classes that are reached fast would
+        # gain.
         done = next((k for k in range(len(self.ends) + 1) if k not in self.ends), 0)
-        if self.exact is None and done < 2:
-            return None
-        counts = (
-            None
-            if self.exact is not None
-            else np.bincount([self.ends[k] for k in range(done)], minlength=len(self.graph.closed))
-        )
-        probabilities = self.exact if counts is None else counts / counts.sum()
-        assert probabilities is not None
+        counts = None
+        probabilities = self.exact
+        if probabilities is None:
+            if done < 2:
+                return None
+            counts = np.bincount(
+                [self.ends[k] for k in range(done)], minlength=len(self.graph.closed)
+            )
+            probabilities = counts / counts.sum()
         live = {c: s for c, s in samples.items() if s is not None}
         if any(
             p > 0 and c not in live and c not in self.absorbing for c, p in enumerate(probabilities)
@@ -244,7 +253,6 @@ class MixtureCollector:
             forgets_slowly=any(s.forgets_slowly for s in live.values()),
             activity=tuple(runs for s in live.values() for runs in s.activity),
             disagree=any(s.disagree for s in live.values()),
-            absorbed=frozenset(self.absorbing),
             random=counts is None
             or any(s.random for s in live.values())
             or any(f.drew for f in self.arrivals.done.values()),
@@ -264,17 +272,15 @@ class MixtureCollector:
             self.live[c] = Batches(self.simulator, self.warmup, streams)
 
     def _sample_classes(self) -> None:
-        self._run([k for k in range(self.count) if k not in self.ends])
+        """Run replications into their classes, and continue the first in each as its long runs."""
+        self.arrivals.run([k for k in range(self.count) if k not in self.ends])
+        self.ends.update((k, int(run.row[0])) for k, run in self.arrivals.done.items())
         for c in sorted(set(self.ends.values()) - set(self.live) - set(self.absorbing)):
             first = [k for k in sorted(self.ends) if self.ends[k] == c][:STREAMS]
             streams = [
                 Stream(self.simulator, k, FIRST_BATCH, self._replay_arrival(k)) for k in first
             ]
             self.live[c] = Batches(self.simulator, self.warmup, streams)
-
-    def _run(self, numbers: Sequence[int]) -> None:
-        self.arrivals.run(numbers)
-        self.ends.update((k, int(f.row[0])) for k, f in self.arrivals.done.items())
 
     def _replay_arrival(self, k: int) -> Engine:
         """Replay run ``k`` up to its arrival in a class."""
@@ -310,17 +316,17 @@ def run_to_class(
     return replicate
 
 
-def absorbing_values(net: Net, rewards: Sequence[Reward], m: Marking) -> Floats:
+def absorbing_values(net: Net, rewards: Sequence[Reward], marking: Marking) -> Floats:
     """Return the values of the rewards in an absorbing marking."""
-    r = semantics.rules(net)
+    rules = semantics.rules(net)
     index = {t.name: i for i, t in enumerate(net.transitions)}
 
-    def value(p: Reward) -> float:
-        match p:
+    def value(reward: Reward) -> float:
+        match reward:
             case TimeAverage(value=v):
-                return evaluate_reward(r, v, m)
+                return evaluate_reward(rules, v, marking)
             case RunningClocks(transition=t):
-                return float(semantics.running_clocks(r, index[t], m))
+                return float(semantics.running_clocks(rules, index[t], marking))
         return 0.0  # no link is used, nothing fires
 
-    return np.array([value(p) for p in rewards], dtype=np.float64)
+    return np.array([value(reward) for reward in rewards], dtype=np.float64)

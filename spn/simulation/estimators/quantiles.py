@@ -4,6 +4,10 @@ For independent times, the interval lies between two order statistics with binom
 valid for any distribution, including atoms and infinite values. For long-run distributions, a
 confidence band of the distribution function at some cut points is inverted.
 
+A *cut* is a value x at which P(X <= x) is estimated. Suppose that the cuts 0, 1 and 2 give 0.20 ±
+0.01, 0.48 ± 0.05 and 0.60 ± 0.05. The median is then estimated as 2. It may also be 1, whose
+interval contains the *level* 0.5, but it is significantly above 0.
+
 References
 ----------
 H. A. David and H. N. Nagaraja, Order Statistics, 3rd ed., 2003, section 7.1.
@@ -38,8 +42,13 @@ from spn.simulation.options import SimulationOptions
 
 SLACK = 1e-12  # rounding tolerance of a distribution function
 CLOSE = 1e-9  # relative tolerance for non-integer values
-MAX_LOOKS = 100  # times that a run is assumed to test its stopping rule
-MAX_CUTS = 24  # of the distribution function of one expression in one run
+# Times that a run is assumed to test its stopping rule. This is generous, since samples grow
+# geometrically.
+MAX_LOOKS = 100
+# Cuts across one range of values, by judgement. Each is a reward that slows the run down, but with
+# fewer, more restarts are needed to locate a quantile.
+MAX_CUTS = 24
+OUTER_CUTS = 4  # at growing distances beyond the observed values, in case the pilot missed some
 INTEGER_OPS = frozenset(
     {BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL}
 )
@@ -74,11 +83,11 @@ def spanning_interval(
 ) -> QuantileInterval:
     """Build the interval that spans ``ends``, with the variance components of ``source``."""
     points = [*ends, value]
-    low, high = (
-        (min(points), max(points))
-        if not any(math.isnan(x) for x in points)
-        else (math.nan, math.nan)
-    )
+    if any(math.isnan(x) for x in points):
+        points = [math.nan]
+    low = min(points)
+    high = max(points)
+    # The comparison avoids inf - inf for an infinite quantile.
     sides = [abs(value - x) if value != x else 0.0 for x in (low, high)]
     return QuantileInterval(
         value=value,
@@ -140,6 +149,7 @@ def order_statistic_interval(
     if high > n:
         outside.append(math.inf)
     relative_error = math.inf
+    # Between two adjacent atoms, the interval may never shrink; see `QuantileInterval.share`.
     if len(inside) <= 2 and not outside:
         relative_error = (
             student(confidence, math.inf)
@@ -198,38 +208,29 @@ class Support:
     resolution: float = 1e-3
 
     def inside(self, low: float, high: float) -> list[float]:
-        """Choose cuts in the open interval: evenly spaced, and geometric towards an infinite
-        end.
-        """
+        """Choose cuts in an open interval: evenly spaced, and geometric towards an infinite end."""
         observed = [x for x in self.values if low < x < high]
         if self.complete:
             return _thin(observed)
-        if not self.is_integer:
-            return self._choose_real_cuts(_thin(observed), low, high)
-        first = low + 1 if math.isfinite(low) else min(observed, default=high)
-        last = high - 1 if math.isfinite(high) else max(observed, default=low)
-        cuts = (
-            _thin([float(x) for x in np.unique(np.round(np.linspace(first, last, MAX_CUTS)))])
-            if first <= last
-            else []
-        )
-        steps = [math.ceil(max(1.0, last - first, abs(last) / 4) * 2**k) for k in range(4)]
-        below = [first - s for s in reversed(steps)] if math.isinf(low) else []
-        return below + cuts + ([last + s for s in steps] if math.isinf(high) else [])
+        if self.is_integer:
+            return _choose_integer_cuts(observed, low, high)
+        return self._choose_real_cuts(_thin(observed), low, high)
 
     def _choose_real_cuts(self, observed: list[float], low: float, high: float) -> list[float]:
         """Cut at and just below each observed value, which reveals others between them."""
-        known = [x for x in (low, *observed, high) if math.isfinite(x)]
-        first = known[0]
-        last = known[-1]
+        finite = [x for x in (low, *observed, high) if math.isfinite(x)]
+        first = finite[0]
+        last = finite[-1]
         size = max(abs(first), abs(last))
         cuts = [*observed, *(_just_below(x) for x in (*observed, high) if x in self.values)]
         if not cuts and last - first > self.resolution * size:
             cuts = np.linspace(first, last, MAX_CUTS)[1:-1].tolist()
-        steps = [(max(last - first, size / 4) or 1.0) * 4**k for k in range(4)]
-        cuts += [first - s for s in steps] * math.isinf(low) + [
-            last + s for s in steps
-        ] * math.isinf(high)
+        scale = max(last - first, size / 4) or 1.0
+        steps = [scale * 4**k for k in range(OUTER_CUTS)]
+        if math.isinf(low):
+            cuts += [first - step for step in steps]
+        if math.isinf(high):
+            cuts += [last + step for step in steps]
         return sorted(x for x in cuts if low < x < high)
 
     def lowest_above(self, x: float) -> float:
@@ -244,11 +245,29 @@ class Support:
         return next((v for v in self.values if v > x), x)
 
 
+def _choose_integer_cuts(observed: list[float], low: float, high: float) -> list[float]:
+    first = low + 1 if math.isfinite(low) else min(observed, default=high)
+    last = high - 1 if math.isfinite(high) else max(observed, default=low)
+    cuts: list[float] = []
+    if first <= last:
+        cuts = np.unique(np.round(np.linspace(first, last, MAX_CUTS))).tolist()
+    # If only one value was observed, its size is the only hint at the scale.
+    scale = max(1.0, last - first, abs(last) / 4)
+    steps = [math.ceil(scale * 2**k) for k in range(OUTER_CUTS)]
+    if math.isinf(low):
+        cuts = [first - step for step in reversed(steps)] + cuts
+    if math.isinf(high):
+        cuts += [last + step for step in steps]
+    return cuts
+
+
 def _just_below(x: float) -> float:
+    """Return a cut that excludes `x`, although comparisons with it have the tolerance CLOSE."""
     return x - (3 * CLOSE * abs(x) or 1e-300)
 
 
 def _thin(values: Sequence[float]) -> list[float]:
+    """Return at most MAX_CUTS values with evenly spaced ranks, including the first and last."""
     if len(values) <= MAX_CUTS:
         return list(values)
     return [
@@ -266,7 +285,6 @@ class LevelCrossing:
     """
 
     at: float
-    before: float
     below: float
     reached: float
 
@@ -279,7 +297,6 @@ def crossing(cuts: Sequence[float], shares: Sequence[Interval], level: float) ->
     reached = next((x for x, s in pairs if s.value - s.half_width >= threshold), math.inf)
     return LevelCrossing(
         at=at,
-        before=max((x for x in cuts if x < at), default=-math.inf),
         below=max(
             (x for x, s in pairs if s.value + s.half_width < threshold and x < at),
             default=-math.inf,

@@ -1,7 +1,12 @@
 """The closed classes of the untimed reachability graph of a small net.
 
+A long run ends up in one *closed class*, a strongly connected component that no firing leaves. If a
+net has several, such as a deadlock and a working cycle, one run shows only one of them. A small net
+is therefore explored before it is simulated. A large one relies on the checks during the run.
+
 Clocks are ignored, so the graph contains every timed run and possibly more. If two clocks with
 bounded delays compete on a cycle outside the closed classes, a timed run may stay on it for ever.
+For example, a fatal timeout of 2 s never beats a step of 1 s. Such a graph is called *evadable*.
 """
 
 from __future__ import annotations
@@ -30,8 +35,11 @@ from spn.statespace.components import strong_components
 from spn.statespace.space import TINY_SPEED
 from spn.structural.marked_graph import is_live_marked_graph
 
-BUDGET = 20_000  # markings times transitions
-MIN_MARKINGS = 10  # A budget for fewer would be lost on any net with that many transitions.
+# Markings times transitions. Every simulation pays for this search in Python, so the limit is low,
+# by judgement: a net with 20 transitions may have 1,000 markings.
+BUDGET = 20_000
+# If the budget allows fewer markings, the net is so large that a search is not worth starting.
+MIN_MARKINGS = 10
 
 
 @immutable(kw_only=True)
@@ -67,9 +75,7 @@ class MarkingGraph:
 
     @property
     def ergodic(self) -> bool:
-        """Whether all runs provably have the same long-run averages, because timing excludes no
-        firing.
-        """
+        """Whether all runs provably have the same limit, because timing excludes no firing."""
         return self.one_long_run and not any(map(_is_bounded, self.net.transitions))
 
     def class_of(self) -> dict[Marking, int]:
@@ -86,9 +92,9 @@ def marking_graph(net: Net) -> MarkingGraph | None:
         return None
     if _has_free_arrivals(net):
         return None
-    r = semantics.rules(net)
+    rules = semantics.rules(net)
     try:
-        graph = _explore(r)
+        graph = _explore(rules)
         if graph is None:
             return None
         components = [frozenset(c) for c in _components(graph)]
@@ -96,7 +102,7 @@ def marking_graph(net: Net) -> MarkingGraph | None:
         transient = [
             c for c in components if c not in closed and any(s in c for m in c for s in graph[m])
         ]
-        evadable = any(_has_bounded_race(r, m) for c in transient for m in c)
+        evadable = any(_has_bounded_race(rules, m) for c in transient for m in c)
     except (SpnError, FloatingPointError):  # An underflow would create a class of its own.
         return None
     return MarkingGraph(
@@ -128,21 +134,21 @@ def _has_free_arrivals(net: Net) -> bool:
     return False
 
 
-def _has_bounded_race(r: Rules, m: Marking) -> bool:
+def _has_bounded_race(rules: Rules, marking: Marking) -> bool:
     """Return whether clocks compete of which one may always win.
 
     That takes two bounded delays, or one delay that can be 0.
     """
-    if semantics.enabled_immediates(r, m):
+    if semantics.enabled_immediates(rules, marking):
         return False
     running = [
-        (r.transitions[t].transition, k)
-        for t in r.timed
-        if (k := semantics.running_clocks(r, t, m))
+        (rules.transitions[t].transition, clocks)
+        for t in rules.timed
+        if (clocks := semantics.running_clocks(rules, t, marking))
     ]
     if len(running) > 1 and any(_may_be_instant(t) for t, _ in running):
         return True
-    return sum(k for t, k in running if _is_bounded(t)) > 1
+    return sum(clocks for t, clocks in running if _is_bounded(t)) > 1
 
 
 def _may_be_instant(t: Transition) -> bool:
@@ -161,34 +167,38 @@ def closed_classes(net: Net) -> tuple[ClosedClass, ...] | None:
     return None if graph is None else graph.closed
 
 
-def _explore(r: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
+def _explore(rules: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
     """Map each reachable marking to its successors; return None beyond the budget."""
     successors: dict[Marking, tuple[Marking, ...]] = {}
-    waiting = [initial_marking(r.net)]
-    max_markings = BUDGET // max(1, len(r.transitions))
+    waiting = [initial_marking(rules.net)]
+    max_markings = BUDGET // max(1, len(rules.transitions))
     seen = set(waiting)
     while waiting:
-        m = waiting.pop()
-        if m in successors:
+        marking = waiting.pop()
+        if marking in successors:
             continue
         if len(seen) > max_markings:
             return None
-        successors[m] = tuple(dict.fromkeys(_successors(r, m)))
-        seen.update(successors[m])
-        waiting.extend(s for s in successors[m] if s not in successors)
+        successors[marking] = tuple(dict.fromkeys(_successors(rules, marking)))
+        seen.update(successors[marking])
+        waiting.extend(s for s in successors[marking] if s not in successors)
     return successors
 
 
-def _successors(r: Rules, m: Marking) -> Iterator[Marking]:
-    chosen = semantics.enabled_immediates(r, m)
-    if chosen:
-        yield from (semantics.fire(r, t, m) for t, _ in chosen)
+def _successors(rules: Rules, marking: Marking) -> Iterator[Marking]:
+    immediates = semantics.enabled_immediates(rules, marking)
+    if immediates:
+        yield from (semantics.fire(rules, t, marking) for t, _ in immediates)
         return
-    for t in r.timed:
-        if semantics.enabling_degree(r, t, m) > 0 and (speed := semantics.speed(r, t, m)) > 0:
+    for t in rules.timed:
+        if (
+            semantics.enabling_degree(rules, t, marking) > 0
+            and (speed := semantics.speed(rules, t, marking)) > 0
+        ):
+            # A speed that decays towards 0 would underflow, and look like a deadlock.
             if speed < TINY_SPEED:
                 raise FloatingPointError
-            yield semantics.fire(r, t, m)
+            yield semantics.fire(rules, t, marking)
 
 
 def _components(graph: Mapping[Marking, tuple[Marking, ...]]) -> Iterator[set[Marking]]:

@@ -1,5 +1,8 @@
 """Long-run quantiles of the staleness of gradients.
 
+The *staleness* of a gradient is the number of updates between reading the parameters and applying
+the gradient. An observer finds it by giving each read a *stamp* that follows the gradient.
+
 Means and probabilities of staleness are ratios of rewards, like any other average. A quantile needs
 the whole distribution, so here each batch also keeps a histogram. As for token delays, the interval
 of a quantile inverts the interval of the empirical distribution function (Woodruff, JASA 47, 1952).
@@ -56,7 +59,7 @@ from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.streams import Simulator, Stream
 from spn.structural.gradient_flow import GradientFlow
 
-# Staleness is a whole number. If the level lies near a jump of the distribution function, telling
+# Staleness is an integer. If the level lies near a jump of the distribution function, telling
 # two neighbours apart can take any number of gradients, as for SSP with 16 workers. After MIN_EFFORT
 # firings, an interval such as "16 to 17" is therefore accepted if the share beyond the quantile is
 # known to this many times the requested precision: by default, to 1 % ± 0.5 %.
@@ -195,6 +198,7 @@ class StalenessEstimation(AverageEstimation):
     def _estimate_quantile(
         self, measure: Measure, sample: Outcome, confidence: float
     ) -> QuantileInterval:
+        """Invert the distribution function at the level, plus and minus its half-width there."""
         if not self._counts.any():
             return spanning_interval(math.nan, [], confidence=confidence, samples=0)
         level = self._levels[measure.name]
@@ -207,10 +211,10 @@ class StalenessEstimation(AverageEstimation):
         def transform(staleness: int) -> float:
             return evaluate_measure(measure.body, lambda _: staleness)
 
-        middle = invert(level)
+        quantile = invert(level)
         # The distribution function can cross the level on either side of its jump.
         shares = []
-        for value in range(max(0, middle - 1), middle + 1):
+        for value in range(max(0, quantile - 1), quantile + 1):
             rows = np.column_stack([np.ones(len(at_most)), at_most[:, value], at_most[:, -1]])
             gradients = Sample(rows=rows, streams=STREAMS, replications=STREAMS)
             gradients = replace(gradients, forgets_slowly=sample.forgets_slowly)
@@ -219,6 +223,7 @@ class StalenessEstimation(AverageEstimation):
         low = invert(level - share.half_width)
         high = invert(level + share.half_width)
         relative_error = math.inf
+        # If the interval holds just two neighbouring values, NEIGHBOUR_TOLERANCE applies.
         if np.count_nonzero(self._counts[:, low : high + 1].sum(axis=0)) == 2:
             relative_error = share.half_width / min(level, 1 - level) / NEIGHBOUR_TOLERANCE
             # This term meets the target at MIN_EFFORT, and so plans a run of that length.
@@ -227,7 +232,7 @@ class StalenessEstimation(AverageEstimation):
             )
             relative_error = max(relative_error, too_short)
         return spanning_interval(
-            transform(middle),
+            transform(quantile),
             [transform(low), transform(high)],
             confidence=confidence,
             samples=share.samples,

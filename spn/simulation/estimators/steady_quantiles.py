@@ -3,6 +3,10 @@
 The distribution function is estimated at a few cut points, chosen by a pilot run. When the
 confidence band around a quantile contains few cuts but other possible values, the simulation
 restarts with finer cuts. Run lengths double between restarts, which bounds the wasted work.
+
+For the 99th percentile of a queue, the cuts 0, 10, 20, ... may show that it lies between 40 and 50.
+The next run adds the cuts 41 to 49. Each P(#q <= cut) is an ordinary time average, so the warm-up
+and the convergence rules of averages apply unchanged.
 """
 
 from __future__ import annotations
@@ -51,10 +55,10 @@ from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.streams import EngineChoice, Simulator
 
-ROUNDS = 40  # maximum number of restarts
-NEIGHBOURS = 6  # cuts kept on each side of a refined band
-# a band with fewer cuts is refined
-FEW_CUTS = 8
+# These limits are judgements.
+MAX_RESTARTS = 40  # only a safeguard, since each restart doubles the run
+NEIGHBOURS = 6  # cuts kept on each side of a refined band, in case the next run moves it
+MIN_BAND_CUTS = 8  # With fewer cuts in a band, their spacing adds noticeably to its width.
 MAX_DENOMINATOR = 10**9  # of coefficients, so that their integer multiples stay exact
 
 
@@ -73,7 +77,11 @@ def at_most(expression: Node, x: float, given: str | None) -> Average:
 
 
 def _to_lattice(expression: Node) -> tuple[Node, Fraction, Fraction]:
-    """Write an expression as offset + step * x, with an integer x if the expression is linear."""
+    """Write an expression as offset + step * x, with an integer x if the expression is linear.
+
+    Returns x, the offset and the step. For ``0.5 * #a + 1.5 * #b``, x is ``#a + 3 * #b``. No value
+    lies between two consecutive integer cuts, so a quantile of x can be found exactly.
+    """
     form = None if is_integer_valued(expression) else linear_form(expression)
     if not form or not (weights := {p: Fraction(w) for p, w in form[0].items() if w}):
         return expression, Fraction(0), Fraction(1)
@@ -86,39 +94,55 @@ def _to_lattice(expression: Node) -> tuple[Node, Fraction, Fraction]:
 
 
 def _share(body: Average, net: Net, rewards: Sequence[Reward]) -> Function:
-    """Return such a probability as a function of the averages; nan without observations."""
-    r = ratio(body, net)
-    top = rewards.index(r.numerators[0])
-    if r.denominators is None:
-        return lambda means: float(means[top])
-    bottom = rewards.index(r.denominators[0])
-    return lambda means: float(means[top] / means[bottom]) if means[bottom] else math.nan
+    """Return a probability from `at_most` as a function of the averages; nan without firings."""
+    fraction = ratio(body, net)
+    numerator = rewards.index(fraction.numerators[0])
+    if fraction.denominators is None:
+        return lambda means: float(means[numerator])
+    denominator = rewards.index(fraction.denominators[0])
+    return lambda means: (
+        float(means[numerator] / means[denominator]) if means[denominator] else math.nan
+    )
 
 
 class SteadyStateQuantiles(AverageEstimation):
-    """Estimates quantiles of one expression, over time or at the firings of one transition."""
+    """Estimates quantiles of one expression, over time or at the firings of one transition.
+
+    Attributes
+    ----------
+    expression, offset, step
+        The measured expression is ``offset + step * expression``. The cuts refer to the latter.
+    finer_cuts : set of float
+        The cuts for the next run; empty if the current ones suffice.
+    firings_at_start : int
+        The firings of the pilots and of all runs before the current one.
+    """
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         self.quantiles = {
             m.name: q for m in self.model.measures for q in atoms(m.body) if isinstance(q, Quantile)
         }
-        one = next(iter(self.quantiles.values()))
-        self.expression, self.offset, self.step = _to_lattice(one.value)
-        self.given = one.given
-        o = self.options
-        self.trial = SupportFinder(
-            self.model.net, self.expression, self.given, o.seed, o.horizon, self.control, engine
+        quantile = next(iter(self.quantiles.values()))
+        self.expression, self.offset, self.step = _to_lattice(quantile.value)
+        self.given = quantile.given
+        options = self.options
+        self.support_finder = SupportFinder(
+            self.model.net,
+            self.expression,
+            self.given,
+            options.seed,
+            options.horizon,
+            self.control,
+            engine,
         )
-        self.finer: set[float] = set()
+        self.finer_cuts: set[float] = set()
         self.min_firings = 0  # before the next restart
-        resolution = (o.precision or PRECISION) / 2
-        self.support = replace(self.trial.support(self.graph), resolution=resolution)
-        return self._with_cuts(self._start())
+        resolution = (options.precision or PRECISION) / 2
+        self.support = replace(self.support_finder.support(self.graph), resolution=resolution)
+        return self._with_cuts(self._choose_first_cuts())
 
-    def _start(self) -> list[float]:
-        """Return the initial cuts, which extend beyond the observed values if those are
-        integers.
-        """
+    def _choose_first_cuts(self) -> list[float]:
+        """Return the initial cuts, which extend beyond the values that a pilot has observed."""
         if self.support.complete or not self.support.is_integer:
             return self.support.inside(-math.inf, math.inf)
         least = self.support.values[0] - 1
@@ -132,49 +156,50 @@ class SteadyStateQuantiles(AverageEstimation):
         self.cuts = Cuts(at=tuple(at), shares=tuple(_share(b, net, self.rewards) for b in bodies))
         self.functions = {m.name: self._function(m) for m in self.model.measures}
         self.magnitudes = {}
-        return Simulator(net, self.rewards, self.options.seed, self.control, self.trial.engine)
-
-    def _transform(self, m: Measure) -> Callable[[float], float]:
-        """Return a measure as a function of its quantile."""
-        q = self.quantiles[m.name]
-        return lambda x: value(
-            m.body, self.model.net, {q: float(self.offset + self.step * exact(x))}
+        return Simulator(
+            net, self.rewards, self.options.seed, self.control, self.support_finder.engine
         )
 
-    def _function(self, m: Measure) -> Function:
-        level = float(self.quantiles[m.name].level)
-        of = self._transform(m)
+    def _transform(self, measure: Measure) -> Callable[[float], float]:
+        """Return a measure as a function of its quantile."""
+        quantile = self.quantiles[measure.name]
+        return lambda x: value(
+            measure.body, self.model.net, {quantile: float(self.offset + self.step * exact(x))}
+        )
+
+    def _function(self, measure: Measure) -> Function:
+        """Return the point estimate of a measure as a function of the averages."""
+        level = float(self.quantiles[measure.name].level)
+        transform = self._transform(measure)
 
         def function(means: Floats) -> float:
             shares = [share(means) for share in self.cuts.shares]
-            return of(
-                next(
-                    (x for x, s in zip(self.cuts.at, shares, strict=True) if s >= level - CLOSE),
-                    math.nan,
-                )
-            )
+            for cut, share in zip(self.cuts.at, shares, strict=True):
+                if share >= level - CLOSE:
+                    return transform(cut)
+            return transform(math.nan)
 
         return function
 
     # --- the run ----------------------------------------------------------------------------------
 
     def _sample(self) -> Outcome | None:
-        self.begun = self.control.firings
+        self.firings_at_start = self.control.firings
         outcome = super()._sample()
-        for _ in range(ROUNDS):
-            if outcome is None or not self.finer or self.control.exhausted():
+        for _ in range(MAX_RESTARTS):
+            if outcome is None or not self.finer_cuts or self.control.exhausted():
                 break
             cuts = list(self.cuts.at)
-            begun = self.begun
+            firings_at_start = self.firings_at_start
             reason = self.reason
-            self.simulator = self._with_cuts(sorted(self.finer))
-            self.begun = self.control.firings
+            self.simulator = self._with_cuts(sorted(self.finer_cuts))
+            self.firings_at_start = self.control.firings
             refined = None
             with suppress(SimulationStoppedError):
                 refined = super()._sample()
             if refined is None:  # A limit was reached, so the coarser estimate stands.
                 self.simulator = self._with_cuts(cuts)
-                self.begun = begun
+                self.firings_at_start = firings_at_start
                 self.reason = reason
                 break
             outcome = refined
@@ -190,13 +215,13 @@ class SteadyStateQuantiles(AverageEstimation):
     def _decide(self, sample: Outcome) -> Decision:
         """End a run whose cuts are too coarse, once it is twice as long as the previous one."""
         decision = super()._decide(sample)
-        if not self.finer:
+        if not self.finer_cuts:
             return decision
-        firings = self.control.firings - self.begun
+        firings = self.control.firings - self.firings_at_start
         if firings >= self.min_firings:
             self.min_firings = 2 * firings
             return Decision(STOP)  # `_sample` restarts with the finer cuts.
-        self.finer = set()
+        self.finer_cuts = set()
         return Decision(DOUBLE)
 
     def _estimate(self, sample: Outcome) -> None:
@@ -206,43 +231,62 @@ class SteadyStateQuantiles(AverageEstimation):
         for m in self.model.measures:
             estimate = partial(self._quantile, m, band, sample)
             self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
-        self.finer = self._refine_cuts(band(self.options.confidence))
+        self.finer_cuts = self._refine_cuts(band(self.options.confidence))
 
     def _quantile(
-        self, m: Measure, band: Callable[[float], list[Interval]], sample: Outcome, c: float
+        self,
+        measure: Measure,
+        band: Callable[[float], list[Interval]],
+        sample: Outcome,
+        confidence: float,
     ) -> QuantileInterval:
-        of = self._transform(m)
-        level = float(self.quantiles[m.name].level)
-        shares = band(c)
-        n = max(s.samples for s in shares)
+        """Invert `band`, which gives the intervals at all cuts for a confidence level."""
+        transform = self._transform(measure)
+        level = float(self.quantiles[measure.name].level)
+        shares = band(confidence)
+        samples = max(s.samples for s in shares)
         if any(math.isnan(s.value) for s in shares):
             if self.given is not None and self.value_ranges.may_vary(FiringRate(self.given), 0.0):
-                self.assessment.unseen[m.name] = (FiringRate(self.given),)
-            return spanning_interval(math.nan, [], confidence=c, samples=n)
-        at = crossing(self.cuts.at, shares, level)
-        if math.isinf(at.at):
+                self.assessment.unseen[measure.name] = (FiringRate(self.given),)
+            return spanning_interval(math.nan, [], confidence=confidence, samples=samples)
+        location = crossing(self.cuts.at, shares, level)
+        if math.isinf(location.at):  # The quantile lies beyond the last cut.
             return spanning_interval(
-                math.inf, [of(self.support.lowest_above(at.below))], confidence=c, samples=n
+                math.inf,
+                [transform(self.support.lowest_above(location.below))],
+                confidence=confidence,
+                samples=samples,
             )
-        low = self.support.lowest_above(at.below)
-        near = [x for x in self.cuts.at if low <= x <= at.reached]
-        ends = [of(x) for x in (low, *near, at.reached)]
-        source = max(
-            (s for x, s in zip(self.cuts.at, shares, strict=True) if x in near),
+        low = self.support.lowest_above(location.below)
+        cuts_in_band = [x for x in self.cuts.at if low <= x <= location.reached]
+        ends = [transform(x) for x in (low, *cuts_in_band, location.reached)]
+        widest = max(
+            (s for x, s in zip(self.cuts.at, shares, strict=True) if x in cuts_in_band),
             key=lambda s: s.half_width,
             default=shares[0],
         )
+        # If a place is marked half of the time, no run decides whether its median is 0 or 1. For
+        # adjacent values, the target therefore applies to the distribution function instead.
         is_value = self.support.is_integer or low in self.support.values
-        adjacent = is_value and math.isfinite(at.reached) and at.reached <= self.support.after(low)
-        relative_error = source.half_width / min(level, 1 - level) if adjacent else math.inf
+        adjacent = (
+            is_value
+            and math.isfinite(location.reached)
+            and location.reached <= self.support.after(low)
+        )
+        relative_error = widest.half_width / min(level, 1 - level) if adjacent else math.inf
         if (
             sample.random
             and all(s.half_width == 0 and s.value in (0, 1) for s in shares)
             and self._may_change()
         ):
-            self.assessment.unseen[m.name] = (TimeAverage(self.expression),)
+            self.assessment.unseen[measure.name] = (TimeAverage(self.expression),)
         return spanning_interval(
-            of(at.at), ends, confidence=c, samples=n, share=relative_error, source=source
+            transform(location.at),
+            ends,
+            confidence=confidence,
+            samples=samples,
+            share=relative_error,
+            source=widest,
         )
 
     @cached_property
@@ -252,7 +296,7 @@ class SteadyStateQuantiles(AverageEstimation):
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         if not sample.activity and self.options.horizon is None:
             return  # The weights of absorbing classes may be exact, with no sample to extend.
-        firings = observed = max(1.0, self.control.firings - self.begun)
+        firings = observed = max(1.0, self.control.firings - self.firings_at_start)
         if self.given is not None and sample.activity:
             t = transition_index(self.model.net)[self.given]
             observed = sum(r.counters[Counter.FIRINGS, t] for runs in sample.activity for r in runs)
@@ -276,22 +320,20 @@ class SteadyStateQuantiles(AverageEstimation):
         if any(math.isnan(s.value) for s in shares):
             return set()
         levels = {float(q.level) for q in self.quantiles.values()}
-        at = [crossing(self.cuts.at, shares, level) for level in levels]
-        return (
-            {x for c in at for x in self._cuts_around(c)}
-            if any(self._is_coarse(c) for c in at)
-            else set()
-        )
+        crossings = [crossing(self.cuts.at, shares, level) for level in levels]
+        if not any(map(self._is_coarse, crossings)):
+            return set()
+        return {cut for location in crossings for cut in self._cuts_around(location)}
 
-    def _is_coarse(self, c: LevelCrossing) -> bool:
+    def _is_coarse(self, location: LevelCrossing) -> bool:
         """Return whether the band contains few cuts although there are values between them."""
-        within = [x for x in self.cuts.at if c.below < x < c.reached]
-        possible = set(self.support.inside(c.below, c.reached)) - set(within)
-        return bool(possible) and (len(within) < FEW_CUTS or math.isinf(c.at))
+        within = [x for x in self.cuts.at if location.below < x < location.reached]
+        possible = set(self.support.inside(location.below, location.reached)) - set(within)
+        return bool(possible) and (len(within) < MIN_BAND_CUTS or math.isinf(location.at))
 
-    def _cuts_around(self, c: LevelCrossing) -> set[float]:
+    def _cuts_around(self, location: LevelCrossing) -> set[float]:
         """Return cuts across the band, some existing ones around it, and the maximum if known."""
-        before = [x for x in self.cuts.at if x <= c.below][-NEIGHBOURS:]
-        after = [x for x in self.cuts.at if x >= c.reached][:NEIGHBOURS]
+        before = [x for x in self.cuts.at if x <= location.below][-NEIGHBOURS:]
+        after = [x for x in self.cuts.at if x >= location.reached][:NEIGHBOURS]
         last = self.support.values[-1:] if self.support.complete else ()
-        return {*before, *after, *last, *self.support.inside(c.below, c.reached)}
+        return {*before, *after, *last, *self.support.inside(location.below, location.reached)}

@@ -95,6 +95,7 @@ def is_worth_extending(assessment: Assessment, sample: Outcome) -> bool:
     """Return whether a long warm-up may have left a bias that is still cheap to reduce.
 
     An example is 48 workers that start together on saturated links, and only slowly spread out.
+    Stopping as soon as the interval is narrow enough underestimated their throughput by 0.7 %.
     """
     return sample.forgets_slowly and assessment.effort < LONG_RUN
 

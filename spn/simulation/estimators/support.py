@@ -1,4 +1,8 @@
-"""The possible values of a marking expression, from the reachability graph or from pilot runs."""
+"""The possible values of a marking expression, from the reachability graph or from pilot runs.
+
+Quantiles and histograms estimate the distribution function at a few points, which must be chosen
+before the run. This *support* shows where to put them.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,9 @@ from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.streams import EngineChoice, Simulator
 
-PILOT_FIRINGS = 4_000  # firings per pilot run
+# A pilot returns to Python after each firing, so it is short, by judgement. If it misses the values
+# near a quantile, the estimator restarts with other points.
+PILOT_FIRINGS = 4_000
 PILOT_RUNS = 2
 FIRST_PILOT_STREAM = 2**40  # first random stream of the pilots, far from those of the estimates
 
@@ -43,10 +49,10 @@ class SupportFinder:
     def support(self, graph: MarkingGraph | None) -> Support:
         """Return all values if the graph is known, else those observed in pilot runs."""
         if graph is not None:
-            r = semantics.rules(graph.net)
-            inside = graph.lasting if self.horizon is None else graph.successors
+            rules = semantics.rules(graph.net)
+            markings = graph.lasting if self.horizon is None else graph.successors
             try:
-                values = {evaluate_reward(r, self.expression, m) for m in inside}
+                values = {evaluate_reward(rules, self.expression, m) for m in markings}
                 return Support(
                     tuple(sorted(values)), is_integer_valued(self.expression), complete=True
                 )
@@ -77,6 +83,9 @@ class SupportFinder:
         return Support(tuple(sorted(seen)) or (0.0,), is_integer_valued(expression), complete=False)
 
     def _read(self, rates: Floats, increments: Floats) -> set[float]:
+        """Return the value after one firing or, with ``given``, at it if that transition fired."""
         if self.given is None:
             return {float(rates[0])}
+        # A difference of running totals has rounding errors, which would make equal values
+        # distinct.
         return {float(f"{increments[1]:.12g}")} if increments[0] == 1 else set()

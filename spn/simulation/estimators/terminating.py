@@ -1,4 +1,12 @@
-"""Estimators for terminating simulations: transient and first-passage measures."""
+"""Estimators for terminating simulations: transient and first-passage measures.
+
+These measures depend on the initial marking, so there is no warm-up, and the sample consists of
+independent replications. For ``P(#down > 0) at 1 h``, each runs for an hour. For
+``E(time until #q >= 8)``, the net is changed so that it stops when this *target* condition holds.
+
+A mean passage time is infinite if the target can be missed at all. Replications would not find a
+message that is lost once in 10^9 times, so the reachability graph decides this if it is small.
+"""
 
 from __future__ import annotations
 
@@ -49,8 +57,9 @@ from spn.simulation.streams import EngineChoice, Simulator
 from spn.statespace.properties import Exploration, check_graph, search_feasible
 from spn.statespace.space import Limits
 
+# Short trajectories run in groups that share one set-up. These two values are judgements of cost.
 TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajectory.
-PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
+PASSAGE_REPEATS = 32  # Passages are repeated in Python, so larger groups would gain little.
 
 
 class TransientEstimation(Estimation):
@@ -71,12 +80,12 @@ class TransientEstimation(Estimation):
         task = partial(at_times, queries=self.rewards, net=self.model.net)
         # A single trajectory returns to Python at each time. With the 41 times of a curve, that
         # costs so much that longer trajectories are also worth repeating in the kernel.
-        times = {p.end for p in self.rewards if isinstance(p, Horizon)}
+        times = {reward.end for reward in self.rewards if isinstance(reward, Horizon)}
         max_firings = SHORT_TRAJECTORY * max(1, len(times) // TIMES_PER_SET_UP)
         return self._replicate(task, self._count_repeats(max_firings))
 
     def _replication_end(self) -> float:
-        return max(float(p.end) for p in self.rewards if isinstance(p, Horizon))
+        return max(float(reward.end) for reward in self.rewards if isinstance(reward, Horizon))
 
     @cached_property
     def _has_certain_start(self) -> bool:
@@ -86,29 +95,26 @@ class TransientEstimation(Estimation):
             return False
         return all(t.scale == ONE and t.distribution.cdf(0.0) == 0 for t in timed_transitions(net))
 
-    def _may_vary(self, p: Reward, value: float) -> bool:
-        assert isinstance(p, Horizon)
-        if p.end == 0 and self._has_certain_start:
+    def _may_vary(self, reward: Reward, value: float) -> bool:
+        assert isinstance(reward, Horizon)
+        if reward.end == 0 and self._has_certain_start:
             return False
-        scale = length(p) if p.total else 1.0
+        scale = length(reward) if reward.total else 1.0
         return any(
             self.value_ranges.may_vary(inner, value / scale)
-            for inner in ratio(p.measure, self.model.net).numerators
+            for inner in ratio(reward.measure, self.model.net).numerators
         )
 
-    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
+    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
         """Use a Poisson bound for firing rates and a binomial bound for other measures."""
-        assert isinstance(p, Horizon)
-        inner = ratio(p.measure, self.model.net).numerators[0]
-        scale = length(p) if p.total else 1.0
+        assert isinstance(reward, Horizon)
+        inner = ratio(reward.measure, self.model.net).numerators[0]
+        scale = length(reward) if reward.total else 1.0
         if isinstance(inner, FiringRate):
-            counts = constant(inner.value) == 1 and p.start is not None
-            return (
-                scale
-                * unobserved_rate_bound(self.options.confidence, sample.replications * length(p), 1)
-                if counts
-                else math.inf
-            )
+            if constant(inner.value) != 1 or reward.start is None:
+                return math.inf
+            exposure = sample.replications * length(reward)
+            return scale * unobserved_rate_bound(self.options.confidence, exposure, streams=1)
         low, high = self.value_ranges.range(inner) or (0.0, math.inf)
         return (
             scale
@@ -127,11 +133,13 @@ class PassageEstimation(TransientEstimation):
     """Estimates first-passage measures that share one target condition."""
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
-        self.passages = [p for p in self.rewards if isinstance(p, Passage)]
+        self.passages = [passage for passage in self.rewards if isinstance(passage, Passage)]
         self.condition = self.passages[0].condition
         self.stopped = make_absorbing(self.model.net, self.condition)
         self.value_ranges = ValueRanges(marking_graph(self.stopped), closed=False)
-        totals = dict.fromkeys(accumulated_reward(p) for p in self.passages if p.reward is not None)
+        totals = dict.fromkeys(
+            accumulated_reward(passage) for passage in self.passages if passage.reward is not None
+        )
         return Simulator(self.stopped, tuple(totals), self.options.seed, self.control, engine)
 
     def _sample(self) -> Outcome | None:
@@ -149,12 +157,12 @@ class PassageEstimation(TransientEstimation):
 
     def _replication_end(self) -> float:
         # A run that misses the target may never end.
-        return 0.0 if self._is_decided else passage_horizon(self.rewards)
+        return 0.0 if self._are_all_infinite else passage_horizon(self.rewards)
 
     @property
-    def _is_decided(self) -> bool:
+    def _are_all_infinite(self) -> bool:
         """Whether all rewards are means that are known to be infinite."""
-        return len(self._means()) == len(self.rewards) and bool(self._can_be_missed)
+        return len(self._mean_columns) == len(self.rewards) and bool(self._can_be_missed)
 
     @cached_property
     def _can_be_missed(self) -> bool | None:
@@ -170,6 +178,7 @@ class PassageEstimation(TransientEstimation):
             c.absorbing and semantics.value(rules, self.condition, min(c.markings)) for c in classes
         ):
             return False
+        # The untimed net can miss the target. Look for a way to do so that the delays allow.
         home = Property(name="target", claim="home", conditions=(self.condition,))
         exploration = Exploration(self.stopped, Limits())
         for check in (check_graph, search_feasible):
@@ -177,32 +186,34 @@ class PassageEstimation(TransientEstimation):
                 return True
         return None
 
-    def _means(self) -> list[int]:
-        """Return the positions of the mean times and totals among the rewards."""
-        return [k for k, p in enumerate(self.passages) if p.is_mean]
+    @property
+    def _mean_columns(self) -> list[int]:
+        """The positions of the mean times and totals among the rewards."""
+        return [k for k, reward in enumerate(self.passages) if reward.is_mean]
 
     def _estimate(self, sample: Outcome) -> None:
         """Estimate the measures. A mean is infinite if the target can be missed."""
         assert isinstance(sample, Sample)
         means = averages(sample.rows)
-        if self._means() and self._can_be_missed:
-            means[self._means()] = math.inf
-        infinite = {self.rewards[k] for k in self._means() if math.isinf(means[k])}
+        if self._mean_columns and self._can_be_missed:
+            means[self._mean_columns] = math.inf
+        infinite = {self.rewards[k] for k in self._mean_columns if math.isinf(means[k])}
+        # The jackknife needs finite rows. The measures that this falsifies are overwritten below.
         finite = replace(sample, rows=np.where(np.isfinite(sample.rows), sample.rows, 0.0))
         super()._estimate(finite)
-        for m in self.model.measures:
-            if infinite & set(measure_rewards(m.body, self.model.net)):
-                limit = self.functions[m.name](means)
-                self.assessment.unseen.pop(m.name, None)
-                self.assessment.intervals[m.name] = replace(
-                    self.assessment.intervals[m.name].with_width(0.0), value=limit
+        for measure in self.model.measures:
+            if infinite & set(measure_rewards(measure.body, self.model.net)):
+                limit = self.functions[measure.name](means)
+                self.assessment.unseen.pop(measure.name, None)
+                self.assessment.intervals[measure.name] = replace(
+                    self.assessment.intervals[measure.name].with_width(0.0), value=limit
                 )
-        for k, p in enumerate(self.rewards):
-            if isinstance(p, Passage) and p.quantile is not None:
-                self._quantiles(p, k, sample.each[:, 1 + k])
+        for k, reward in enumerate(self.rewards):
+            if isinstance(reward, Passage) and reward.quantile is not None:
+                self._estimate_quantile(reward, k, sample.each[:, 1 + k])
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
-        if self._is_decided:
+        if self._are_all_infinite:
             return []
         return super()._diagnose_replications(sample)
 
@@ -210,53 +221,58 @@ class PassageEstimation(TransientEstimation):
         """Use single passage times, since the sums of a few groups can hide a heavy tail."""
         assert isinstance(sample, Sample)
         terms = self.facts.terms[name]
-        times = sample.each[:, [1 + k for k in self._means() if self.rewards[k] in terms]]
+        times = sample.each[:, [1 + k for k in self._mean_columns if self.rewards[k] in terms]]
         with np.errstate(all="ignore"):  # The times can be infinite or equal.
             centred = times - times.mean(axis=0)
-            own = (centred**3).sum(axis=0) / (centred**2).sum(axis=0) ** 1.5
-        return float(np.nanmax([super()._skewness(sample, name), *own]))
+            skewnesses = (centred**3).sum(axis=0) / (centred**2).sum(axis=0) ** 1.5
+        return float(np.nanmax([super()._skewness(sample, name), *skewnesses]))
 
-    def _quantiles(self, p: Passage, column: int, times: Floats) -> None:
-        """Set the intervals of the measures that depend on the quantile ``p``."""
-        assert p.quantile is not None
+    def _estimate_quantile(self, passage: Passage, column: int, times: Floats) -> None:
+        """Set the intervals of the measures that depend on the quantile in `column`."""
+        assert passage.quantile is not None
 
-        def restrict(f: Function) -> Callable[[float], float]:
-            return lambda x: f(np.where(np.arange(len(self.rewards)) == column, x, 0.0))
+        def restrict(function: Function) -> Callable[[float], float]:
+            return lambda x: function(np.where(np.arange(len(self.rewards)) == column, x, 0.0))
 
-        for m in self.model.measures:
-            if p in measure_rewards(m.body, self.model.net):
-                f = restrict(self.functions[m.name])
-                estimate = partial(order_statistic_interval, times, float(p.quantile), function=f)
-                self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
-                self.assessment.unseen.pop(m.name, None)
+        for measure in self.model.measures:
+            if passage in measure_rewards(measure.body, self.model.net):
+                function = restrict(self.functions[measure.name])
+                estimate = partial(
+                    order_statistic_interval, times, float(passage.quantile), function=function
+                )
+                self.assessment.intervals[measure.name] = confirm_single_value(
+                    estimate, self.options
+                )
+                self.assessment.unseen.pop(measure.name, None)
 
-    def _may_vary(self, p: Reward, value: float) -> bool:
+    def _may_vary(self, reward: Reward, value: float) -> bool:
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
-        assert isinstance(p, Passage)
-        if p.reward is not None:
-            return value == 0 and self.value_ranges.range(accumulated_reward(p)) != (0, 0)
-        return p.is_probability
+        assert isinstance(reward, Passage)
+        if reward.reward is not None:
+            return value == 0 and self.value_ranges.range(accumulated_reward(reward)) != (0, 0)
+        return reward.is_probability
 
-    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
-        assert isinstance(p, Passage)
-        if p.reward is not None:
+    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
+        assert isinstance(reward, Passage)
+        if reward.reward is not None:
             return math.inf  # Nothing bounds what a rare run accumulates.
         return unobserved_probability_bound(self.options.confidence, sample.replications)
 
     def _notes(self, sample: Outcome) -> Iterable[str]:
         assert isinstance(sample, Sample)
         yield from super()._notes(sample)
-        if not self._is_decided and (missed := np.isinf(sample.each).any(axis=1).sum()):
+        if not self._are_all_infinite and (missed := np.isinf(sample.each).any(axis=1).sum()):
+            whose = "the mean" if self._mean_columns else "their"
             yield (
                 f"the condition could never be met in {missed:,} of {len(sample.each):,} "
-                f"replications, so {'the mean' if self._means() else 'their'} time is infinite"
+                f"replications, so {whose} time is infinite"
             )
-        elif self._means() and self._can_be_missed:
+        elif self._mean_columns and self._can_be_missed:
             yield (
                 "some runs never meet the condition, so the mean time is infinite; measure a "
                 "quantile, or the probability of meeting it within a given time"
             )
-        elif self._means() and self._can_be_missed is None:
+        elif self._mean_columns and self._can_be_missed is None:
             yield (
                 "all replications met the condition, but the untimed net may miss it; if the timed "
                 "net can too, the mean time is infinite"

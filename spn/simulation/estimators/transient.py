@@ -3,6 +3,10 @@
 Each kind of measure needs its own runs: long-run averages, the quantiles of one expression,
 transient values, the first passage to one condition, and the token delay between two transitions.
 A measure that mixes kinds cannot be simulated.
+
+The second half of the module defines *tasks*. A task takes a simulator and returns the function
+that runs one replication, so that it can be sent to another process. That function returns the
+final state, and a row of the sample: the weight 1, followed by the value of each query.
 """
 
 from __future__ import annotations
@@ -45,7 +49,8 @@ LONG_RUN = "long run"
 TIMES = "times"
 # LONG_RUN, TIMES, a first-passage condition, a quantile without its level, or a token delay.
 MeasureKind = str | Node
-# firings before the first check for a trap; doubled after each check
+# Firings before a passage is first checked for having passed its deadline, or being trapped in a
+# closed class without the target. The number doubles after each check, so its value matters little.
 FIRST_CHECK = 100
 
 
@@ -98,10 +103,13 @@ def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each measure that simulation cannot estimate."""
     yield from check_token_delays(model)
     for m in model.measures:
-        for atom in atoms(m.body):
+        terms = atoms(m.body)
+        for atom in terms:
             yield from _check_atom(atom)
-        others = len(atoms(m.body)) > 1
-        for atom in filter(is_quantile, atoms(m.body)) if others else ():
+        quantiles = [atom for atom in terms if is_quantile(atom)]
+        if len(terms) <= 1:
+            continue
+        for atom in quantiles:
             message = (
                 "a measure that combines a quantile with other terms cannot be estimated by "
                 "simulation"
@@ -112,7 +120,7 @@ def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
                 span=getattr(atom, "span", None),
                 help="define a separate measure for each",
             )
-        if len(measure_kinds(m.body)) > 1 and not any(map(is_quantile, atoms(m.body))):
+        if len(measure_kinds(m.body)) > 1 and not quantiles:
             yield Diagnostic(
                 code="E0624",
                 message=f"{f'measure {m.name}' if m.span else 'an expectation'} combines terms "
@@ -162,7 +170,10 @@ def at_times(
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         sums, final = _sum_trajectories(simulator, engine, times, repeats)
         totals, rates = (dict(zip(times, part / repeats, strict=True)) for part in sums)
-        row = [_read(q, totals, rates, column) for q, column in zip(selected, columns, strict=True)]
+        row = [
+            _read_transient(q, totals, rates, column)
+            for q, column in zip(selected, columns, strict=True)
+        ]
         return np.array([1.0, *row]), final
 
     return replicate
@@ -210,20 +221,23 @@ def _sum_trajectories(
     )
 
 
-def length(q: Horizon) -> float:
+def length(query: Horizon) -> float:
     """Return the length of a measure's time interval in seconds; 0 for an instant."""
-    return float(q.end) - float(q.start) if q.start is not None else 0.0
+    return float(query.end) - float(query.start) if query.start is not None else 0.0
 
 
-def _read(
-    q: Horizon, totals: dict[float, Floats], rates: dict[float, Floats], column: int
+def _read_transient(
+    query: Horizon, totals: dict[float, Floats], rates: dict[float, Floats], column: int
 ) -> float:
-    end = float(q.end)
-    if q.start is None:
+    """Return a transient value, given the accumulated `totals` and current `rates` by time."""
+    end = float(query.end)
+    if query.start is None:
         return float(rates[end][column])
     # An interval that starts at 0 includes the firings after a delay of 0.
-    increment = float(totals[end][column] - (totals[float(q.start)][column] if q.start else 0.0))
-    return increment if q.total else increment / length(q)
+    increment = float(
+        totals[end][column] - (totals[float(query.start)][column] if query.start else 0.0)
+    )
+    return increment if query.total else increment / length(query)
 
 
 def passage_horizon(queries: tuple[Reward, ...]) -> float:
@@ -246,21 +260,21 @@ def run_until(
     The time is infinite if the condition can no longer hold, or not within ``horizon`` seconds.
     So are the accumulated rewards, and such a trajectory has no outcome.
     """
-    r = semantics.rules(stopped)
+    rules = semantics.rules(stopped)
     traps = [c for c in closed_classes(stopped) or () if not c.absorbing]
-    selected = [q for q in queries if isinstance(q, Passage)]
-    is_target = lru_cache(lambda marking: semantics.value(r, condition, marking) != 0)
-    outcomes = [q.outcome for q in selected if q.outcome is not None]
+    passages = [query for query in queries if isinstance(query, Passage)]
+    is_target = lru_cache(lambda marking: semantics.value(rules, condition, marking) != 0)
+    outcomes = [query.outcome for query in passages if query.outcome is not None]
     read_outcomes = lru_cache(
-        lambda marking: [semantics.value(r, x, marking) != 0 for x in outcomes]
+        lambda marking: [semantics.value(rules, x, marking) != 0 for x in outcomes]
     )
 
-    def read_column(q: Passage, times: Floats, totals: Floats, endings: Floats) -> Floats:
-        if q.outcome is not None:
-            return endings[:, outcomes.index(q.outcome)]
-        if q.reward is not None:
-            return totals[:, simulator.rewards.index(accumulated_reward(q))]
-        return times if q.within is None else (times <= float(q.within)).astype(float)
+    def read_column(query: Passage, times: Floats, totals: Floats, endings: Floats) -> Floats:
+        if query.outcome is not None:
+            return endings[:, outcomes.index(query.outcome)]
+        if query.reward is not None:
+            return totals[:, simulator.rewards.index(accumulated_reward(query))]
+        return times if query.within is None else (times <= float(query.within)).astype(float)
 
     def passage_time(engine: Engine) -> float:
         firings = FIRST_CHECK
@@ -285,7 +299,7 @@ def run_until(
                 totals[k] = engine.totals()
             if outcomes and times[k] < math.inf:
                 endings[k] = read_outcomes(engine.marking)
-        columns = [read_column(q, times, totals, endings) for q in selected]
+        columns = [read_column(query, times, totals, endings) for query in passages]
         return np.column_stack([np.ones(repeats), *columns]), FinalState(
             key=None, marking=engine.marking, absorbed=False, size=0, earlier_firings=firings
         )

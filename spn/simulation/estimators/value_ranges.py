@@ -18,7 +18,10 @@ from spn.core.net.model import Marking, Timed, transition_index
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
-MIN_EFFORT = 1_000_000  # firings to wait for an unobserved event
+# Firings for which a run waits for an unobserved event, or follows up any other weak doubt. This is
+# a judgement of what a user hardly notices. A timeout that can never win costs this much in every
+# run.
+MIN_EFFORT = 1_000_000
 CLOSE = 1e-9  # relative rounding error of sums
 Range = tuple[float, float]
 
@@ -36,57 +39,68 @@ class ValueRanges:
         if graph is not None:
             self._markings = graph.lasting if closed else tuple(graph.successors)
 
-    def may_vary(self, p: Reward, value: float) -> bool:
-        """Return whether a reward that was always ``value`` could have taken other values."""
-        if isinstance(p, StampReward):
+    def may_vary(self, reward: Reward, value: float) -> bool:
+        """Return whether a reward that was always `value` could have taken other values.
+
+        A time average at an end of its range, such as ``P(#down > 0) = 0``, means that some
+        markings were never visited. A constant inside the range is taken to be the mean of a
+        regular cycle. If the range is unknown, any integer may be one of its ends.
+        """
+        if isinstance(reward, StampReward):
             return value == 0
-        if isinstance(p, FiringRate):
-            return value == 0 and self.range(p) != (0, 0)
-        limits = self.range(p)
+        if isinstance(reward, FiringRate):
+            return value == 0 and self.range(reward) != (0, 0)
+        limits = self.range(reward)
         if limits is None:
             return math.isclose(value, round(value), rel_tol=CLOSE)
         low, high = limits
         return low < high and any(math.isclose(value, end, rel_tol=CLOSE) for end in limits)
 
-    def varies_at_firings(self, p: Reward) -> bool:
+    def varies_at_firings(self, reward: Reward) -> bool:
         """Return whether a reward may earn different amounts at the firings of its transition."""
-        if not isinstance(p, FiringRate) or constant(p.value) is not None:
+        if not isinstance(reward, FiringRate) or constant(reward.value) is not None:
             return False
-        if (r := self._rules) is None:
+        if (rules := self._rules) is None:
             return True
-        t = transition_index(r.net)[p.transition]
+        t = transition_index(rules.net)[reward.transition]
         with suppress(SpnError):
-            values = {evaluate_reward(r, p.value, m) for m in self._markings if _fires(r, t, m)}
+            values = {
+                evaluate_reward(rules, reward.value, m)
+                for m in self._markings
+                if _can_fire(rules, t, m)
+            }
             return len(values) > 1
         return True
 
-    def range(self, p: Reward) -> Range | None:
+    def range(self, reward: Reward) -> Range | None:
         """Return the minimum and maximum of a reward, or None if they are unknown."""
-        if p not in self._ranges:
+        if reward not in self._ranges:
             try:
-                self._ranges[p] = (
-                    None if self._rules is None else _extremes(self._values(self._rules, p))
+                self._ranges[reward] = (
+                    None if self._rules is None else _extremes(self._values(self._rules, reward))
                 )
             except SpnError:
-                self._ranges[p] = None
-        return self._ranges[p]
+                self._ranges[reward] = None
+        return self._ranges[reward]
 
-    def _values(self, r: semantics.Rules, p: Reward) -> Iterable[float]:
-        index = transition_index(r.net)
-        tangible = (m for m in self._markings if not semantics.is_vanishing(r, m))
-        match p:
-            case FiringRate(transition=name, value=v):
+    def _values(self, rules: semantics.Rules, reward: Reward) -> Iterable[float]:
+        """Return a reward's value in each marking; for a rate, 1 if it is earned there, else 0."""
+        index = transition_index(rules.net)
+        tangible = (m for m in self._markings if not semantics.is_vanishing(rules, m))
+        match reward:
+            case FiringRate(transition=name, value=expression):
                 fires = (
-                    _fires(r, index[name], m) and evaluate_reward(r, v, m) for m in self._markings
+                    _can_fire(rules, index[name], m) and evaluate_reward(rules, expression, m)
+                    for m in self._markings
                 )
                 return (float(bool(x)) for x in fires)
-            case TimeAverage(value=v):
-                return (evaluate_reward(r, v, m) for m in tangible)
+            case TimeAverage(value=expression):
+                return (evaluate_reward(rules, expression, m) for m in tangible)
             case RunningClocks(transition=name):
-                return (float(semantics.running_clocks(r, index[name], m)) for m in tangible)
+                return (float(semantics.running_clocks(rules, index[name], m)) for m in tangible)
             case LinkRate(link=link):
-                return (float(_carries(r, link, m)) for m in tangible)
-        raise TypeError(f"{p} is not a state reward")
+                return (float(_is_link_busy(rules, link, m)) for m in tangible)
+        raise TypeError(f"{reward} is not a state reward")
 
 
 def _extremes(values: Iterable[float]) -> Range:
@@ -94,20 +108,24 @@ def _extremes(values: Iterable[float]) -> Range:
     return min(distinct, default=0.0), max(distinct, default=0.0)
 
 
-def _fires(r: semantics.Rules, t: int, m: Marking) -> bool:
-    chosen = semantics.enabled_immediates(r, m)
-    if chosen:
-        return any(t == i for i, _ in chosen)
-    timed = isinstance(r.transitions[t].transition, Timed)
-    return timed and semantics.enabling_degree(r, t, m) > 0 and semantics.speed(r, t, m) > 0
+def _can_fire(rules: semantics.Rules, t: int, marking: Marking) -> bool:
+    immediates = semantics.enabled_immediates(rules, marking)
+    if immediates:
+        return any(t == i for i, _ in immediates)
+    timed = isinstance(rules.transitions[t].transition, Timed)
+    return (
+        timed
+        and semantics.enabling_degree(rules, t, marking) > 0
+        and semantics.speed(rules, t, marking) > 0
+    )
 
 
-def _carries(r: semantics.Rules, link: str, m: Marking) -> bool:
-    transitions = ((t, r.transitions[t].transition) for t in r.timed)
+def _is_link_busy(rules: semantics.Rules, link: str, marking: Marking) -> bool:
+    transitions = ((t, rules.transitions[t].transition) for t in rules.timed)
     return any(
-        isinstance(x, Timed)
-        and x.transfer is not None
-        and link in x.transfer.links
-        and semantics.enabling_degree(r, t, m) > 0
-        for t, x in transitions
+        isinstance(transition, Timed)
+        and transition.transfer is not None
+        and link in transition.transfer.links
+        and semantics.enabling_degree(rules, t, marking) > 0
+        for t, transition in transitions
     )

@@ -208,10 +208,10 @@ class MaxPlusEstimation(Estimation):
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Accept all runs: a strongly connected graph has a single cycle time."""
 
-    def _may_vary(self, p: object, value: float) -> bool:
+    def _may_vary(self, reward: object, value: float) -> bool:
         return False  # Every operation runs in every cycle.
 
-    def _may_pause(self, p: object) -> bool:
+    def _may_pause(self, reward: object) -> bool:
         return False  # The rule on tails covers the long delays that were not drawn.
 
     def _list_magnitudes(self) -> dict[str, Node]:

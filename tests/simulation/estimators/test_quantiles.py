@@ -108,7 +108,7 @@ def test_a_band_is_inverted() -> None:
     at = crossing(
         (0, 1, 2, 3), [share(0.2, 0.01), share(0.48, 0.05), share(0.6, 0.05), share(1, 0)], 0.5
     )
-    assert (at.at, at.before, at.below, at.reached) == (2, 1, 0, 2)
+    assert (at.at, at.below, at.reached) == (2, 0, 2)
     assert crossing((0, 1), [share(0.2, 0.01), share(0.3, 0.01)], 0.5).at == math.inf
 
 

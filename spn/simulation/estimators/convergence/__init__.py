@@ -1,10 +1,18 @@
 """Four rules that keep a simulation running although its intervals are already narrow.
 
+If a worker slows down once in ten hours and a run covers ten minutes, no statistic of the measured
+values shows that the estimate is wrong. The net does show it: a transition was enabled, but never
+fired. The rules therefore compare the counters of a run with the net, and simulate nothing.
+
 1. ``events``: transitions that can affect a measure have fired often enough.
 2. ``tails``: the long delays of each distribution have been drawn often enough.
 3. ``drift``: no token count is still moving to new values.
 4. ``start``: the initial state is forgotten.
 
-The rules read the counters of the run and simulate nothing themselves. They are explained in
-docs/theory/simulation.md.
+``rules`` is the entry point, and selects the rules for each kind of run. ``facts`` defines the
+problems that they report, and what they know about delays and replicas. ``influence`` finds the
+measures that a place or transition can affect.
+
+See also docs/theory/simulation.md. Most of the nets that the comments describe are in
+tests/simulation/estimators/test_convergence.py.
 """

@@ -1,4 +1,14 @@
-"""Rule 3: no token count is still moving to new values."""
+"""Rule 3: no token count is still moving to new values.
+
+A sender that starts with a large credit runs at full speed until the credit is used up. Its
+throughput looks stationary all that time, and only the falling token count shows that it will
+change. This rule therefore tests all places, whether they are measured or not.
+
+The test is von Neumann's ratio of the mean squared successive difference to the variance, which is
+about 2 (1 - r) for the lag-1 autocorrelation r. It is applied to the mean token counts of
+consecutive parts of each run. A place is *saturated* if it holds so many tokens that further ones
+change no transition's behaviour, like the queue of an overloaded server.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +30,8 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.structural.bounds import bounds
 
-# about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
+# The statistic r is about 0 for a stationary series, 0.87 for a random walk and 0.98 for a trend.
+# The threshold between them is a judgement.
 MAX_TOKEN_CORRELATION = 0.65
 
 
@@ -34,28 +45,30 @@ def check_drift(
     """
     # One run at a time, since these arrays are the peak of the memory for a large net.
     statistics = np.stack([_describe_steps(run.tokens) for run in runs], axis=1)
-    variance, squared_step, least_step, largest_step, fewest = statistics
+    variance, squared_step, least_step, largest_step, min_tokens = statistics
     variance = variance.mean(axis=0)
     is_correlated = squared_step.mean(axis=0) < 2 * (1 - MAX_TOKEN_CORRELATION) * variance
     if not is_correlated.any():
         return
+    # A count grows or shrinks if it does so at every step of at least one run.
     is_growing = least_step.max(axis=0) > 0
     is_shrinking = largest_step.min(axis=0) < 0
     is_moving = is_growing | is_shrinking
     if not only_trends:
         is_moving |= _find_new_extremes(facts, runs)
     is_drifting = is_correlated & is_moving
-    is_saturated = fewest.min(axis=0) > list(facts.graph.saturation.values())
+    is_saturated = min_tokens.min(axis=0) > list(facts.graph.saturation.values())
     # A trend may end when some place runs empty or reaches a threshold.
     may_end = (is_shrinking | (is_growing & ~is_saturated)).any()
     is_lasting = not may_end and sum(run.firings.sum() for run in runs) >= LONG_RUN
 
     for p in np.flatnonzero(is_drifting).tolist():
         name = facts.net.places[p].name
+        # The version number of a parameter server grows for ever, and that is harmless.
         if name in facts.version_counters:
             continue
         measures = facts.affected(("place", name))
-        direct = facts.measuring(("place", name))
+        direct_measures = facts.measuring(("place", name))
         if is_growing[p] and is_saturated[p]:
             # Further tokens change nothing, so only the measures of this place are undefined.
             message = (
@@ -63,7 +76,7 @@ def check_drift(
                 "load, or set a horizon"
             )
             severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
-            yield Problem(severity, message, direct, math.inf)
+            yield Problem(severity, message, direct_measures, math.inf)
             yield Problem(Severity.MINOR, message, measures)
             continue
         message = (
@@ -71,17 +84,22 @@ def check_drift(
             f"{RUN_LONGER}"
         )
         if is_lasting and name not in bounds(facts.net).most:
-            # Each run is so far about one observation of a count that wanders without a bound.
+            # An M/M/1 queue at load 1 wanders without a bound, so each run is about one observation
+            # of its length. The growth that this implies usually makes the estimator give up.
             tolerance = facts.precision * np.mean([run.tokens[:, p] for run in runs])
             growth = float(variance[p] / tolerance**2)
-            yield Problem(Severity.UNSAMPLED, message, direct, math.inf, growth)
+            yield Problem(Severity.UNSAMPLED, message, direct_measures, math.inf, growth)
         if not is_shrinking[p] and _is_balanced(facts, p, runs, counters):
-            measures = direct
+            measures = direct_measures
         yield Problem(Severity.UNSAMPLED, message, measures)
 
 
 def _describe_steps(tokens: Floats) -> list[Floats]:
-    """Return each column's variance, mean squared, least and largest step, and later minimum."""
+    """Return five statistics of each column of `tokens`, which has the shape (groups, places).
+
+    They are its variance, its mean squared, least and largest step, and its minimum after the first
+    group, in which a growing queue may still have been short.
+    """
     steps = np.diff(tokens, axis=0)
     return [
         (tokens - tokens[0]).var(axis=0, ddof=1),
@@ -97,9 +115,9 @@ def _find_new_extremes(facts: NetFacts, runs: Sequence[Activity]) -> NDArray[np.
 
     A count that wanders within a range that it has covered reveals no new behaviour.
     """
-    own = np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1)
-    pooled = np.full_like(own, -np.inf)
-    np.maximum.at(pooled, facts.place_families, own)
+    extremes = np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1)
+    pooled = np.full_like(extremes, -np.inf)
+    np.maximum.at(pooled, facts.place_families, extremes)
     early, whole = pooled[facts.place_families].transpose(1, 0, 2)
     return np.asarray((whole > early).any(axis=1))
 

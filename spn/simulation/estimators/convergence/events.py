@@ -1,7 +1,14 @@
 """Rule 1: the transitions that can affect a measure have fired often enough.
 
-An *event* is a firing of a family that has not. Its *detour* is the other such transitions that its
-tokens pass before the net returns to its usual behaviour. The detour of a failure is its repair.
+Waiting for 200 firings of every transition would make most models with failures impractical. The
+rule therefore estimates, by the renewal-reward theorem, which share of the time a rare transition
+disturbs. A one-minute repair once a week takes 0.01 % of the time, and only widens the interval by
+that much. A slow minute in every hour takes 1.7 %, and the run must sample it.
+
+A transition is *undersampled* if it may still fire, but has not done so often enough. Its firings
+are *events*. The *detour* of an event is the undersampled transitions that its tokens pass before
+the net returns to its usual behaviour. The detour of a failure is its repair. Families and groups
+of transitions are defined in :class:`~spn.simulation.estimators.convergence.facts.NetFacts`.
 """
 
 from __future__ import annotations
@@ -27,7 +34,10 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 
-COMMON = 0.1  # firings per replication, above which the first replications sample a transition
+# A transition is common if it fires this often per replication, or is enabled for this share of the
+# time. The value is a judgement: the first 64 replications then contain about six firings.
+COMMON = 0.1
+TIMER_CLOCKS = 0.5  # mean running clocks above which a transition runs for most of the time
 
 
 def _sum_delays(facts: NetFacts, transitions: Set[int]) -> float:
@@ -39,6 +49,23 @@ class EventCheck:
     """Applies the rule to long runs, whose totals are `counters` and `duration` in seconds.
 
     A family has fired often enough after `min_firings` firings.
+
+    Attributes
+    ----------
+    firings, required, expected : ndarray, shape (transitions,)
+        The firings of each transition's group: observed, needed, and observed or else predicted.
+    offers : ndarray, shape (transitions,)
+        The random choices in which the group was an unlikely branch.
+    clocks : ndarray, shape (transitions,)
+        The mean number of its running clocks.
+    is_preempted : ndarray of bool, shape (transitions,)
+        Whether its clocks were often cancelled. The mean delay of such a timeout says nothing about
+        how often it fires.
+    racing : set of int
+        The transitions that are preempted, or compete with a sampled one for tokens.
+    timers : set of int
+        The other transitions whose clocks usually run, such as the time to the next failure. The
+        usual behaviour waits for neither kind, so their delays are part of no detour.
     """
 
     def __init__(
@@ -64,10 +91,9 @@ class EventCheck:
             marking = np.max([run.marking for run in runs], axis=0)
             possible = facts.graph.potentially_firable(marking)
             self.undersampled &= possible.union(np.flatnonzero(self.clocks).tolist())
-        # These clocks run beside the usual behaviour, which does not wait for them.
         self.racing = facts.graph.rivals(self.sampled) if self.undersampled else set()
         self.racing.update(np.flatnonzero(self.is_preempted).tolist())
-        self.timers = set(np.flatnonzero(self.clocks > 0.5).tolist()) - self.racing
+        self.timers = set(np.flatnonzero(self.clocks > TIMER_CLOCKS).tolist()) - self.racing
 
     def find_problems(self) -> Iterator[Problem]:
         """Yield the problems of causes, such as a failure, before those of their consequences."""
@@ -90,7 +116,8 @@ class EventCheck:
         detour = followers - self.timers - self.racing
         events = math.fsum({facts.groups[i]: self.expected[i] for i in members}.values())
         if not events:
-            # A timeout that is always preempted, or a transition that was never enabled.
+            # This is a timeout that is always preempted, or a transition that was never enabled. It
+            # may never fire, so wait only briefly, and only if three detours would matter.
             if RULE_OF_THREE * _sum_delays(facts, detour) > facts.precision * self.duration:
                 yield Problem(Severity.INCONCLUSIVE, "", measures)
             return
@@ -116,16 +143,23 @@ class EventCheck:
         seconds = _sum_delays(facts, detour)
         # A timer without a repair is no failure: it may switch a mode or release a burst.
         is_switch = not seconds and not self.timers.isdisjoint(members)
+        # Nor does the effect end if, say, a machine is throttled for good.
         if is_switch or not facts.graph.can_be_undone(members):
             return math.inf
+        # A failure also destroys the work in progress, such as the steps since a checkpoint.
         interrupted = facts.graph.rivals(members | detour) & self.sampled
         lost_work = [facts.mean_delays[i] for i in interrupted if not facts.is_memoryless[i]]
         return seconds + float(max(lost_work, default=0.0))
 
     def _find_sensitive(self, i: int, detour: Set[int], share: float, seconds: float) -> set[str]:
-        """Return the measures for which events matter although their share of the time is small."""
+        """Return the measures for which events matter although their share of the time is small.
+
+        An outage of 10,000 s once in 10^8 s hardly changes a throughput. But it is the whole of
+        ``P(#down > 0)``, and at 0.5 arrivals per second, its backlog adds 0.5 to the mean queue.
+        """
         facts = self.facts
         sensitive: set[str] = set()
+        # A transition that is seldom enabled, such as a repair, is judged through its cause.
         if self.clocks[i] < RARE and not self.offers[i]:
             return sensitive
         # An outage also delays all the jobs that arrive during it.
@@ -133,7 +167,7 @@ class EventCheck:
         if share * backlog > facts.negligible:
             sensitive |= facts.queue_lengths
         if not self.firings[i]:
-            sensitive |= facts.measuring(*facts.graph.list_own_elements(detour))
+            sensitive |= facts.measuring(*facts.graph.list_exclusive_elements(detour))
         return sensitive
 
 
@@ -144,6 +178,8 @@ def check_replicated_events(
 
     An event changes a result by its probability times the share of a replication that its detour
     takes. If the result is the length of the replication (`open_ended`), that share can exceed 1.
+
+    For example, a job of 1 s that hangs for 20 s once in 200 runs takes 10 % longer on average.
     """
     firings = facts.pool(counters[Counter.FIRINGS])
     expected = facts.expected_firings(counters, facts.is_memoryless)
@@ -154,12 +190,12 @@ def check_replicated_events(
         if not (expected[i] or active[i]) or replications * expected[i] >= MIN_RARE_EVENTS:
             continue
         detour = facts.graph.followers({i}, rare & seldom_enabled) - {i}
-        length = _sum_delays(facts, detour) / duration
+        detour_share = _sum_delays(facts, detour) / duration
         share = expected[i] or RULE_OF_THREE / replications
         if open_ended:
-            share *= max(1.0, length)
-        elif length and facts.graph.can_be_undone({i}):
-            share *= min(1.0, length)
+            share *= max(1.0, detour_share)
+        elif detour_share and facts.graph.can_be_undone({i}):
+            share *= min(1.0, detour_share)
         measures = facts.affected_by_group(i)
         if not expected[i]:  # Only a bound on its probability is known.
             if share > facts.precision:
@@ -177,7 +213,11 @@ def check_replicated_events(
 
 
 def extrapolate_firings(facts: NetFacts, counters: Floats, replications: int) -> Floats:
-    """Estimate the firings of all replications from the mean `counters` of the first few."""
+    """Estimate the firings of all replications from the mean `counters` of the first few.
+
+    A failure with the probability 0.001 is usually absent from the first few, but not from 100,000.
+    It and its repair then get one firing each, so that no note claims that they never fired.
+    """
     firings = replications * counters[Counter.FIRINGS]
     expected = replications * facts.expected_firings(counters, facts.is_memoryless)
     unseen = set(np.flatnonzero(facts.pool(firings) == 0).tolist())

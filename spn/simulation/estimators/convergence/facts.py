@@ -1,4 +1,10 @@
-"""The problems that the convergence rules report, and the facts about a net that they share."""
+"""The problems that the convergence rules report, and the facts about a net that they share.
+
+A rule reports a :class:`Problem`, whose :class:`Severity` decides whether the run may end.
+:class:`NetFacts` pools the counters of replicas, because 200 failures among 1,000 equal workers say
+as much about failing as 200 of one worker do. It also limits a problem to the measures that it can
+affect, so that a slow transition in an unrelated part of the net does not prolong a run.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +37,20 @@ from spn.simulation.estimators.convergence.influence import (
 )
 from spn.structural.version_counters import find_version_counters
 
-MIN_FIRINGS = 200  # of a transition and its replicas together: its rate is then known to 7 %
-MIN_RENEWALS = 4  # per run, of each running clock
+# Firings of a transition and its replicas together. A Poisson count of 200 has an error of 7 %.
+MIN_FIRINGS = 200
+# Times that each running clock must start in each run, by judgement. After only one lifetime,
+# machines that were all new at time 0 still fail in waves.
+MIN_RENEWALS = 4
 MIN_RARE_EVENTS = 25  # Cochran's rule n > 25 skewness^2, applied to a rare event
-RARE = 0.01  # more probable values of a distribution need no special attention
+# Values of a distribution that are less probable than this count as rare, by judgement. The
+# MIN_FIRINGS draws of the rule for events usually contain the others.
+RARE = 0.01
 RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none was observed
-LONG_RUN = 4_000_000  # firings after which a lasting trend is taken to be permanent
+# Firings after which a trend is taken to be permanent, and a run is no longer extended as a mere
+# precaution. This is a judgement: a larger value keeps the user of an overloaded queue waiting, and
+# a smaller one mistakes more slow transients for the lack of a steady state.
+LONG_RUN = 4_000_000
 INDICES = re.compile(r"\[.*?\]")
 RUN_LONGER = "allow a longer run, or set a horizon"
 
@@ -98,6 +112,15 @@ class NetFacts:
         Each problem names those that it can affect.
     precision : float
         Requested relative half-width. A tenth of it is ``negligible``.
+
+    Attributes
+    ----------
+    terms : dict of str to tuple of Reward
+        The rewards of each measure.
+    families, groups : ndarray of int
+        The labels of each transition's family and group.
+    mean_delays, variances : ndarray
+        The moments of each delay, in seconds and seconds squared; 0 for an immediate transition.
     """
 
     def __init__(self, net: Net, measures: Sequence[Measure], precision: float) -> None:
@@ -117,6 +140,7 @@ class NetFacts:
         self.families = family_labels(t.name for t in net.transitions)
         self.place_families = family_labels(p.name for p in net.places)
 
+        # Encode each pair of a family and a distribution as one integer.
         keys = self.families * (len(self.timed) + 1) + self._label_distributions()
         _, first, self.groups = np.unique(keys, return_index=True, return_inverse=True)
         self.representatives: list[int] = sorted(first.tolist())  # one member of each group
@@ -172,6 +196,7 @@ class NetFacts:
 
     @cached_property
     def _typical_marking(self) -> dict[str, int]:
+        """A marking in which to evaluate speeds. No place is empty, so ``#up / n`` is positive."""
         return {place.name: max(1, place.initial) for place in self.net.places}
 
     def pool(self, values: Floats) -> Floats:
@@ -228,7 +253,10 @@ class NetFacts:
         return not cone.isdisjoint(self.graph.elements(random))
 
     def active_time(self, counters: Floats) -> Floats:
-        """Return the seconds for which the clocks of each transition ran at a positive speed."""
+        """Return the seconds for which the clocks of each transition ran at a positive speed.
+
+        A transition with the rate ``#never`` is enabled but frozen, and no run should wait for it.
+        """
         active: Floats = counters[Counter.CLOCK_TIME].copy()
         for i in self._varying_speed:
             transfer = self.timed[i].transfer
@@ -244,7 +272,7 @@ class NetFacts:
         fire `at_mean_rate` while they are enabled. It is 0 for the others.
         """
         expected = counters[Counter.EXPECTED].copy()
-        known = at_mean_rate & (self.mean_delays > 0)
-        expected[known] = self.active_time(counters)[known] / self.mean_delays[known]
+        has_rate = at_mean_rate & (self.mean_delays > 0)
+        expected[has_rate] = self.active_time(counters)[has_rate] / self.mean_delays[has_rate]
         firings = self.pool(counters[Counter.FIRINGS])
         return np.where(firings > 0, firings, self.pool(expected))

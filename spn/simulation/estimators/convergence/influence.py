@@ -1,4 +1,16 @@
-"""The structure of a net: what can affect a measure, and what can still fire."""
+"""The structure of a net: what can affect a measure, and what can still fire.
+
+The convergence rules must not wait for a slow transition that is irrelevant or dead. Two searches
+of the net's graph exclude such transitions, without exploring any markings:
+
+- The *cone of influence* of a measure is all that can affect what it reads. A transition affects
+  the places that it changes, and a place the transitions that read it. A slow consumer of finished
+  parts is thus outside the cone of the throughput of their producer.
+- A *siphon* is a set of places that stays empty once it is empty. A transition that needs a token
+  from an empty siphon can never fire again.
+
+Both searches err on the safe side: they may keep a transition that is in fact harmless.
+"""
 
 from __future__ import annotations
 
@@ -105,6 +117,7 @@ def find_thresholds(net: Net) -> Iterator[Node]:
             for node in walk(expression):
                 match node:
                     case Binary(left=Tokens(), right=Number(value=tokens)):
+                        # A comparison with 0 or 1 usually tests a flag, not the length of a queue.
                         if node.op in COMPARISONS and tokens > 1:
                             yield node
 
@@ -133,7 +146,10 @@ class InfluenceGraph:
         self._needs: list[int] = []
         self._outputs: list[list[str]] = []
         self._changes = all_token_changes(net)
-        self._drained = [{p for p, k in own.items() if k is None or k < 0} for own in self._changes]
+        # A change of None depends on the marking, and may be negative.
+        self._drained = [
+            {p for p, k in changes.items() if k is None or k < 0} for changes in self._changes
+        ]
         self.sources = [index for index, places in enumerate(self._drained) if not places]
         self.consumers: dict[str, list[int]] = {p.name: [] for p in net.places}
         for index, places in enumerate(self._drained):
@@ -153,9 +169,15 @@ class InfluenceGraph:
             if arc.kind is OUTPUT:
                 outputs.append(arc.place)
                 continue
-            k = 1.0 if arc.multiplicity is ONE else float(constant(arc.multiplicity) or 0)
-            self.saturation[arc.place] = max(self.saturation[arc.place], (k or math.inf) * servers)
-            if k and arc.kind in NEEDS:
+            multiplicity = (
+                1.0 if arc.multiplicity is ONE else float(constant(arc.multiplicity) or 0)
+            )
+            # Three servers that take 2 tokens each are saturated at 6. A multiplicity that depends
+            # on the marking is 0 here, and may use any number of tokens.
+            self.saturation[arc.place] = max(
+                self.saturation[arc.place], (multiplicity or math.inf) * servers
+            )
+            if multiplicity and arc.kind in NEEDS:
                 needed.add(arc.place)
         self._outputs.append(outputs)
         self._needs.append(len(needed))
@@ -181,6 +203,8 @@ class InfluenceGraph:
                 largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
                 for name in places:
                     influences.append(("place", name))
+                    # A count that only grows is irrelevant beyond its last threshold, as in a step
+                    # that is slower while #steps < 100.
                     is_counter = not self.consumers[name] and _is_only_compared(expression, name)
                     self.saturation[name] = max(
                         self.saturation[name], largest + 1 if is_counter else math.inf
@@ -200,11 +224,13 @@ class InfluenceGraph:
         """Return the transitions with the given indices."""
         return [("transition", self._net.transitions[i].name) for i in transitions]
 
-    def list_own_elements(self, transitions: Set[int]) -> list[Element]:
+    def list_exclusive_elements(self, transitions: Set[int]) -> list[Element]:
         """Return some transitions, and the places from which only they take tokens."""
         places = {place for i in transitions for place in self._drained[i]}
-        own: list[Element] = [("place", p) for p in places if set(self.consumers[p]) <= transitions]
-        return self.elements(transitions) + own
+        exclusive: list[Element] = [
+            ("place", p) for p in places if set(self.consumers[p]) <= transitions
+        ]
+        return self.elements(transitions) + exclusive
 
     def followers(self, first: Iterable[int], among: Container[int]) -> set[int]:
         """Return `first` and the transitions that their tokens reach through those in `among`."""

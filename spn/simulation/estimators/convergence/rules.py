@@ -1,4 +1,12 @@
-"""The rules that apply to long runs and to replications."""
+"""The convergence rules that apply to each kind of run.
+
+Long runs must pass all four rules. Short runs accept an error of a few percent, so they skip the
+tests for wandering token counts and slowly separating jobs. Replications are meant to depend on
+their start, so only the rules for events and tails apply.
+
+Throughout, `counters` has one row per :class:`~spn.simulation.engines.protocol.Counter` and one
+column per transition.
+"""
 
 from __future__ import annotations
 
@@ -42,6 +50,7 @@ def check_short_runs(facts: NetFacts, runs: Sequence[Activity], min_firings: int
 def _check_rare_draws(
     facts: NetFacts, runs: Sequence[Activity], counters: Floats, duration: float, min_firings: int
 ) -> list[Problem]:
+    # Estimate the clocks that are unfinished at the end of each run by their mean number plus 1.
     running = len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
     return [
         *check_moments(facts, counters, running),
@@ -61,6 +70,7 @@ def check_replications(
         *check_replicated_events(facts, counters, duration, replications, open_ended=open_ended),
         *check_tails(facts, replications * counters, replications * duration),
     ]
+    # A horizon cuts a heavy tail short, but a mean passage time inherits its infinite variance.
     if open_ended:
         problems += check_moments(facts, counters, np.zeros(counters.shape[1]))
     return problems

@@ -1,6 +1,9 @@
 """Rule 4: the initial state is forgotten.
 
-All clocks start at time 0, whereas in the steady state their ages differ.
+All clocks start at time 0, whereas in the steady state their ages differ. The resulting transient
+can outlast a run, and the warm-up rule then has no steady part to compare it with. So this rule
+derives the necessary length from the delays: each clock must have been renewed several times, and
+the phases of concurrent jobs, which move like random walks, must have spread over a whole cycle.
 """
 
 from __future__ import annotations
@@ -29,7 +32,12 @@ from spn.structural.incidence import constant
 def check_renewals(
     facts: NetFacts, counters: Floats, duration: float, runs: int
 ) -> Iterator[Problem]:
-    """Report groups with so many clocks that they fire often before most clocks have ended."""
+    """Report groups with so many clocks that they fire often before most clocks have ended.
+
+    In a fleet of 4,096 new machines with gamma lifetimes, the first 200 failures satisfy the rule
+    for events, although they are only the early ones. The age of an exponential clock is
+    irrelevant.
+    """
     clocks = facts.pool(facts.active_time(counters)) / duration
     starts = facts.pool(counters[Counter.STARTS])
     firings = facts.pool(counters[Counter.FIRINGS])
@@ -51,6 +59,8 @@ def check_diffusion(
     The cycle is that of the family which runs the most clocks.
     """
     firings = counters[Counter.FIRINGS] / len(runs)
+    # The mean number of running clocks is the number of jobs. Clocks that hardly ever fire, such as
+    # failures, belong to no cycle.
     clocks = np.where(firings < MIN_RENEWALS, 0.0, counters[Counter.CLOCK_TIME] / duration)
     jobs = round(clocks.sum())
     if jobs < 2:
@@ -58,11 +68,13 @@ def check_diffusion(
     family = facts.families == np.bincount(facts.families, clocks).argmax()
     busiest = int(np.argmax(np.where(family, clocks, 0.0)))
     period = runs[0].duration * _count_cohort(facts, runs, busiest) / firings[busiest]
-    # One very long delay shifts a job no better than one of a whole cycle does.
+    # This is the variance that one job's phase gains in a run. One very long delay shifts a job no
+    # better than one of a whole cycle does.
     variance = firings @ np.minimum(facts.variances, period**2) / jobs
     if not 0 < variance < period**2:
         return
     workers = max(2, round(clocks[family].sum()))
+    # Workers that meet at a barrier start together in the steady state too.
     if not any(_is_barrier(t, workers) for t in facts.net.transitions):
         message = (
             f"the jobs of {facts.family_name(busiest)} start together and drift apart very slowly; "
@@ -73,10 +85,10 @@ def check_diffusion(
 
 def _count_cohort(facts: NetFacts, runs: Sequence[Activity], i: int) -> float:
     """Return the most jobs that were seen at a transition at once."""
-    most = np.max([run.extremes[1, 1] for run in runs], axis=0)
+    max_tokens = np.max([run.extremes[1, 1] for run in runs], axis=0)
     index = place_index(facts.net)
     inputs = [index[arc.place] for arc in facts.timed[i].arcs if arc.kind is ArcKind.INPUT]
-    return max(1.0, float(min(most[inputs], default=1.0)))
+    return max(1.0, float(min(max_tokens[inputs], default=1.0)))
 
 
 def _is_barrier(transition: Transition, jobs: int) -> bool:

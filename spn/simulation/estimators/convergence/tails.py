@@ -1,4 +1,10 @@
-"""Rule 2: the long delays of each distribution have been drawn often enough."""
+"""Rule 2: the long delays of each distribution have been drawn often enough.
+
+If one training step in 1,000 stalls, a run of 500 steps probably has no stall. Its mean step time
+is then too low, and so is its variance. The distribution is known, however, so the rule can compute
+the probability of its *tail*: the largest values that carry half of the variance. By Cochran's
+rule, 25 draws from the tail must be expected, which here takes 25,000 steps.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +30,8 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 
-# Survival probabilities that delimit the cells of a discretised continuous distribution.
+# Survival probabilities that delimit the cells of a discretised continuous distribution: deciles,
+# and then three cells per decade, down to where 1 - p is about to be rounded to 1.
 CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
 
 
@@ -34,6 +41,8 @@ def check_moments(facts: NetFacts, counters: Floats, running: Floats) -> Iterato
     `running` estimates the clocks of each transition that had not ended when the runs did.
     """
     starts = facts.pool(counters[Counter.STARTS])
+    # Many more starts than firings mean that something cuts the delay short. A Pareto delay with
+    # the shape 1.5 has a finite variance if a timeout ends it.
     is_preempted = starts > facts.pool(counters[Counter.FIRINGS] + MIN_RENEWALS * running)
     for i in facts.representatives:
         if not starts[i]:
@@ -46,6 +55,7 @@ def check_moments(facts: NetFacts, counters: Floats, running: Floats) -> Iterato
             )
             yield Problem(Severity.UNRESOLVABLE, message, facts.affected_by_group(i), math.inf)
         elif facts.timed[i].memory is Memory.REPEAT and np.isinf(facts.distribution(i).quantile(1)):
+            # With failures at rate 1, work w takes about e^w attempts: no mean for a lognormal w.
             message = (
                 f"{facts.family_name(i)} repeats unbounded work, which can make its mean time "
                 "infinite; bound the work, or use memory restart"
