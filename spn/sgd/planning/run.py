@@ -493,7 +493,7 @@ def _recommend(
         )
     trials: list[Row] = []
     outcomes = {best.plan: summarise_result(inputs, best.plan, search.results[best])}
-    effects = measure_effects(best.basis.tuning, outcomes, context)[best.plan]
+    effects = measure_effects(best.basis.calibrated, outcomes, context)[best.plan]
     # The scaling loss slows all plans of one size alike, so it is not worth two more searches.
     effects = {prior: effect for prior, effect in effects.items() if prior.name != "scaling_loss"}
     if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects)):
@@ -571,17 +571,17 @@ def _list_rivals(
     search: Search, candidates: Sequence[Candidate], best: Candidate, prior: Prior
 ) -> Iterator[tuple[Candidate, str, Result]]:
     """Search again with two other values of an input, and yield the plans that then beat `best`."""
-    tuning = best.basis.tuning
-    fast, slow = tuning.extremes[prior]
-    low, high = tuning.ranges[prior.name]
-    if not low < tuning.values[prior.name] < high:  # The estimate is already at the fast end.
+    calibrated = best.basis.calibrated
+    fast, slow = calibrated.extremes[prior]
+    low, high = calibrated.ranges[prior.name]
+    if not low < calibrated.values[prior.name] < high:  # The estimate is already at the fast end.
         fast = {prior.name: math.sqrt(low * high)}
     # Pipelines have the largest nets, and on a slow link no bound rules them out.
     candidates = [c for c in candidates if Trait.PIPELINE not in c.traits or c in search.results]
     seen = {(best.cluster, best.plan)}
     for values in (fast, slow):
-        inputs = tuning.inputs.with_params(values)
-        basis = replace(best.basis, tuning=replace(tuning, inputs=inputs))
+        inputs = calibrated.inputs.with_params(values)
+        basis = replace(best.basis, calibrated=replace(calibrated, inputs=inputs))
         parameters = list_parameters(inputs, [best.plan])
         changed = {name: float(parameters[name].value) for name in values if name in parameters}
         moved = {

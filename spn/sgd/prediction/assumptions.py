@@ -23,7 +23,7 @@ from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.model.variants import NEGLIGIBLE, choose_graph, is_traced_bucket
-from spn.sgd.prediction.posterior import Tuning
+from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import Prior
 from spn.sgd.prediction.result import Assumption, format_quantity, format_time
 from spn.sgd.prediction.sensitivity import describe_range
@@ -43,15 +43,17 @@ _NEUTRAL = {
 
 
 def list_assumptions(
-    inputs: Inputs, plans: Sequence[TrainingPlan], tuning: Tuning
+    inputs: Inputs, plans: Sequence[TrainingPlan], calibrated: CalibratedInputs
 ) -> Iterator[Assumption]:
     """Yield the inputs of the models with their origins and uncertainties.
 
     An input that differs between the mechanisms has one entry for each of its values.
     """
     job = inputs.job
-    priors = {prior.name: prior for prior in tuning.extremes}
-    fitted = {name: _describe_fit(prior) for name, prior in priors.items() if name in tuning.fitted}
+    priors = {prior.name: prior for prior in calibrated.extremes}
+    fitted = {
+        name: _describe_fit(prior) for name, prior in priors.items() if name in calibrated.fitted
+    }
     if job:
         # A log of several workers is fitted as a run of the first mechanism.
         is_fitted_log = job.logged_workers > 1 and "compute" in fitted
@@ -60,13 +62,13 @@ def list_assumptions(
     listed = {plan.mechanism: _list_values(inputs, plan, fitted, is_sharded) for plan in plans}
     for name in dict.fromkeys(name for entries in listed.values() for name in entries):
         for entry in _merge_entries(name, listed):
-            yield _add_uncertainty(entry, priors[name], tuning) if name in priors else entry
+            yield _add_uncertainty(entry, priors[name], calibrated) if name in priors else entry
     for name, note in CORRECTIONS.items():
         share = getattr(inputs.settings, name) or 0.0
         entry = Assumption(name, share, format_quantity(share, NUMBER), "given", note)
         if name in priors:
             entry = replace(entry, origin="fitted" if name in fitted else "assumed")
-            yield _add_uncertainty(entry, priors[name], tuning)
+            yield _add_uncertainty(entry, priors[name], calibrated)
         elif name in inputs.params:
             yield entry
     for name, value, text, note in inputs.recording.list_facts():
@@ -74,13 +76,13 @@ def list_assumptions(
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
 
 
-def _add_uncertainty(entry: Assumption, prior: Prior, tuning: Tuning) -> Assumption:
+def _add_uncertainty(entry: Assumption, prior: Prior, calibrated: CalibratedInputs) -> Assumption:
     text = entry.text
-    if prior.name in tuning.fitted and prior.is_rate and prior.shape == "share":
-        share = tuning.values[prior.name] / prior.stated
+    if prior.name in calibrated.fitted and prior.is_rate and prior.shape == "share":
+        share = calibrated.values[prior.name] / prior.stated
         text += f" ({100 * share:.0f} % of {format_quantity(prior.stated, BANDWIDTH)})"
-    low, high = tuning.ranges[prior.name]
-    return replace(entry, text=text, low=low, high=high, interval=describe_range(tuning, prior))
+    low, high = calibrated.ranges[prior.name]
+    return replace(entry, text=text, low=low, high=high, interval=describe_range(calibrated, prior))
 
 
 def _describe_fit(prior: Prior) -> str:

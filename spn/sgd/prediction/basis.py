@@ -28,7 +28,7 @@ from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.prediction.fitting import find_logged_run, fit_runs
 from spn.sgd.prediction.measured import Run, check_passes
-from spn.sgd.prediction.posterior import Posterior, Tuning
+from spn.sgd.prediction.posterior import CalibratedInputs, Posterior
 from spn.sgd.prediction.priors import list_priors
 from spn.sgd.prediction.replay import Count, Replay, check_count, replay_job
 from spn.simulation.options import require
@@ -44,7 +44,7 @@ class Basis:
         The inputs before the fit.
     posterior : Posterior
         What the priors and the runs say about the uncertain inputs.
-    tuning : Tuning
+    calibrated : CalibratedInputs
         The posterior applied to `given`: the fitted values and the ends of their intervals.
     replay, count : optional
         Comparisons of the model with the traced step time, and with the samples per second that
@@ -55,7 +55,7 @@ class Basis:
 
     given: Inputs
     posterior: Posterior
-    tuning: Tuning
+    calibrated: CalibratedInputs
     replay: Replay | None = None
     warnings: Sequence[Note] = ()
     count: Count | None = None
@@ -69,7 +69,7 @@ class Basis:
     @property
     def inputs(self) -> Inputs:
         """The inputs with their fitted values."""
-        return self.tuning.inputs
+        return self.calibrated.inputs
 
     @property
     def runs(self) -> list[Run]:
@@ -80,7 +80,7 @@ class Basis:
         """Return the basis for the same job on another network, on which nothing was measured."""
         given = replace(given, timed_workers=self.given.timed_workers)
         posterior = replace(self.posterior, runs=())
-        return replace(self, given=given, posterior=posterior, tuning=posterior.tune(given))
+        return replace(self, given=given, posterior=posterior, calibrated=posterior.apply(given))
 
 
 def fit_basis(
@@ -134,7 +134,7 @@ def fit_basis(
     posterior = fit_runs(inputs, runs, priors, context)
     if inputs.job:
         warnings += check_passes(runs, inputs.job, are_explained=not posterior.warnings)
-    return Basis(inputs, posterior, posterior.tune(inputs), replay, warnings, counted)
+    return Basis(inputs, posterior, posterior.apply(inputs), replay, warnings, counted)
 
 
 def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:

@@ -24,7 +24,7 @@ Scores = Mapping[Prior, float]
 
 
 @immutable()
-class Tuning:
+class CalibratedInputs:
     """Inputs with their fitted values, and what remains uncertain about them.
 
     Attributes
@@ -78,7 +78,7 @@ class Posterior:
     misfit: float = 0.0
     warnings: tuple[Note, ...] = ()
 
-    def tune(self, inputs: Inputs) -> Tuning:
+    def apply(self, inputs: Inputs) -> CalibratedInputs:
         """Apply the posterior to a request, which may be for another network than the runs."""
         priors = self.list_priors(inputs)
         # A share of another whole, such as the queue of another link, is expected to be the same.
@@ -100,7 +100,9 @@ class Posterior:
             extremes[prior] = [convert_scores(priors, end) for end in ends]
         fitted = convert_scores(priors, scores)
         values = {prior.name: prior.stated for prior in priors} | fitted
-        return Tuning(inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes)
+        return CalibratedInputs(
+            inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes
+        )
 
     def _find_measured_link(self, link: Prior) -> Prior | None:
         """Return the nominal link of the runs that is closest to one on which nothing was run."""

@@ -26,7 +26,7 @@ from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.prediction.fitting import SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.posterior import Tuning, Values
+from spn.sgd.prediction.posterior import CalibratedInputs, Values
 from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links
 from spn.sgd.prediction.result import format_quantity
 
@@ -43,15 +43,15 @@ Effects = dict[Prior, Floats]
 
 
 def measure_effects(
-    tuning: Tuning, outcomes: Mapping[TrainingPlan, Outcome], context: Context
+    calibrated: CalibratedInputs, outcomes: Mapping[TrainingPlan, Outcome], context: Context
 ) -> dict[TrainingPlan, Effects]:
     """Evaluate the net at the extremes of each input, for a few sizes of each mechanism."""
     # Effects jump where a job outgrows one node, so the sizes on each side form their own series.
     series = defaultdict(list)
     for plan in sorted(outcomes, key=lambda plan: plan.workers):
-        spans_nodes = plan.workers > tuning.inputs.per_node
-        for prior in tuning.extremes:
-            if _may_matter(tuning, prior, plan, outcomes[plan]):
+        spans_nodes = plan.workers > calibrated.inputs.per_node
+        for prior in calibrated.extremes:
+            if _may_matter(calibrated, prior, plan, outcomes[plan]):
                 series[prior, plan.mechanism, spans_nodes].append(plan)
 
     # The changes of the log step time. The 0 keeps the estimate itself within the range.
@@ -59,14 +59,14 @@ def measure_effects(
     to_simulate = []
     for (prior, *_), plans in series.items():
         for plan in _select_sizes(prior, plans):
-            for values in tuning.extremes[prior]:
-                changes = _list_changes(tuning, prior, values)
-                if _is_narrow(tuning, changes, outcomes[plan]):
-                    shifts[prior, plan].append(_estimate_shift(tuning, changes, outcomes[plan]))
+            for values in calibrated.extremes[prior]:
+                changes = _list_changes(calibrated, prior, values)
+                if _is_narrow(calibrated, changes, outcomes[plan]):
+                    shifts[prior, plan].append(_estimate_shift(calibrated, changes, outcomes[plan]))
                 else:
                     to_simulate.append((prior, plan, changes))
     variants = [(plan, changes) for _, plan, changes in to_simulate]
-    slowdowns = compare_variants(tuning.inputs, variants, context)
+    slowdowns = compare_variants(calibrated.inputs, variants, context)
     for (prior, plan, _), slowdown in zip(to_simulate, slowdowns, strict=True):
         shifts[prior, plan].append(math.log(slowdown))
 
@@ -83,10 +83,12 @@ def measure_effects(
     return effects
 
 
-def _may_matter(tuning: Tuning, prior: Prior, plan: TrainingPlan, outcome: Outcome) -> bool:
-    if prior.name == "compute" and prior.name not in tuning.fitted and tuning.inputs.job:
+def _may_matter(
+    calibrated: CalibratedInputs, prior: Prior, plan: TrainingPlan, outcome: Outcome
+) -> bool:
+    if prior.name == "compute" and prior.name not in calibrated.fitted and calibrated.inputs.job:
         return False  # `recording_error` covers it, together with the error of the waiting.
-    if prior.name == "bandwidth" and _is_traced(tuning, plan) and not tuning.inputs.params:
+    if prior.name == "bandwidth" and _is_traced(calibrated, plan) and not calibrated.inputs.params:
         return False  # Whatever the rate is, the replay has compared the step with the trace.
     if prior.name == QUEUE:
         is_saturated = outcome.load >= MAX_LOAD and plan.workers > 2
@@ -95,9 +97,9 @@ def _may_matter(tuning: Tuning, prior: Prior, plan: TrainingPlan, outcome: Outco
     return prior.affects(plan)
 
 
-def _is_traced(tuning: Tuning, plan: TrainingPlan) -> bool:
+def _is_traced(calibrated: CalibratedInputs, plan: TrainingPlan) -> bool:
     """Return whether a plan has the mechanism, the size and the network of the trace."""
-    inputs = tuning.inputs
+    inputs = calibrated.inputs
     job = inputs.job
     if job is None or job.link is None or "bandwidth" in inputs.params:
         return False
@@ -119,30 +121,30 @@ def _select_sizes(prior: Prior, plans: Sequence[TrainingPlan]) -> Sequence[Train
     return [plans[0], plans[-1]]
 
 
-def _list_changes(tuning: Tuning, prior: Prior, values: Values) -> Values:
+def _list_changes(calibrated: CalibratedInputs, prior: Prior, values: Values) -> Values:
     """Return the parameters to set for the end of an input's interval that has these `values`."""
     changes = dict(values)
     changes.pop("fixed_share", None)  # It acts only through the `compute` that is fitted with it.
     if prior.name != QUEUE:  # The effect of the queue cannot be interpolated along with another.
         changes.pop(QUEUE, None)
-    low, high = tuning.ranges[prior.name]
-    used = tuning.values[prior.name]
+    low, high = calibrated.ranges[prior.name]
+    used = calibrated.values[prior.name]
     nearest = min(max(used, low), high)
     if used != nearest and math.isclose(values[prior.name], nearest, rel_tol=1e-3):
         return {}  # The estimate lies beyond this end, as it does with a nominal rate.
     return changes
 
 
-def _is_narrow(tuning: Tuning, changes: Values, outcome: Outcome) -> bool:
+def _is_narrow(calibrated: CalibratedInputs, changes: Values, outcome: Outcome) -> bool:
     """Return whether :func:`_estimate_shift` can take the place of a simulation."""
     return all(
-        math.isclose(x, tuning.values[name], rel_tol=SMALL_INPUT_CHANGE)
+        math.isclose(x, calibrated.values[name], rel_tol=SMALL_INPUT_CHANGE)
         for name, x in changes.items()
         if name not in outcome.derivatives
     )
 
 
-def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
+def _estimate_shift(calibrated: CalibratedInputs, changes: Values, outcome: Outcome) -> float:
     """Return the change of the log step time to first order, without a simulation.
 
     If a worker computes for 70 % of a step, 10 % more ``compute`` adds 7 % to the step, and 10 % more
@@ -152,33 +154,35 @@ def _estimate_shift(tuning: Tuning, changes: Values, outcome: Outcome) -> float:
     added = 0.0
     for name, value in changes.items():
         if name in outcome.derivatives:
-            added += outcome.derivatives[name] * (value - tuning.values[name])
+            added += outcome.derivatives[name] * (value - calibrated.values[name])
         else:
-            ratios[name] = math.log(value / tuning.values[name])
+            ratios[name] = math.log(value / calibrated.values[name])
     # Which of several links is the slowest is unknown, so the largest change counts.
-    rates = [ratios[p.name] for p in tuning.extremes if p.is_rate and p.name in ratios]
+    rates = [ratios[p.name] for p in calibrated.extremes if p.is_rate and p.name in ratios]
     shift = outcome.efficiency * ratios.get("compute", 0.0)
     shift += math.log1p(added / outcome.step_time)
     return shift - (1 - outcome.efficiency) * max(rates, key=abs, default=0.0)
 
 
-def estimate_drift(tuning: Tuning, plan: TrainingPlan, outcome: Outcome, observed: int) -> float:
+def estimate_drift(
+    calibrated: CalibratedInputs, plan: TrainingPlan, outcome: Outcome, observed: int
+) -> float:
     """Return the error of the log step time from using inputs beyond the `observed` workers.
 
     Inputs that fit 8 workers need not hold for 512. They are taken to follow a random walk, so that the
     error grows with the square root of the doublings. Each doubling changes the scaling loss by about
     its own size, and the rate of a fast link by RATE_DRIFT. An unmeasured rate has a wide prior already.
     """
-    inputs = tuning.inputs
-    loss = max(tuning.values.get("scaling_loss", 0.0), SCALING_LOSS[0])
+    inputs = calibrated.inputs
+    loss = max(calibrated.values.get("scaling_loss", 0.0), SCALING_LOSS[0])
     error = loss * outcome.efficiency * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
-    if inputs.cluster.network and "bandwidth" not in tuning.fitted:
+    if inputs.cluster.network and "bandwidth" not in calibrated.fitted:
         # The rate was observed at the size of its benchmark, which has at least two nodes.
         observed = max(observed, inputs.cluster.network.size, 2 * inputs.per_node)
     drift = RATE_DRIFT * math.sqrt(max(0.0, math.log2(plan.workers / observed)))
-    for prior in tuning.extremes:
-        is_measured = prior.shape == "measured" or prior.name in tuning.fitted
-        rate = prior.stated if prior.shape == "share" else tuning.values[prior.name]
+    for prior in calibrated.extremes:
+        is_measured = prior.shape == "measured" or prior.name in calibrated.fitted
+        rate = prior.stated if prior.shape == "share" else calibrated.values[prior.name]
         if is_measured and prior.name == "bandwidth" and prior.affects(plan):
             exposed = min(1 - outcome.efficiency, outcome.load or 1)
             return math.hypot(error, interpolate_links(rate, 0.0, drift) * exposed)
@@ -191,14 +195,14 @@ def find_dominant(effects: Effects) -> Prior | None:
     return prior if prior and effects[prior].sum() > WIDE else None
 
 
-def describe_range(tuning: Tuning, prior: Prior) -> str:
+def describe_range(calibrated: CalibratedInputs, prior: Prior) -> str:
     """Format the interval of an input, such as ``2.5 Gbit/s to 48 Gbit/s``."""
     dimension = prior.parameter.dimension
-    return " to ".join(format_quantity(x, dimension, 2) for x in tuning.ranges[prior.name])
+    return " to ".join(format_quantity(x, dimension, 2) for x in calibrated.ranges[prior.name])
 
 
 def suggest_measurement(
-    tuning: Tuning, effects: Mapping[TrainingPlan, Effects], runs: Sequence[Run]
+    calibrated: CalibratedInputs, effects: Mapping[TrainingPlan, Effects], runs: Sequence[Run]
 ) -> str:
     """Name the input that widens an interval most, and the smallest run that would show it."""
     causes = {plan: prior for plan in effects if (prior := find_dominant(effects[plan]))}
@@ -206,12 +210,12 @@ def suggest_measurement(
         return ""
     plan = max(causes, key=lambda plan: effects[plan][causes[plan]].sum())
     prior = causes[plan]
-    inputs = tuning.inputs
+    inputs = calibrated.inputs
     if prior.name in inputs.derived:  # No size is named, since the model may not fit on one device.
         advice = f"time any run and add --mechanism {plan.mechanism} --measured WORKERS=TIME"
         return f"The interval is wide because mfu is assumed: {advice}."
     has_server = Trait.SERVER in plan.mechanism.traits
-    if prior.name in tuning.fitted or prior.name == QUEUE or has_server:
+    if prior.name in calibrated.fitted or prior.name == QUEUE or has_server:
         # Small runs have not settled the input, or would not load the server. So the run has to be
         # one on which the input has a large effect.
         plan = min((other for other in causes if causes[other] == prior), key=lambda p: p.workers)
@@ -227,7 +231,7 @@ def suggest_measurement(
     if prior.name in ("compute", "fixed_share"):  # A run without communication isolates these.
         workers = inputs.tensor
     elif _is_traced(
-        tuning, TrainingPlan(plan.mechanism, workers)
+        calibrated, TrainingPlan(plan.mechanism, workers)
     ):  # Repeating the trace adds nothing.
         workers = min(plan.workers, 2 * workers)
     run = f"{plan.mechanism} on {count(workers, 'worker')}"
@@ -239,14 +243,14 @@ def suggest_measurement(
     advice = f"time {run} and give it as --measured {plan.mechanism}:{workers}=TIME"
     if prior.name.endswith("bandwidth"):
         advice += f", or add the output of {'iperf3' if has_server else 'nccl-tests'}"
-    return f"The interval is wide because {_describe_cause(tuning, prior)}: {advice}."
+    return f"The interval is wide because {_describe_cause(calibrated, prior)}: {advice}."
 
 
-def _describe_cause(tuning: Tuning, prior: Prior) -> str:
+def _describe_cause(calibrated: CalibratedInputs, prior: Prior) -> str:
     if prior.name == QUEUE:
         return "the workers may take turns on the server's link or collide on it"
-    cause = f"{prior.name} may be {describe_range(tuning, prior)}"
-    if prior.name == "bandwidth" and prior.name in tuning.fitted:
+    cause = f"{prior.name} may be {describe_range(calibrated, prior)}"
+    if prior.name == "bandwidth" and prior.name in calibrated.fitted:
         cause += ", and may change with the number of nodes"
     if prior.name in CORRECTIONS:
         cause += f" (the {CORRECTIONS[prior.name]})"

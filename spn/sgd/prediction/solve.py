@@ -69,8 +69,8 @@ def predict_plans(
     The plans of each mechanism are in ascending order of size. The summary, the assumptions and the
     warnings describe the largest. ``spn plan`` passes the table that its search has `simulated`.
     """
-    tuning = basis.tuning
-    inputs = tuning.inputs
+    calibrated = basis.calibrated
+    inputs = calibrated.inputs
     deadlocked, violations = check_plans(inputs, plans)
     plans = [plan for plan in plans if plan not in deadlocked]
     if not plans:
@@ -88,7 +88,7 @@ def predict_plans(
     if table.complete:
         # A nested limit turns the deadline into an error.
         with suppress(budget.TimeLimitError), budget.limit(None):
-            effects = measure_effects(tuning, summaries, context)
+            effects = measure_effects(calibrated, summaries, context)
     if not effects:
         warnings.append(
             Caveat("no time was left to widen the intervals for uncertain inputs", effect=1)
@@ -101,7 +101,7 @@ def predict_plans(
         largest = list({plan.mechanism: plan for plan in results}.values())
         focus = largest[0]
         outcomes = {p.configure(inputs): summaries[p] for p in largest}
-        assumptions = tuple(list_assumptions(inputs, largest, tuning))
+        assumptions = tuple(list_assumptions(inputs, largest, calibrated))
         caveats = find_caveats(inputs, assumptions, outcomes)
         warnings += [_warn_unsettled(p) for p in largest if _is_unsettled(results[p], summaries[p])]
         memory = estimate_memory(inputs, focus.mechanism, parameter_values(results[focus]))
@@ -123,7 +123,7 @@ def predict_plans(
             replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
             runs=basis.posterior.runs,
-            next_measurement=suggest_measurement(tuning, effects, basis.runs),
+            next_measurement=suggest_measurement(calibrated, effects, basis.runs),
         )
     notes = *basis.warnings, *_check_memory(inputs, rows), *verdicts.check_shape(inputs), *warnings
     return prediction.with_notes(*notes, *caveats, *violations), results
@@ -196,7 +196,7 @@ def _find_interval(
     misfit = max(basis.posterior.misfit, basis.replay.misfit if basis.replay else 0.0)
     largest_run = max((run.workers for run in basis.runs), default=0)
     observed = max(largest_run, inputs.job.layout.devices if inputs.job else 1)
-    drift = estimate_drift(basis.tuning, plan, outcome, observed)
+    drift = estimate_drift(basis.calibrated, plan, outcome, observed)
     noise = (simulated.half_width or 0.0) / simulated.value
     common = math.hypot(intervals.Z * misfit, intervals.Z * drift, noise)
     errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)
