@@ -286,3 +286,14 @@ def test_a_recorded_run_keeps_its_passes_beside_a_global_batch():
         predict({"global_batch": 64}, recording, workers=1, measured=x) for x in (None, recording)
     )
     assert fitted["step_time"] == pytest.approx(alone["step_time"], rel=0.05)
+
+
+def test_a_plan_fits_an_unknown_bandwidth_as_a_prediction_does():
+    options = {"workers": 8, "bandwidth": "fit", "measured": {8: "7.5 s"}}  # as at 1 Gbit/s
+    results = predict(RUN, **options).to_dict(), plan(RUN, deadline=1e7, **options)
+    predicted, planned = (a for x in results for a in x["assumptions"] if a["name"] == "bandwidth")
+    assert planned == predicted
+    assert planned["low"] < 125e6 < planned["high"]
+
+    with pytest.raises(SpnError, match="measured runs must be given"):
+        plan(RUN, deadline=1e7, bandwidth="fit")

@@ -288,7 +288,7 @@ def _list_all_candidates(
         first = next(iter(variants.values()))
         searched = request.mechanisms or choose_mechanisms(first)
         counts = list(_list_batches(first, reference, request.workers)) or [first.tensor]
-        basis = _fit_profile(first, searched, counts, request.params, measured, context)
+        basis = _fit_profile(first, searched, counts, request.values, measured, context)
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
             cluster = inputs.cluster
