@@ -471,3 +471,10 @@ def test_overlap_that_a_trace_cannot_show(tmp_path, name, duration, warning):
     assert warning not in str(spn.calibrate(file).warnings)
     edit(file, lambda events: add_before(events, name, dur=duration))
     assert warning in str(spn.calibrate(file).warnings)
+
+
+def test_accumulation_of_a_fitted_pass_needs_no_warning():
+    step = spn.fit(np.random.default_rng(0).gamma(25, 0.01, 200))
+    params = {"step": step, "accumulation": 2, "size": 1e6}
+    prediction = spn.predict(workers=2, params=params, **QUICK)
+    assert "W0405" not in [caveat.code for caveat in prediction.caveats]

@@ -15,7 +15,6 @@ from dataclasses import replace
 from spn.core.distributions.base import Distribution
 from spn.core.net.model import timed_transitions
 from spn.lang.file_settings import FileSetting
-from spn.sgd.caveat import UNKNOWN_PASSES
 from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.configuration import configure
 from spn.sgd.model.inputs import Inputs
@@ -36,13 +35,13 @@ def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
         inputs, mechanism, workers, inputs.params
     ):
         text = inputs.params[name]
+        warning = text.warn_if_set if isinstance(text, FileSetting) else None
         mean = distribution.mean()
         # A text that mentions the parameter would change with its new value.
         if not isinstance(text, str | FileSetting) or parameter in str(text):
             text = distribution.literal("s")
         scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
         if size := distribution.sample_size:
-            warning = ("accumulation", UNKNOWN_PASSES) if name == "step" else None
             scaled = FileSetting(str(scaled), size, warn_if_set=warning)
         inputs = inputs.with_params({parameter: float(f"{mean:.12g}"), name: scaled})
     return inputs
