@@ -1,4 +1,15 @@
-"""The plans that a search considers, and what is known about them without their nets."""
+"""The plans that a search considers, and what is known about them without their nets.
+
+A *candidate* fixes the cluster, the number of devices, the mechanism and its settings. Each must
+process the global batch in whole passes: 512 samples in passes of 8 on 16 workers mean an
+accumulation of 4. "What is searched" in docs/how-to/plan.md lists the choices.
+
+Simulating all candidates would take too long, so the search prunes them by their memory and by a
+lower bound on their step time. The bound starts from a *relaxation*, in which workers only compute
+and wait for each other, and adds the update and the transfers that computation cannot hide. A bound
+that is too low only costs simulations, but one that is too high can lose the best plan. See
+test_search_agrees_with_exhaustive_evaluation in tests/sgd/test_planning.py.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +31,9 @@ from spn.sgd.prediction.advice import list_other_buckets
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.breakdown import INSTANT
 
-MAX_STAGES = 32
+# These limits are judgements that keep the search short. A user can give any other value.
+MAX_STAGES = 32  # of a pipeline, unless the layers are given
+SHARDED_NODES = (1, 2, 4, 8, 16)  # nodes that share one copy of the model in hybrid sharding
 
 
 @immutable(kw_only=True, eq=False)
@@ -49,7 +62,11 @@ class Candidate:
         return self.plan.mechanism.traits
 
     def improves_on(self, other: Candidate) -> bool:
-        """Return whether `other` differs only in gathering its parameters a second time."""
+        """Return whether `other` differs only in gathering its parameters a second time.
+
+        That is the difference between zero2 and fsdp. If zero2 fits in memory, fsdp cannot be
+        faster.
+        """
         mechanism = other.plan.mechanism
         if self.values["reshard"] or self.basis is not other.basis or not mechanism.is_standard:
             return False
@@ -65,6 +82,7 @@ class Candidate:
         return self.values["compute"] * self._count_passes()
 
     def _count_passes(self) -> float:
+        """Return the passes between two barriers. Sharded parameters are gathered in every pass."""
         return 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
 
     def relax(self) -> TrainingPlan:
@@ -79,42 +97,51 @@ class Candidate:
         """Return a lower bound in seconds, given the step time of the `relaxed` plan."""
         mechanism = self.plan.mechanism
         if not (mechanism.is_standard and self.traits >= {Trait.SYNCHRONOUS, Trait.COLLECTIVES}):
-            return 0.0
+            return 0.0  # The reasoning below need not hold for other nets.
         values = self.values
         passes = values["accumulation"]
         stages = values.get("stages", 1)
         transfer = self._bound_transfer()
         update = values["update"] / stages
         if Trait.SHARDED_OPTIMIZER in self.traits and self.basis.inputs.job:
+            # A traced update shrinks with the shard, at most by this factor.
             update /= values["workers"]
         # The last layer's transfer overlaps nothing, and the others slow the computation.
         inputs = self.basis.inputs
-        last = 1 / inputs.get_count("layers", COARSE_LAYERS)
+        last_layer_share = 1 / inputs.get_count("layers", COARSE_LAYERS)
         if inputs.job or inputs.params.keys() & {"parameter_bytes", "gradient_bytes"}:
-            last = 0.0
-        exposed = transfer * (last + (1 - last) * values["contention"])
+            last_layer_share = 0.0  # Layers have unequal sizes, so the last may be tiny.
+        exposed = transfer * (last_layer_share + (1 - last_layer_share) * values["contention"])
         if Trait.SHARDED_PARAMETERS in self.traits:
             return passes * max(relaxed + exposed, transfer) + update
-        if Trait.SHARDED_OPTIMIZER in self.traits:  # Half of it follows the update.
+        if Trait.SHARDED_OPTIMIZER in self.traits:  # Half of the transfer follows the update.
             exposed = (exposed + transfer) / 2
         if Trait.PIPELINE not in self.traits:
+            # Either the device or the link is the limit. The link is idle until the last pass.
             return max(relaxed + exposed, (passes - 1) * values["compute"] + transfer) + update
+        # The bubble is the idle time while the pipeline fills and drains.
         bubble = (stages - 1) * values["compute"] * passes / values["microbatches"]
-        if mechanism.own_names & {"chunks", "deferred"}:  # These shorten the bubble.
+        if mechanism.own_names & {"chunks", "deferred"}:  # Interleaved and zero-bubble shorten it.
             bubble = 0.0
         # The first stage ends last, and then reduces its gradients.
         busy = (relaxed + bubble) / stages
-        return (busy + transfer if last else max(busy, transfer)) + update
+        if last_layer_share:
+            return busy + transfer + update
+        return max(busy, transfer) + update
 
     def _bound_transfer(self) -> float:
-        """Return the least seconds for which reducing the gradients occupies a link."""
+        """Return the least seconds for which reducing the gradients occupies a link.
+
+        An all-reduce among n members sends 2 (n - 1) / n times the gradients over each link. The
+        links within and between nodes work at the same time, so the slower level counts.
+        """
         values = self.values
         stages = values.get("stages", 1)
         nodes = math.ceil(values["workers"] / values["per_node"])
         replicas = values["workers"] / stages
-        far = min(nodes, replicas)
-        between = (far - 1) / nodes / values["bandwidth"]
-        within = (1 - far / replicas) / stages / values["local_bandwidth"]
+        spanned_nodes = min(nodes, replicas)
+        between = (spanned_nodes - 1) / nodes / values["bandwidth"]
+        within = (1 - spanned_nodes / replicas) / stages / values["local_bandwidth"]
         return 2 * values["size"] * values["compression"] * max(between, within)
 
 
@@ -128,6 +155,7 @@ def choose_mechanisms(inputs: Inputs) -> list[Mechanism]:
         traits = job.traits
         has_size = job.size or inputs.settings.size is not None
         if Trait.SYNCHRONOUS not in traits or has_other_traffic(job) or not has_size:
+            # Other mechanisms would train differently, or seem faster because they omit traffic.
             return [find_mechanism(job.mechanism)]
         names = list(dict.fromkeys([*names, job.mechanism]))
     fixed = inputs.params.keys() & {"stages", "shards"}
@@ -145,7 +173,8 @@ def list_candidates(
         length = measure_length(inputs.terms, devices, global_batch)
         workers = devices // inputs.tensor
         # A single worker has nothing to share, so all mechanisms are the same.
-        for mechanism in mechanisms[:1] if workers == 1 else mechanisms:
+        distinct = mechanisms[:1] if workers == 1 else mechanisms
+        for mechanism in distinct:
             passes = global_batch / inputs.batch / workers
             for settings in _list_settings(inputs, mechanism, workers, passes, defaults[mechanism]):
                 if settings["accumulation"] > MAX_PASSES:
@@ -158,6 +187,7 @@ def list_candidates(
                     values=values,
                     memory=estimate_memory(inputs, mechanism, values),
                     length=length,
+                    # Without a price, the cost is counted in device hours.
                     price=(inputs.terms.price or 1) * devices / 3600,
                 )
 
@@ -166,18 +196,16 @@ def _list_defaults(
     inputs: Inputs, mechanisms: Sequence[Mechanism], devices: int
 ) -> dict[Mechanism, dict[str, float]]:
     """Return the workload and the network as each mechanism sees them, with an unsharded update."""
-
     common = read_values(inputs, TrainingPlan(find_mechanism("all-reduce"), devices))
     common["reshard"] = inputs.settings.reshard is not False
     defaults = dict.fromkeys(mechanisms, common)
     for mechanism in mechanisms:
         if changed := mechanism.own_names & common.keys():
             with suppress(ModelError):  # The search reports an invalid plan.
-                own = read_values(inputs, TrainingPlan(mechanism, devices))
+                declared = read_values(inputs, TrainingPlan(mechanism, devices))
                 # The weights follow the size, unless they are declared too.
-                defaults[mechanism] = common | {
-                    n: own[n] for n in own.keys() & {*changed, "weights"}
-                }
+                names = declared.keys() & {*changed, "weights"}
+                defaults[mechanism] = common | {name: declared[name] for name in names}
     return defaults
 
 
@@ -189,12 +217,14 @@ def _list_settings(
     traits = mechanism.traits
     per_node = int(min(values["per_node"], workers))
 
-    def list_groups(name: str, most: int) -> list[int]:
-        sizes = [inputs.get_count(name)] if name in inputs.params else range(2, most + 1)
+    def list_groups(name: str, max_size: int) -> list[int]:
+        """Return the group sizes that divide the workers, and either fill nodes or divide one."""
+        sizes = [inputs.get_count(name)] if name in inputs.params else range(2, max_size + 1)
         return [n for n in sizes if workers % n == 0 and 0 in (n % per_node, per_node % n)]
 
     if Trait.PIPELINE in traits:
         for stages in list_groups("stages", inputs.get_count("layers", MAX_STAGES)):
+            # The stages share their samples, so one pipeline makes the passes of all its workers.
             if (total := round(passes * stages, 9)).is_integer():
                 microbatches = inputs.settings.microbatches or int(total)
                 yield {"stages": stages, "accumulation": int(total), "microbatches": microbatches}
@@ -205,13 +235,14 @@ def _list_settings(
     if Trait.SHARDED_PARAMETERS in traits:
         groups = list_groups("shards", workers)
         if inputs.settings.shards is None:  # A part of a node has no faster links than all of it.
-            groups = [n for n in groups if n == workers or (n / per_node) in (1, 2, 4, 8, 16)]
+            groups = [n for n in groups if n == workers or (n / per_node) in SHARDED_NODES]
             groups = groups or [1]
         yield from (base | {"shards": shards} for shards in reversed(groups))
         return
     yield base
     if Trait.BUCKETS in traits and inputs.settings.bucket is None and workers > 1:
         current = min(values["bucket"], values["size"])
+        # All buckets below one layer behave alike, and so do all that hold the whole model.
         smallest = 0 if inputs.job else values["size"] / values["layers"]
         for bucket in list_other_buckets(current):
             if max(bucket, current) > smallest and min(bucket, current) < values["size"]:

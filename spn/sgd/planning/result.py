@@ -1,4 +1,10 @@
-"""The result of :func:`spn.plan`, and the goal that it serves."""
+"""The result of :func:`spn.plan`, and the goal that it serves.
+
+With a deadline, the best plan is the cheapest that meets it. With only a budget, it is the fastest
+within that budget. If no plan meets the goal, the *nearest* one exceeds its limits by the smallest
+factor. The *front* is the Pareto front of time and cost, which shows what another goal would
+change.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +30,7 @@ from spn.sgd.prediction.result import (
     tabulate,
 )
 
-SHOWN_PLANS = 9
+SHOWN_PLANS = 9  # without --verbose: the chosen plan and four neighbours on each side
 
 
 def get_time_and_cost(row: Row) -> tuple[float, float]:
@@ -41,7 +47,11 @@ class Goal:
     budget: float = math.inf
 
     def rank(self, duration: float, cost: float) -> tuple[float, float, float]:
-        """Return a key that is smallest for the best run, or else for the nearest one."""
+        """Return a key that is smallest for the best run, or else for the nearest one.
+
+        The key holds the factor by which the goal is exceeded (1 if it is met), the objective, and
+        the other quantity to break ties.
+        """
         excess = max(1, duration / self.deadline, cost / self.budget)
         return (excess, cost, duration) if self.deadline < math.inf else (excess, duration, cost)
 
@@ -54,14 +64,14 @@ class Goal:
         }
         violated = {}
         margins = []
-        for name, (measure, limit, form) in limits.items():
+        for name, (measure, limit, format_limit) in limits.items():
             if limit == math.inf or not (estimate := row.measures.get(measure)):
                 continue
             if estimate.value > limit:
-                violated[name] = f"the {name} of {form(limit)}"
+                violated[name] = f"the {name} of {format_limit(limit)}"
             elif name != "memory":
                 verdict = "still holds" if estimate.high <= limit else "does not hold"
-                margins.append(f"The {name} of {form(limit)} {verdict} at the slow end.")
+                margins.append(f"The {name} of {format_limit(limit)} {verdict} at the slow end.")
         lead = "Cheapest plan that meets the deadline"
         if violated:
             lead = f"No plan stays within {' and '.join(violated.values())}. The nearest"
@@ -157,9 +167,8 @@ class Recommendation(Prediction):
     def _format_table(self, verbose: bool) -> Table:
         front = self.front
         if not verbose:
-            start = max(
-                0, min(front.index(self.nearest) - SHOWN_PLANS // 2, len(front) - SHOWN_PLANS)
-            )
+            centred = front.index(self.nearest) - SHOWN_PLANS // 2
+            start = max(0, min(centred, len(front) - SHOWN_PLANS))
             front = front[start : start + SHOWN_PLANS]
         rows = []
         for row in front:

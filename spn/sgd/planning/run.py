@@ -1,4 +1,16 @@
-"""The choice of hardware and parallelism for a deadline or a budget."""
+"""The choice of hardware and parallelism for a deadline or a budget.
+
+:func:`plan` shares its stages with :func:`spn.predict`, but searches for the plan to predict:
+
+1. Read the inputs for each profile and network. A *profile* is one timed way to compute, such as a
+   recording with a micro-batch of 4. A *network* is a cluster at one of the given rates.
+2. Calibrate each profile on the first network, and list its candidates on all networks.
+3. Find the *finalists* by branch and bound: the fastest candidate for each network and number of
+   workers that is not pruned.
+4. Predict the best finalist with intervals.
+5. Repeat the search at both ends of the most uncertain input. Plans that then win are *rivals*,
+   which the user should try too.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +70,7 @@ from spn.simulation.options import require
 if TYPE_CHECKING:
     from spn.sgd.prediction.measured import Measured
 
+# The default numbers of devices: 1, 2, 3, 4, 6, 8, 12 and so on. Both upper limits are judgements.
 ROUND_SIZES = sorted(n for k in range(15) for n in (2**k, 3 * 2**k) if n <= 16_384)
 USUAL_LIMIT = 1024  # devices that are searched unless the global batch can occupy more
 USUAL_MEMORY = 80 * 2**30  # bytes of an A100 or H100
@@ -149,6 +162,7 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
             _keep_recorded_batch(profiles), request, measured, context
         )
         plans = _recommend(candidates, goal, context, explain, percentiles)
+    # `_keep_recorded_batch` passes the recorded global batch on as if the user had given it.
     recorded = {"global_batch"} - request.params.keys()
     assumptions = (
         replace(a, origin="measured") if a.name in recorded else a for a in plans.assumptions
@@ -179,20 +193,18 @@ def _read_variants(
 def _read_goal(
     deadline: Setting | None, budget: Setting | None, params: Mapping[str, Setting]
 ) -> Goal:
-    needs = {
-        "a goal": (deadline is not None or budget is not None, "--deadline 3d or --budget 5000"),
-        "the length of the run": (
-            params.keys() & LENGTHS,
-            "-p steps=N, epochs=N, samples=N or tokens=N",
-        ),
-        "a price for its budget": (
-            budget is None or "price" in params,
-            "-p price=X per worker and hour",
-        ),
-    }
-    for what, (is_given, example) in needs.items():
+    def require_input(is_given: bool, what: str, example: str) -> None:
         if not is_given:
             raise make_error(DataError, "E0840", f"a plan needs {what}", help=f"give {example}")
+
+    has_goal = deadline is not None or budget is not None
+    require_input(has_goal, "a goal", "--deadline 3d or --budget 5000")
+    has_length = not params.keys().isdisjoint(LENGTHS)
+    require_input(
+        has_length, "the length of the run", "-p steps=N, epochs=N, samples=N or tokens=N"
+    )
+    if budget is not None:
+        require_input("price" in params, "a price for its budget", "-p price=X per worker and hour")
     if isinstance(deadline, str) and deadline.isdecimal():
         deadline = float(deadline)
     goal = Goal(
@@ -228,18 +240,17 @@ def _list_profiles(
     others = [source for source in sources if not _is_whole_job(source)]
     files = [[job, *others] for job in filter(_is_whole_job, sources)] or [others]
     if len(files) == 1:
+        # Profiles can also be lists of values, as in -p batch=2,4 -p compute=1s,1.8s.
         files *= max(1, len(split_values(params.get("compute"))))
     names = list(_PER_PROFILE)
-    if (
-        len(files) == 1
-        and is_sequence(params.get("batch"))
-        and len(split_values(params["batch"])) > 1
-    ):
+    batch = params.get("batch")
+    if len(files) == 1 and is_sequence(batch) and len(split_values(batch)) > 1:
         names.remove("batch")  # It has one value for each worker.
     return zip(files, _distribute(params, names, len(files)), strict=True)
 
 
 def _is_whole_job(source: object) -> bool:
+    """Return whether a source is a profile in itself, unlike one rank's trace or a benchmark."""
     if isinstance(source, str | os.PathLike):
         return Path(source, "rank0.recording.json").exists()
     return isinstance(source, Profile)
@@ -254,12 +265,9 @@ def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, In
         raise make_error(
             DataError, "E0840", "a plan needs the samples of a pass", help="give -p batch=N"
         )
-    if (
-        terms.global_batch is None
-        and first.settings.accumulation is None
-        and job
-        and job.recording.batch
-    ):
+    is_chosen = terms.global_batch is not None or first.settings.accumulation is not None
+    if not is_chosen and job and job.recording.batch:
+        # A given batch alone corrects the recorded one. With a time, it describes another pass.
         batch = first.batch if first.settings.compute is None else job.recording.batch
         size = batch * job.settings["accumulation"] * job.replicas
         return [{name: x.with_terms(global_batch=size) for name, x in p.items()} for p in profiles]
@@ -289,17 +297,23 @@ def _list_all_candidates(
         searched = request.mechanisms or choose_mechanisms(first)
         counts = list(_list_batches(first, reference, request.workers)) or [first.tensor]
         basis = _fit_profile(first, searched, counts, request.values, measured, context)
+        # Calibration rescales a given distribution (`align_means`), which all networks need.
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
             cluster = inputs.cluster
             if inputs.capacity == math.inf:
                 cluster = replace(cluster, memory=USUAL_MEMORY)
-            given = replace(inputs.with_params(aligned), job=basis.given.job, cluster=cluster)
-            own = replace(basis.move(given), assumes_memory=inputs.capacity == math.inf)
+            network_inputs = replace(
+                inputs.with_params(aligned), job=basis.given.job, cluster=cluster
+            )
+            network_basis = replace(
+                basis.move(network_inputs), assumes_memory=inputs.capacity == math.inf
+            )
             if inputs is first:
-                own = replace(own, posterior=basis.posterior)
+                # The runs were made on this network, so its basis keeps them.
+                network_basis = replace(network_basis, posterior=basis.posterior)
             if batches := _list_batches(inputs, reference, request.workers):
-                candidates += list_candidates(own, name, searched, batches)
+                candidates += list_candidates(network_basis, name, searched, batches)
     if not candidates:
         size = reference.terms.global_batch
         batch = f"the global_batch of {size:,.0f} samples" if size else "the batch"
@@ -314,37 +328,47 @@ def _list_all_candidates(
     return candidates
 
 
+def _list_default_workers(inputs: Inputs) -> list[int]:
+    """Return the round numbers of devices, and those that divide the global batch."""
+    if inputs.settings.slowdown:  # It has one factor for each worker.
+        return [len(inputs.settings.slowdown) * inputs.tensor]
+    counts = [n for n in ROUND_SIZES if n <= USUAL_LIMIT]
+    if global_batch := inputs.terms.global_batch:
+        max_devices = round(global_batch / inputs.batch * inputs.tensor, 6)  # with one pass each
+        counts += [n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if max_devices % n == 0]
+    return counts
+
+
 def _list_batches(
     inputs: Inputs, reference: Inputs, workers: int | list[int] | None
 ) -> dict[int, float]:
-    """Return the global batch for each possible number of devices."""
-    fixed = inputs.terms.global_batch
+    """Return the global batch for each possible number of devices.
+
+    Unless the global batch is fixed, each device keeps the samples per step that it has in the
+    `reference` profile, so that all profiles do the same training.
+    """
     if workers is None:
-        workers = [n for n in ROUND_SIZES if n <= USUAL_LIMIT]
-        if fixed:
-            most = fixed / inputs.batch * inputs.tensor
-            workers += [
-                n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if round(most, 6) % n == 0
-            ]
-        workers = len(inputs.settings.slowdown) * inputs.tensor or workers
-    counts = resolve_workers(Inputs(), [], workers, ())
-    sharing = reference.tensor * (
-        reference.job.layout.pipeline if reference.job else reference.get_count("stages")
-    )
-    per_device = reference.batch * reference.get_count("accumulation") / sharing
-    whole = [n for n in counts if n % inputs.tensor == n % min(n, inputs.per_node) == 0]
-    return {n: fixed or per_device * n for n in whole}
+        workers = _list_default_workers(inputs)
+    stages = reference.job.layout.pipeline if reference.job else reference.get_count("stages")
+    per_device = reference.batch * reference.get_count("accumulation") / (reference.tensor * stages)
+    batches = {}
+    for devices in resolve_workers(Inputs(), [], workers, ()):
+        suits_nodes = devices < inputs.per_node or devices % inputs.per_node == 0
+        if suits_nodes and devices % inputs.tensor == 0:
+            batches[devices] = inputs.terms.global_batch or per_device * devices
+    return batches
 
 
 def _fit_profile(
     inputs: Inputs,
     mechanisms: list[Mechanism],
     counts: list[int],
-    given: Mapping[str, Setting],
+    requested_values: Mapping[str, Setting],
     measured: Measured | None,
     context: Context,
 ) -> Basis:
-    params = with_unknowns(inputs, given)
+    """Check the inputs of one profile, and calibrate them with its trace and the measured runs."""
+    params = with_unknowns(inputs, requested_values)
     for mechanism in mechanisms:
         is_usable = "accumulation" in mechanism.parameters
         require(is_usable, "a mechanism in a plan", "built on library/workload.spn", mechanism.name)
@@ -357,12 +381,13 @@ def _fit_profile(
     warnings: list[str] = []
     if measured is not None:
         declared = list_declared(mechanisms)
-        if "global_batch" in given:
+        if "global_batch" in requested_values:
             runs, warnings = read_runs(measured, [default], declared, inputs)
         else:  # Only the plans keep the recorded global batch. The runs are read as in a prediction.
-            requested = inputs.with_terms(global_batch=None)
-            runs, warnings = read_runs(measured, [default], declared, requested)
+            run_inputs = inputs.with_terms(global_batch=None)
+            runs, warnings = read_runs(measured, [default], declared, run_inputs)
             runs = [_keep_recorded_passes(run, inputs) for run in runs]
+    # Pipelines are left out, since the search has yet to choose their stages.
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
     warnings += check_effects(inputs, unstaged, [max(counts)], runs)
     plans = [TrainingPlan(m, n) for m in unstaged for n in counts]
@@ -377,6 +402,7 @@ def _fit_profile(
 
 
 def _keep_recorded_passes(run: Run, inputs: Inputs) -> Run:
+    """Give a run the recorded accumulation, where the plans' global batch would imply another."""
     if inputs.terms.global_batch is None or not find_changed_passes(run.plan, inputs):
         return run
     recorded = {"accumulation": inputs.get_count("accumulation")}
@@ -384,18 +410,20 @@ def _keep_recorded_passes(run: Run, inputs: Inputs) -> Run:
 
 
 def _find_finalists(
-    search: Search, candidates: list[Candidate], fitting: list[Candidate]
+    search: Search, candidates: list[Candidate], admitted: list[Candidate]
 ) -> list[Candidate]:
     """Return the best plan on each hardware, or else the one that needs the least memory."""
     precision = search.context.options.get("precision") or PRECISION
-    if groups := search.screen(fitting):
-        rivals = min(groups, key=lambda group: min(map(search.rank, group)))
-        search.evaluate(rivals, precision)
-        rivals[:] = search.select_fastest(rivals)
+    if groups := search.screen(admitted):
+        # Only on the best hardware is it worth resolving ties at the full precision.
+        tied = min(groups, key=lambda group: min(map(search.rank, group)))
+        search.evaluate(tied, precision)
+        tied[:] = search.select_fastest(tied)
     elif search.failures:
         raise next(iter(search.failures.values()))
     else:
         groups = [[min(candidates, key=lambda c: c.memory.peak / c.basis.inputs.capacity)]]
+    # Candidates are listed from the simplest, which therefore wins a tie.
     finalists = [_restore_schedule(group[0]) for group in groups]
     search.evaluate(finalists, precision)
     if not (solved := [c for c in finalists if c in search.results]):
@@ -425,6 +453,7 @@ def _restore_schedule(candidate: Candidate) -> Candidate:
 
 
 def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, Any]:
+    """Return the coordinates of a candidate's row."""
     plan = candidate.plan
     inputs = candidate.basis.inputs
     coordinates = {
@@ -444,7 +473,11 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
 def _search(
     candidates: list[Candidate], goal: Goal, context: Context
 ) -> tuple[Search, list[Candidate], list[Candidate]]:
-    """Return the search, the candidates that its limit on memory admits, and the finalists."""
+    """Return the search, the candidates that its limit on memory admits, and the finalists.
+
+    A plan whose memory is tight may fail to run. Such plans are admitted only in a second search,
+    if the first misses the goal. The two searches share their simulations.
+    """
     search = Search(context, goal)
     roomy = [c for c in candidates if search.admits(c, c.memory)]
     wider = Search(context, goal, needs_room=False, rows=search.rows)
@@ -460,14 +493,13 @@ def _search(
 def _recommend(
     candidates: list[Candidate], goal: Goal, context: Context, explain: bool, percentiles: bool
 ) -> Recommendation:
-    search, fitting, finalists = _search(candidates, goal, context)
+    """Search the candidates, and predict and present the best one."""
+    search, admitted, finalists = _search(candidates, goal, context)
     shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
-    rows = {
-        c: Row(
-            _describe_candidate(c, shows_batch), _estimate_without_interval(c, search.results[c])
-        )
-        for c in finalists
-    }
+    rows = {}
+    for finalist in finalists:
+        estimate = _estimate_without_interval(finalist, search.results[finalist])
+        rows[finalist] = Row(_describe_candidate(finalist, shows_batch), estimate)
     best = min(rows, key=lambda c: goal.rank(*get_time_and_cost(rows[c])))
     inputs = best.basis.inputs
     table = search.tabulate(best)
@@ -479,39 +511,17 @@ def _recommend(
         cases = {best.plan: result}
         breakdowns = break_down(inputs, cases, simulate, context, percentiles=percentiles)
         prediction = replace(prediction, breakdowns=breakdowns)
+
     violated, summary = goal.judge(rows[best], inputs.capacity)
-    is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
-    if "memory" in violated and "activations" in best.memory.backward:
-        summary.append(
-            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true "
-            "beside a config.json). That repeats the forward pass, so a given compute must be "
-            "timed with it."
-        )
-    elif is_largest and (violated or goal.deadline == math.inf):
-        summary.append(
-            f"The search ended at {count(best.plan.workers, 'worker')}. {_advise_growth(best)}."
-        )
-    trials: list[Row] = []
-    outcomes = {best.plan: summarise_result(inputs, best.plan, search.results[best])}
-    effects = measure_effects(best.basis.calibrated, outcomes, context)[best.plan]
-    # The scaling loss slows all plans of one size alike, so it is not worth two more searches.
-    effects = {prior: effect for prior, effect in effects.items() if prior.name != "scaling_loss"}
-    if best.memory.peak <= inputs.capacity and (prior := find_dominant(effects)):
-        for candidate, value, outcome in _list_rivals(search, fitting, best, prior):
-            trials.append(Row(_describe_candidate(candidate, shows_batch), outcome))
-            summary.append(
-                f"With {prior.name} at {value}, the best is {describe_plan(trials[-1])}."
-            )
-        if trials:
-            summary.append(
-                f"So the choice depends on {prior.name}: these {len(trials) + 1} plans are worth a "
-                "trial."
-            )
-            trials.insert(0, rows[best])
+    summary += _explain_limit(best, candidates, goal, violated)
+    rivals, sentences = _check_robustness(search, admitted, best, shows_batch)
+    summary += sentences
+
+    # The settings that the search chose are results, not assumptions.
     assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
-    simulated = sum(c in search.results for c in fitting)
+    simulated = sum(c in search.results for c in admitted)
     prediction = replace(
         prediction.with_notes(*_list_doubts(search, best)),
         rows=tuple(rows.values()),
@@ -520,7 +530,7 @@ def _recommend(
         details={
             "search": {
                 "candidates": len(candidates),
-                "fitting": len(fitting),
+                "fitting": len(admitted),
                 "simulated": simulated,
             }
         },
@@ -532,12 +542,52 @@ def _recommend(
         goal=goal,
         nearest=rows[best],
         violated=violated,
-        trials=tuple(trials),
+        trials=(rows[best], *rivals) if rivals else (),
         launch=None if violated else describe_launch(inputs, best.plan, best.values),
     )
 
 
+def _explain_limit(
+    best: Candidate, candidates: Sequence[Candidate], goal: Goal, violated: Sequence[str]
+) -> Iterator[str]:
+    """Say how to get a better plan, if memory or the range of the search prevented one."""
+    is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
+    if "memory" in violated and "activations" in best.memory.backward:
+        yield (
+            "Activations shrink with a smaller batch, or with recomputation (-p recompute=true "
+            "beside a config.json). That repeats the forward pass, so a given compute must be "
+            "timed with it."
+        )
+    elif is_largest and (violated or goal.deadline == math.inf):
+        yield f"The search ended at {count(best.plan.workers, 'worker')}. {_advise_growth(best)}."
+
+
+def _check_robustness(
+    search: Search, candidates: Sequence[Candidate], best: Candidate, shows_batch: bool
+) -> tuple[list[Row], list[str]]:
+    """Return the plans that win at other values of the most uncertain input, and a description."""
+    inputs = best.basis.inputs
+    outcomes = {best.plan: summarise_result(inputs, best.plan, search.results[best])}
+    effects = measure_effects(best.basis.calibrated, outcomes, search.context)[best.plan]
+    # The scaling loss slows all plans of one size alike, so it is not worth two more searches.
+    effects = {prior: effect for prior, effect in effects.items() if prior.name != "scaling_loss"}
+    prior = find_dominant(effects)
+    if prior is None or best.memory.peak > inputs.capacity:
+        return [], []
+    rivals = []
+    sentences = []
+    for candidate, value, result in _list_rivals(search, candidates, best, prior):
+        rivals.append(Row(_describe_candidate(candidate, shows_batch), result))
+        sentences.append(f"With {prior.name} at {value}, the best is {describe_plan(rivals[-1])}.")
+    if rivals:
+        sentences.append(
+            f"So the choice depends on {prior.name}: these {len(rivals) + 1} plans are worth a trial."
+        )
+    return rivals, sentences
+
+
 def _advise_growth(largest: Candidate) -> str:
+    """Say what would allow more workers than the largest candidate has."""
     inputs = largest.basis.inputs
     if inputs.terms.global_batch is None:
         return "Give --workers to try more"
@@ -574,7 +624,8 @@ def _list_rivals(
     calibrated = best.basis.calibrated
     fast, slow = calibrated.extremes[prior]
     low, high = calibrated.ranges[prior.name]
-    if not low < calibrated.values[prior.name] < high:  # The estimate is already at the fast end.
+    if not low < calibrated.values[prior.name] < high:
+        # The estimate, such as a nominal rate, is already at the fast end. Try the middle instead.
         fast = {prior.name: math.sqrt(low * high)}
     # Pipelines have the largest nets, and on a slow link no bound rules them out.
     candidates = [c for c in candidates if Trait.PIPELINE not in c.traits or c in search.results]
@@ -584,26 +635,29 @@ def _list_rivals(
         basis = replace(best.basis, calibrated=replace(calibrated, inputs=inputs))
         parameters = list_parameters(inputs, [best.plan])
         changed = {name: float(parameters[name].value) for name in values if name in parameters}
-        moved = {
+        variants = {
             c: replace(c, basis=basis, values={**c.values, **changed})
             for c in (best, *candidates)
             if c.basis is best.basis
         }
-        again = Search(search.context, search.goal, wants_front=False, needs_room=search.needs_room)
-        again.evaluate([moved[best]], SCREENING_PRECISION)
-        again.screen(list(moved.values()))
-        if moved[best] not in again.feasible:
+        repeated = Search(
+            search.context, search.goal, wants_front=False, needs_room=search.needs_room
+        )
+        repeated.evaluate([variants[best]], SCREENING_PRECISION)
+        repeated.screen(list(variants.values()))
+        if variants[best] not in repeated.feasible:
             continue
-        winner = min((c for c in moved.values() if c in again.feasible), key=again.rank)
-        # The rank starts with the excess over the goal, and then has what is to be least.
-        gains = np.divide(again.rank(moved[best]), again.rank(winner))[:2]
+        winner = min((c for c in variants.values() if c in repeated.feasible), key=repeated.rank)
+        # A rival must clearly reduce the excess over the goal, or else the objective.
+        gains = np.divide(repeated.rank(variants[best]), repeated.rank(winner))[:2]
         if gains.max() > 1 + FRONT_TOLERANCE and (winner.cluster, winner.plan) not in seen:
             seen.add((winner.cluster, winner.plan))
             value = format_quantity(values[prior.name], prior.parameter.dimension, 2)
-            yield winner, value, add_interval(basis, winner.plan, again.results[winner], {})
+            yield winner, value, add_interval(basis, winner.plan, repeated.results[winner], {})
 
 
 def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
+    """Yield the warnings that concern the search, beyond those of the prediction."""
     if search.failures:
         reason = next(iter(search.failures.values())).diagnostics[0].message
         yield f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
@@ -612,6 +666,7 @@ def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
         yield Caveat("all clusters are taken to compute as fast as the profiled device", "W0802")
     capacity = best.basis.inputs.capacity
     memory = best.memory
+    # The assumption is harmless if the job would leave half of even a small device free.
     if best.basis.assumes_memory and memory.peak > SMALL_DEVICE / 2:
         yield Caveat("a device is taken to have 80 GiB: give --cluster or -p memory=SIZE", "W0802")
     if memory.is_lower_bound and memory.peak <= capacity and not memory.has_room(capacity):

@@ -1,4 +1,16 @@
-"""Branch and bound over candidate plans."""
+"""Branch and bound over candidate plans.
+
+The search looks for the plan that best meets the goal, and for the Pareto *front*: the plans that
+no other beats in both time and cost. It simulates the most promising candidates, and prunes those
+that would lose even at their lower bound. For example, once 8 workers are known to need 10 h, a
+candidate with 16 workers and a bound of 11 h is both slower and more expensive.
+
+There are two bounds. The mean computation gives one without any simulation. Simulating a
+candidate's relaxation (see `candidates`) gives a tighter one, which includes the wait for
+stragglers.
+
+This *screening* uses a coarse precision. The caller simulates the survivors again.
+"""
 
 from __future__ import annotations
 
@@ -26,15 +38,24 @@ from spn.sgd.planning.candidates import Candidate
 from spn.sgd.planning.result import Goal
 from spn.sgd.prediction.basis import Basis
 
+# These limits are judgements that trade the accuracy of the front for time (docs/how-to/plan.md).
 SCREENING_PRECISION = 0.02
-FRONT_TOLERANCE = 0.05  # gain that is not worth a simulation unless it can change the choice
-MAX_FRONT_PASSES = 512  # stages times micro-batches, likewise
+# A candidate that cannot become the best plan only improves the front. It is skipped if it could
+# gain less than this on its hardware, or if its stages times micro-batches exceed this number, since
+# such a pipeline takes seconds to simulate.
+FRONT_TOLERANCE = 0.05
+MAX_FRONT_PASSES = 512
 Case = tuple[Basis, TrainingPlan]
 
 
 @dataclass(slots=True)
 class Search:
-    """The simulations of one search. ``failures`` has the candidates that could not be solved."""
+    """The simulations of one search.
+
+    ``rows`` caches the simulations of candidates and relaxations. ``results`` has those of the
+    candidates with the scaling loss added, and ``failures`` the candidates that could not be
+    solved.
+    """
 
     context: Context
     goal: Goal
@@ -62,6 +83,7 @@ class Search:
         configurations = [plan.configure(basis.inputs) for basis, plan in missing]
         context = self.context
         if context.options.get("precision") is not None:
+            # The user's precision is meant for the finalists, and would make the screening slow.
             context = replace(context, options={**context.options, "precision": precision})
         effort = replace(ROW, precision=precision)
         try:
@@ -110,11 +132,11 @@ class Search:
         # Pipelines have the largest nets, and their bubble alone often rules them out.
         pipelines = [c for c in candidates if Trait.PIPELINE in c.traits]
         self._explore([c for c in candidates if Trait.PIPELINE not in c.traits])
-        bounds = {c: c.length.time(c.bound_step_time(c.relaxed_work)) for c in pipelines}
-        self._explore(self._prune(pipelines, bounds))
+        self._explore(self._prune_by_mean_work(pipelines))
         groups = defaultdict(list)
-        for candidate in (c for c in candidates if c in self.feasible):
-            groups[candidate.hardware].append(candidate)
+        for candidate in candidates:
+            if candidate in self.feasible:
+                groups[candidate.hardware].append(candidate)
         return [self.select_fastest(group) for group in groups.values()]
 
     def select_fastest(self, group: Sequence[Candidate]) -> list[Candidate]:
@@ -127,13 +149,19 @@ class Search:
         duration = self.get_duration(candidate) if duration is None else duration
         return self.goal.rank(duration, duration * candidate.price)
 
-    def _explore(self, candidates: Sequence[Candidate]) -> None:
-        if not self.wants_front:  # The computation alone rules out most, without any simulation.
-            work = {c: c.length.time(c.bound_step_time(c.relaxed_work)) for c in candidates}
-            candidates = self._prune(list(candidates), work)
+    def _prune_by_mean_work(self, candidates: list[Candidate]) -> list[Candidate]:
+        """Prune with the bound that needs no simulation."""
+        bounds = {c: c.length.time(c.bound_step_time(c.relaxed_work)) for c in candidates}
+        return self._prune(candidates, bounds)
+
+    def _explore(self, candidates: list[Candidate]) -> None:
+        """Simulate or prune every candidate."""
+        if not self.wants_front:  # The computation alone then rules out most.
+            candidates = self._prune_by_mean_work(candidates)
         bounds = self._bound_durations(candidates)
         waiting = sorted(candidates, key=lambda c: bounds[c] * c.price)
         while waiting := self._prune(waiting, bounds):
+            # Later entries overwrite earlier ones, which leaves the cheapest of each size.
             chosen = list({c.plan.workers: c for c in reversed(waiting)}.values())
             self.evaluate(chosen, SCREENING_PRECISION)
             waiting = [c for c in waiting if c not in chosen]
@@ -141,40 +169,50 @@ class Search:
     def _prune(
         self, waiting: list[Candidate], bounds: Mapping[Candidate, float]
     ) -> list[Candidate]:
-        known = {c: self.get_duration(c, "high") * (1 - ROUNDING) for c in self.feasible}
-        best = min(map(self.rank, known), default=(math.inf,))
+        """Return the candidates that may still matter, given lower `bounds` on their durations."""
+        # Rivals count at the fast end of their intervals, since a smaller gain could not be
+        # confirmed.
+        durations = {c: self.get_duration(c, "high") * (1 - ROUNDING) for c in self.feasible}
+        best_rank = min(map(self.rank, durations), default=(math.inf,))
 
-        def is_beaten(c: Candidate) -> bool:
-            bound = bounds[c]
-            is_close = self.rank(c, bound) < best
-            passes = c.values.get("stages", 1) * c.values.get("microbatches", 1)
-            if not is_close and (passes > MAX_FRONT_PASSES or not self.wants_front):
+        def is_beaten(candidate: Candidate) -> bool:
+            bound = bounds[candidate]
+            may_be_best = self.rank(candidate, bound) < best_rank
+            passes = candidate.values.get("stages", 1) * candidate.values.get("microbatches", 1)
+            if not may_be_best and (passes > MAX_FRONT_PASSES or not self.wants_front):
                 return True
-            for rival, duration in known.items():
-                if c.hardware == rival.hardware:
-                    margin = 0.0 if is_close else FRONT_TOLERANCE
-                    if duration <= bound * (1 + margin) or rival.improves_on(c):
+            for rival, duration in durations.items():
+                if candidate.hardware == rival.hardware:
+                    margin = 0.0 if may_be_best else FRONT_TOLERANCE
+                    if duration <= bound * (1 + margin) or rival.improves_on(candidate):
                         return True
-                elif duration <= bound and duration * rival.price <= bound * c.price:
+                elif duration <= bound and duration * rival.price <= bound * candidate.price:
                     return True
             return False
 
         return [c for c in waiting if not is_beaten(c)]
 
     def _bound_durations(self, candidates: Sequence[Candidate]) -> Mapping[Candidate, float]:
+        """Return a lower bound on the seconds of each run, by simulating the relaxations."""
         # Without a network, all clusters are the same.
         profiles: dict[object, Basis] = {}
         cases = {}
-        for c in candidates:
-            profile = c.basis.inputs.job, c.basis.inputs.tensor, c.values["compute"]
-            cases[c] = profiles.setdefault(profile, c.basis), c.relax()
+        for candidate in candidates:
+            profile = (
+                candidate.basis.inputs.job,
+                candidate.basis.inputs.tensor,
+                candidate.values["compute"],
+            )
+            cases[candidate] = profiles.setdefault(profile, candidate.basis), candidate.relax()
         self.simulate(cases.values(), SCREENING_PRECISION)
         bounds = {}
-        for c, (basis, plan) in cases.items():
+        for candidate, (basis, plan) in cases.items():
             result = self.rows[basis, plan].result
             relaxed = 0.0
             if result:
                 relaxed = plan.workers / add_scaling_loss(basis.inputs, plan, result)["steps"]
             # Rounding keeps equal bounds equal, so that the simplest plan is tried first.
-            bounds[c] = float(f"{c.length.time(c.bound_step_time(relaxed)):.11g}")
+            bounds[candidate] = float(
+                f"{candidate.length.time(candidate.bound_step_time(relaxed)):.11g}"
+            )
         return bounds
