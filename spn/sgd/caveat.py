@@ -1,4 +1,9 @@
-"""Warnings about a prediction that can be ranked."""
+"""Warnings about a prediction that can be ranked.
+
+A prediction can have many warnings, but prints only the most important. They are ranked by their
+*effect*: the fraction of the step time that depends on the doubtful input. If the bandwidth is only
+assumed and workers wait for 40 % of a step, the effect is 0.4.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +12,9 @@ import re
 from spn.core.errors import Diagnostic, Severity
 from spn.core.immutable import immutable
 
-UNKNOWN_EFFECT = 0.1  # the rank of a warning whose effect cannot be estimated
+# The rank of a warning whose effect cannot be estimated. It is a judgement: large enough to be
+# printed, but behind any warning that is known to matter much.
+UNKNOWN_EFFECT = 0.1
 # A log of step times does not show whether each step had one pass or several.
 UNKNOWN_PASSES = Diagnostic(
     code="W0405",

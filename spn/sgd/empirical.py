@@ -2,6 +2,10 @@
 
 The errors are relative standard deviations. They are judgements, not fits. Unless noted, they were
 fixed before the coverage in docs/validation.md was measured.
+
+A share p between 0 and 1 has a logit-normal prior, which means that log(p / (1 - p)) is normal. For
+example, a mean of 0.2 and a standard deviation of 1.9 give a median share of 55 %, and a 90 %
+interval from 5 to 97 %. docs/theory/prediction.md lists these intervals under "Uncertain inputs".
 """
 
 # Two runs of one job differ by this much, as with and without the profiler.

@@ -1,6 +1,20 @@
 """Coordination mechanisms: model files that declare their traits.
 
-A mechanism's name only labels its results. Everything else is read from its statements.
+A *mechanism*, such as all-reduce or a parameter server, is a model of how workers exchange their
+gradients. It usually imports the workload and the network from ``models/library``. Its *traits*,
+such as ``barrier`` or ``sharded_optimizer``, tell a prediction what it cannot see in the net.
+
+A user's file must be treated exactly like a bundled one, so a name only labels results. Mechanisms
+are compared by their syntax trees instead, with imports resolved:
+
+- Two mechanisms have the *same net* if they differ only in values. For example, zero2.spn is
+  fsdp.spn with ``reshard = false``.
+- They are *equivalent* if their values agree too.
+- A mechanism is *standard* if it is equivalent to a bundled one. Facts about the bundled file, such
+  as a lower bound on its step time, then hold for it.
+
+The *own* declarations of a mechanism are those outside the library. They are choices of its author,
+whereas the library's defaults are only examples.
 """
 
 from __future__ import annotations
@@ -37,6 +51,7 @@ _SYNONYMS = {
     "zero3": "fsdp",
 }
 ZERO_STAGES = {1: "zero1", 2: "zero2", 3: "fsdp"}
+# These statements observe a net without changing its behaviour.
 _STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep, ast.Role)
 _serial_numbers = count()
 
@@ -136,7 +151,7 @@ class Mechanism:
 
     @cached_property
     def own_declarations(self) -> dict[str, str]:
-        """The text of those that are declared outside the files of ``library/``, by name."""
+        """The text of each parameter and distribution that is declared outside the library."""
         return {
             n: s.span.text for n, s in self._declarations.items() if not is_from_library(s.span)
         }
@@ -148,23 +163,32 @@ class Mechanism:
 
     @cached_property
     def mentions(self) -> frozenset[str]:
-        """The identifiers with which the model adds to the library's nets and values."""
+        """The identifiers in the statements outside the library, apart from measures and the like.
+
+        For example, a mechanism that mentions ``batch`` is taken to model the effect of the batch.
+        """
         statements = (s for s in self.syntax.statements if not isinstance(s, _STUDIES))
-        own = tuple(s for s in statements if not is_from_library(s.span))
-        return frozenset(n.text for n in nodes(own) if isinstance(n, ast.Name | ast.PathSegment))
+        outside_library = tuple(s for s in statements if not is_from_library(s.span))
+        return frozenset(
+            n.text for n in nodes(outside_library) if isinstance(n, ast.Name | ast.PathSegment)
+        )
 
     @cached_property
     def structure(self) -> frozenset[object]:
-        """What defines the net and its steps, apart from declared values."""
+        """The statements that define the net and the measure ``steps``, without declared values."""
         parts: set[object] = set()
         declarations = set(map(id, self._declarations.values()))
-        for s in self.syntax.statements:
-            if isinstance(s, ast.Measure) and s.name.text == "steps":
-                parts.add(replace(s, doc=""))
-            elif isinstance(s, ast.Param) and s.default and s.default.span.source != s.span.source:
-                parts.add((s.name, s.default))  # the column of an imported table
-            elif id(s) not in declarations and not isinstance(s, _STUDIES):
-                parts.add(replace(s, doc=""))
+        for statement in self.syntax.statements:
+            if isinstance(statement, ast.Measure) and statement.name.text == "steps":
+                parts.add(replace(statement, doc=""))
+            elif (
+                isinstance(statement, ast.Param)
+                and statement.default
+                and statement.default.span.source != statement.span.source
+            ):
+                parts.add((statement.name, statement.default))  # the column of an imported table
+            elif id(statement) not in declarations and not isinstance(statement, _STUDIES):
+                parts.add(replace(statement, doc=""))
         return frozenset(parts)
 
     def redeclares(self, name: str) -> bool:
@@ -241,6 +265,7 @@ def is_from_library(span: Span) -> bool:
 
 @cache
 def _read_folders(*names: str) -> frozenset[str]:
+    """Return the texts of the bundled models in some folders."""
     files = (f for name in names for f in (resources.folder("models") / name).glob("*.spn"))
     return frozenset(open_source(file)[0].text for file in files)
 
@@ -265,11 +290,9 @@ def _hiding_library_location() -> Iterator[None]:
         yield
     except ModelError as error:
         first = error.diagnostics[0]
-        if (
-            first.code == "E0401"
-            and first.span
-            and first.span.source.text in _read_folders("library", "sgd")
-        ):
+        is_out_of_range = first.code == "E0401"
+        span = first.span
+        if is_out_of_range and span and span.source.text in _read_folders("library", "sgd"):
             raise hide_location(error) from None
         raise
 
@@ -280,7 +303,10 @@ def _load_cached(source: Source, base: Path, serial: int, /, **params: Setting) 
 
 
 def _are_literal(values: Iterable[Setting]) -> bool:
-    """Return whether values depend on no file. Text in quotes names a data file."""
+    """Return whether values can be the key of a cache.
+
+    Text in quotes names a data file, which may change while the text stays the same.
+    """
     return all(
         isinstance(x, Hashable)
         and not (isinstance(x, str) and '"' in x)

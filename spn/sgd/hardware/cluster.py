@@ -1,4 +1,11 @@
-"""The devices and networks on which a job is to run."""
+"""The devices and networks on which a job is to run.
+
+A cluster has two *levels* of links: within a node, such as NVLink, and between nodes. Each level is
+described by a bandwidth and a latency, or by a *curve* of measured all-reduce times over sizes.
+`read_cluster` reads these from a TOML file (docs/how-to/clusters.md), and `assemble_cluster`
+combines them with benchmarks and a trace. The result supplies the parameters of
+``models/library/network.spn``.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +31,7 @@ from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
 
 CURVE_SIZES = 2.0 ** np.arange(1, 33)  # bytes, as in models/library/network.spn
 DEFAULT_LOCAL_BANDWIDTH = 100e9  # bytes/s, likewise
+# Values are checked as types of the model language. The wide ranges only catch a wrong unit.
 FLOPS_KIND = "number in 1e9..1e18"
 MFU_KIND = "number in 0.001..1"
 _FIELDS = ("source", "memory", "peak_flops", "mfu", "contention", "node", "network")
@@ -79,7 +87,12 @@ class Cluster:
         return {prefix: level for prefix, level in levels.items() if level}
 
     def group_devices(self, tensor: int) -> Cluster:
-        """Return the cluster as one device of each tensor-parallel group sees it."""
+        """Return the cluster as one device of each tensor-parallel group sees it.
+
+        With 8 devices per node and groups of 4, the model has 2 workers per node. The 4 devices of
+        a group exchange their gradients at the same time, so each gets a quarter of the node's
+        link.
+        """
         sharing = min(tensor, self.per_node)  # exchanges that run side by side on a node's link
         network = self.network
         if network and network.is_capacity:
@@ -96,7 +109,12 @@ class Cluster:
         return values
 
     def tabulate_startup(self, given: Container[str]) -> dict[str, list[float]]:
-        """Return the library's start-up times for each curve, unless its latency is `given`."""
+        """Return the library's start-up times for each curve, unless its latency is `given`.
+
+        The start-up time is what an all-reduce takes beyond volume / bandwidth. The library lets it
+        grow with the logarithm of the members, which are devices within a node and nodes otherwise.
+        The table holds the seconds for two members, at each of `CURVE_SIZES`.
+        """
         table = {}
         for prefix, level in self.levels.items():
             if level.curve and f"{prefix}delay" not in given:
@@ -105,6 +123,7 @@ class Cluster:
                 startup = seconds - 2 * (1 - 1 / level.size) * sizes / bandwidth
                 members = level.size if prefix or level.is_local else level.size / level.per_node
                 startup = np.interp(CURVE_SIZES, sizes, startup) / math.ceil(math.log2(members))
+                # The library would take a time of 0 to mean that there is no curve.
                 table[f"{prefix}startup_time"] = startup.clip(1e-9).round(9).tolist()
         return table
 
@@ -133,11 +152,13 @@ def assemble_cluster(
     warnings = [warning for level in benchmarks for warning in level.warnings]
     node = local or cluster.node
     if traced and 1 < traced.size <= per_node:
+        # The traced job fits in one node, so it says nothing about the links between nodes.
         node = node or traced
         traced = None
     if cluster.network is None and remote is None:
         remote = local if local and per_node == 1 else traced
     if per_node > 1 and node is None and remote and remote.bandwidth > DEFAULT_LOCAL_BANDWIDTH:
+        # With the library's default, links within a node would be slower than those between nodes.
         node = Level(bandwidth=remote.bandwidth, origin="assumed", source="as between nodes")
     network = _convert_to_nodes(remote, per_node) if remote else cluster.network
     return replace(
@@ -150,7 +171,11 @@ def assemble_cluster(
 
 
 def _convert_to_nodes(level: Level, per_node: int) -> Level:
-    """Convert the figures of a ring over all devices to those of the links between nodes."""
+    """Convert the figures of a ring over all devices to those of the links between nodes.
+
+    The fit has spread the latency over all hops, but the model charges it to those between nodes.
+    For 32 devices in 4 nodes, the latency thus grows by 31 / 3.
+    """
     nodes = math.ceil(level.size / per_node)
     if nodes < 2 or level.is_local or per_node == level.per_node == 1:
         return level
@@ -204,6 +229,7 @@ def read_cluster(source: str | os.PathLike[str]) -> Cluster:
 
 
 def _convert_fields(fields: Mapping[str, Any], name: str, base: Path) -> Cluster:
+    """Convert a TOML file in the folder `base`, or raise ValueError."""
     _check_names(fields, _FIELDS, "the file")
     source = str(fields.get("source", name))
     node, network = (_convert_level(fields, key, source, base) for key in ("node", "network"))
@@ -214,6 +240,7 @@ def _convert_fields(fields: Mapping[str, Any], name: str, base: Path) -> Cluster
         if network.size <= per_node:
             raise ValueError("the times in [network] must be of more devices than a node has")
         measured = _convert_to_nodes(network, per_node)
+        # A stated bandwidth or latency already refers to nodes, and needs no conversion.
         stated = {
             k: getattr(network, k) for k in ("bandwidth", "latency") if k in fields["network"]
         }
@@ -232,6 +259,7 @@ def _convert_fields(fields: Mapping[str, Any], name: str, base: Path) -> Cluster
 
 
 def _convert_level(tables: Mapping[str, Any], key: str, source: str, base: Path) -> Level | None:
+    """Convert the table [node] or [network]. Stated figures override those from measured times."""
     if (fields := tables.get(key)) is None:
         return None
     _check_names(fields, _LEVEL_FIELDS, f"[{key}]")
@@ -267,11 +295,11 @@ def _read_curve(times: object) -> list[tuple[float, float]]:
     ]
 
 
-def _check_names(fields: object, known: Sequence[str], where: str) -> None:
+def _check_names(fields: object, allowed: Sequence[str], where: str) -> None:
     if not isinstance(fields, dict):
         raise ValueError(f"{where} must be a table")
-    for name in sorted(fields.keys() - set(known)):
-        raise ValueError(f"{where} has no field {name}; {suggest(name, known)}")
+    for name in sorted(fields.keys() - set(allowed)):
+        raise ValueError(f"{where} has no field {name}; {suggest(name, allowed)}")
 
 
 def _read_field(fields: Mapping[str, Any], name: str, kind: str) -> float | None:

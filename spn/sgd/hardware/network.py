@@ -1,4 +1,15 @@
-"""Estimation of bandwidth and latency from traces, nccl-tests and iperf3."""
+"""Estimation of bandwidth and latency from traces, nccl-tests and iperf3.
+
+Transfers are fitted to the latency-bandwidth model, also known as the alpha-beta or Hockney model::
+
+    seconds = messages * latency + volume / bandwidth
+
+The *volume* is the bytes that cross one link, and the *messages* are those that follow one another.
+For example, a ring all-reduce of 100 MB among 4 workers has 6 messages and a volume of 150 MB.
+
+nccl-tests times a collective at many sizes, which gives both unknowns. iperf3 streams data between
+two hosts, which gives only the bandwidth.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +27,15 @@ from spn.core.arrays import Floats
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.immutable import immutable
 
+# These limits are judgements. A larger file is taken for a trace, which saves reading it twice.
 MAX_REPORT_BYTES = 32 * 2**20
 MAX_DISAGREEMENT = 1.05  # between repetitions of a benchmark
+MIN_RANGE = 4  # ratio of the largest to the smallest transfers that is needed to show a latency
+FIT_ROUNDS = 30  # Each at least halves the error, which leaves a billionth.
 _PREFIXES = ("", "K", "M", "G", "T")
+# nccl-tests lists its ranks with their hosts, and then prints a table. Times are in microseconds:
+#   #  size  count   type  redop  root   time  algbw  busbw  #wrong  ...
+#      4096   1024  float    sum    -1  122.0   0.03   0.05       0  ...
 _NCCL_HEADER = re.compile(r"#\s+(size\s+count\s.*busbw.*)")
 _NCCL_ROW = re.compile(r"\b\d+[ \t]+\d+[ \t]+[a-z]\w+[ \t].*")  # a launcher may prefix it
 _NCCL_RANK = re.compile(r"#\s+Rank\s+(\d+)\s(?:\s*Group\s+(\d+)\s)?.*?\son\s+(\S+)")
@@ -75,7 +92,8 @@ class Level:
 def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
     """Return the bytes per link for each byte of payload, and the messages in sequence.
 
-    This inverts the cost of a ring in ``models/library/costs.spn``.
+    This inverts the cost of a ring in ``models/library/costs.spn``. The patterns that are not
+    listed, such as all-gather and reduce-scatter, cost half of an all-reduce.
     """
     hops = workers - 1
     depth = math.ceil(math.log2(workers))
@@ -99,17 +117,20 @@ def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) ->
 
     The smallest transfers determine the delay and the largest the bandwidth. Both are medians, so
     that stalls do not matter. If all sizes are similar, the delay is unknown.
+
+    Each of the two estimates needs the other, so they are refined in turn (backfitting).
     """
     bandwidth = weighted_rate(volumes, seconds, 0.5)
     sizes = volumes / messages
     small = sizes <= np.quantile(sizes, 0.25)
     large = sizes > sizes.max() / 2
-    if sizes[small].max() > sizes.max() / 4:
+    if sizes[small].max() > sizes.max() / MIN_RANGE:
         return Level(bandwidth=bandwidth, source=source)
-    limit = float((seconds / messages)[large].min())
-    for _ in range(30):  # each round divides the error by at least 2
+    # A longer delay would leave a large transfer no time for its bytes.
+    max_delay = float((seconds / messages)[large].min())
+    for _ in range(FIT_ROUNDS):
         delay = float(np.median(((seconds - volumes / bandwidth) / messages)[small]))
-        if not 0 < delay < limit:
+        if not 0 < delay < max_delay:
             return Level(bandwidth=weighted_rate(volumes, seconds, 0.5), source=source)
         bandwidth = weighted_rate(volumes[large], (seconds - messages * delay)[large], 0.5)
     return Level(bandwidth=bandwidth, latency=delay, source=source)
@@ -157,40 +178,58 @@ def read_benchmark(path: str | Path) -> Level | None:
     return _read_iperf_text(text, file) if re.search(r"ID\].*Interval\s+Transfer", text) else None
 
 
-def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Level:
-    listed = _NCCL_RANK.findall(text)
-    hosts = {rank: host for rank, group, host in listed if group == listed[0][1]}
-    groups = len({group for _, group, _ in listed})
+def _parse_nccl_table(text: str, columns: list[str]) -> Floats:
+    """Return the columns size, time, algbw and busbw of the complete rows, with shape (rows, 4)."""
     # Times and rates are counted from the right, since the column of the reduction may be empty.
-    picks = [0, *(columns.index("algbw") + offset - len(columns) for offset in (-1, 0, 1))]
+    algbw = columns.index("algbw") - len(columns)
+    indices = [0, algbw - 1, algbw, algbw + 1]
     rows = []
     for line in _NCCL_ROW.findall(text):
         cells = line.split()
-        if len(columns) - len(cells) in (0, 1) and all(
-            re.fullmatch(r"\d+\.?\d*(e\+?\d+)?", cells[i]) for i in picks
-        ):
-            rows.append([float(cells[i]) for i in picks])
-    table = np.array([row for row in rows if row[0] > 0 and row[1] > 0]).reshape(-1, 4)
-    size, microseconds, algorithm_rate, bus_rate = table.T
-    if not (algorithm_rate * bus_rate).any() or len(hosts) < 2:
-        raise _error(file, "must list at least two ranks and their times", "keep the whole output")
-    # The output does not always name the collective, but the ratio of the two rates does.
-    ranks = len(hosts) if groups > 1 else max(map(int, hosts)) + 1
-    ratio = bus_rate.sum() / algorithm_rate.sum()
-    costs = [collective_cost(p, ranks) for p in ("all_reduce", "all_gather", "broadcast")]
-    volume, messages = min(costs, key=lambda cost: abs(cost[0] - ratio))
+        is_complete = len(columns) - len(cells) in (0, 1)
+        if is_complete and all(re.fullmatch(r"\d+\.?\d*(e\+?\d+)?", cells[i]) for i in indices):
+            rows.append([float(cells[i]) for i in indices])
+    return np.array([row for row in rows if row[0] > 0 and row[1] > 0]).reshape(-1, 4)
+
+
+def _identify_collective(
+    text: str, columns: list[str], ranks: int, algorithm_rate: Floats, bus_rate: Floats
+) -> str:
+    """Return the pattern that nccl-tests timed, which its output does not always name.
+
+    algbw is the payload per second and busbw the volume per second, so their ratio shows the
+    pattern. With 4 ranks, it is 1.5 for all-reduce, 0.75 for all-gather and 1 for a broadcast.
+    """
     # sendrecv has the ratio of a broadcast but no root. With two ranks, so has all-reduce, but only
     # sendrecv leaves its in-place results unchecked.
     has_root = "root" in columns and not re.search(r"[a-z] +-1 ", text)
-    is_named = re.search(r"sendrecv_perf| 0( +[\d.]+){3} +N/A", text)
-    if (algorithm_rate == bus_rate).all() and not has_root and (ranks > 2 or is_named):
-        volume, messages = collective_cost("exchange", ranks)
+    shows_sendrecv = re.search(r"sendrecv_perf| 0( +[\d.]+){3} +N/A", text)
+    if (algorithm_rate == bus_rate).all() and not has_root and (ranks > 2 or shows_sendrecv):
+        return "exchange"
+    ratio = bus_rate.sum() / algorithm_rate.sum()
+    patterns = ("all_reduce", "all_gather", "broadcast")
+    return min(patterns, key=lambda pattern: abs(collective_cost(pattern, ranks)[0] - ratio))
+
+
+def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Level:
+    # nccl-tests can split its ranks into groups that run at once. The first stands for all.
+    listed = _NCCL_RANK.findall(text)
+    hosts = {rank: host for rank, group, host in listed if group == listed[0][1]}
+    groups = len({group for _, group, _ in listed})
+    size, microseconds, algorithm_rate, bus_rate = _parse_nccl_table(text, columns).T
+    if not (algorithm_rate * bus_rate).any() or len(hosts) < 2:
+        raise _error(file, "must list at least two ranks and their times", "keep the whole output")
+    ranks = len(hosts) if groups > 1 else max(map(int, hosts)) + 1
+    pattern = _identify_collective(text, columns, ranks, algorithm_rate, bus_rate)
     source = f"nccl-tests on {ranks} ranks in {file.name}"
-    link = fit_link(size * volume, np.full(len(size), messages), microseconds * 1e-6, source)
-    if (volume, messages) == costs[0]:
-        link = fit_curve(list(zip(size, microseconds * 1e-6, strict=True)), ranks, source)
+    seconds = microseconds * 1e-6
+    if pattern == "all_reduce":
+        link = fit_curve(list(zip(size, seconds, strict=True)), ranks, source)
+    else:
+        volume, messages = collective_cost(pattern, ranks)
+        link = fit_link(size * volume, np.full(len(size), messages), seconds, source)
     warnings = []
-    if microseconds.max() < 4 * microseconds.min():
+    if microseconds.max() < MIN_RANGE * microseconds.min():
         warnings.append(
             f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
             "be higher: run nccl-tests with -b 8 -e 1G -f 2"
@@ -221,6 +260,7 @@ def _read_iperf_json(text: str, file: Path) -> Level:
 
 
 def _read_iperf_text(text: str, file: Path) -> Level:
+    """Read the last rate at the receiver. Parallel streams (``-P``) count by their line SUM."""
     rates = []
     for table in text.split("ID]"):
         streams = _IPERF_TOTAL.findall(table)
@@ -241,6 +281,10 @@ def _read_iperf_text(text: str, file: Path) -> Level:
 
 
 def _iperf_link(rate: float, file: Path) -> Level:
+    """Return a link of `rate` bytes per second, where 0 stands for an unusable test.
+
+    A UDP test is unusable, because it sends at a preset rate, whatever the link could carry.
+    """
     if not 0 < rate < math.inf:
         raise _error(file, "has no completed TCP test", "run iperf3 -c HOST to the end, without -u")
     return Level(bandwidth=rate, is_capacity=True, source=f"iperf3 in {file.name}")
