@@ -1,1 +1,11 @@
-"""Conversion of traces, logs and tables to a profile. No later step sees a trace."""
+"""Conversion of traces, logs and tables to a profile. No later step sees a trace.
+
+``read`` is the entry point. The other modules have these tasks:
+
+- Measure the steps: ``measurement`` for a profiler's trace, using ``phases`` and ``timeline``;
+  ``chakra``, ``horovod`` and ``tables`` for the other formats.
+- Recognise how the workers cooperate: ``groups``, ``collectives``, ``pipelines``, ``servers`` and,
+  for the dependencies in TensorFlow traces, ``graphs``.
+- Add the measurements of ``spn record``: ``recording``.
+- Warn about the limits of a recording: ``checks``.
+"""
