@@ -1,4 +1,15 @@
-"""Faults of a job, and changes that would make it faster."""
+"""Faults of a job, and changes that would make it faster.
+
+The advice is a what-if analysis, one factor at a time. It concerns the *focus* of a prediction: the
+first mechanism with the most workers. `try_changes` simulates three kinds of change:
+
+- the repair of a *fault*, such as a slow rank or a data loader that cannot keep up;
+- a *setting* that leaves the training the same, such as the bucket size;
+- a change to the *optimisation*, such as compressed gradients, which may affect convergence.
+
+`select_changes` keeps the largest gains that exceed the simulation error. Each trial costs a
+simulation, so changes that cannot gain enough are skipped beforehand.
+"""
 
 from __future__ import annotations
 
@@ -27,11 +38,15 @@ from spn.sgd.prediction.frameworks import find_framework_name
 from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
 
 Simulate = Callable[[Sequence[TrainingPlan]], list[Result | None]]  # None if invalid
+
+# These limits are judgements. Two runs of one job differ by about MIN_GAIN, so a user could not
+# confirm a smaller gain.
 MIN_GAIN = 0.02
 MAX_CHANGES = {"fault": 3, "setting": 3, "optimisation": 2}
 SMALL_DEVICE = 16e9  # bytes of memory that advice relies on if the device is unknown
-SLOW_RANK = 1.1  # local time relative to the median rank
+SLOW_RANK = 1.1  # A rank is named if its local time exceeds that of the median rank by this factor.
 MAX_SHARDED_WORKERS = 64  # Each worker has connections to every server to simulate.
+NOMINAL_BUCKETS = 64  # where to start for a model without buckets, such as overlap.spn
 # The drawback, kind and framework setting of doubling a parameter.
 _DOUBLED: dict[str, tuple[str, ChangeKind, str]] = {
     "accumulation": ("twice the global batch", "optimisation", "no_sync()"),
@@ -61,14 +76,16 @@ def try_changes(
     """Simulate repairs and common changes of the prediction's focus, one at a time."""
     job = inputs.job
     focus = prediction.focus
-    known = {plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers}
-    result = known[focus.requested]
+    by_mechanism = {
+        plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers
+    }
+    result = by_mechanism[focus.requested]
     traits = focus.requested.traits
     if not result.converged or not traits:
-        return
+        return  # There is no reliable baseline, or the meaning of the parameters is unknown.
     yield from _try_repairs(inputs, focus, result, simulate)
     if focus.workers == 1 or (job and job.size is None and inputs.settings.size is None):
-        return
+        return  # The other changes concern communication, which is absent or unknown.
     if job and job.lacks_no_sync and focus.follows_schedule:
         # Given the accumulation, the library's net replaces the recorded collectives.
         once = TrainingPlan(
@@ -77,38 +94,43 @@ def try_changes(
         change = Change("exchange gradients only in the last pass", 0, setting="no_sync()")
         yield Trial("no_sync", change, result, simulate([once])[0])
     parts = next((b.parts for b in prediction.breakdowns if b.mechanism == focus.mechanism), {})
-    least = MIN_GAIN * sum(parts.values())
-    if parts and parts["network"] + parts["waiting"] < least:
+    min_saving = MIN_GAIN * sum(parts.values())
+    if parts and parts["network"] + parts["waiting"] < min_saving:
         return  # All changes shorten those two parts.
     values = parameter_values(result)
+    # A job that does not fit in memory needs another mechanism, not other settings.
     if estimate_memory(inputs, focus.requested, values).peak <= inputs.capacity:
         if job and "bucket" in job.settings and Trait.BUCKETS in traits:
+            # The net of a recorded schedule lacks this parameter.
             values.setdefault("bucket", job.settings["bucket"])
         candidates = list(_list_doublings(inputs, focus, values))
-        if not parts or parts["network"] >= least:
+        if not parts or parts["network"] >= min_saving:
             candidates += _list_network_changes(inputs, values)
         if "downlink" in result.measures and result["downlink"] > 1 - MIN_GAIN:
             # Neither slack nor smaller gradients relieve a link that is full of parameters.
             candidates = [c for c in candidates if c[0] not in ("bound", "compression")]
         yield from _try_parameters(inputs, focus, candidates, result, simulate)
-    yield from _try_mechanisms(inputs, focus, known, simulate)
+    yield from _try_mechanisms(inputs, focus, by_mechanism, simulate)
 
 
 def _try_repairs(
     inputs: Inputs, focus: Configuration, result: Result, simulate: Simulate
 ) -> Iterator[Trial]:
+    """Try the job without its slow ranks, unbalanced servers, slow loader or slow link."""
+
     def run(name: str, value: Setting) -> Result | None:
         return simulate([TrainingPlan(focus.requested, focus.workers, ((name, value),))])[0]
 
     fault = partial(Change, gain=0, kind="fault")
     if inputs.job and "workers" in focus.tables:
         times = {run[0].label: np.mean([s.local for s in run]) for run in inputs.job.runs}
-        usual = np.quantile(list(times.values()), 0.5, method="lower")
-        if slow := [f"rank {rank}" for rank, time in times.items() if time > SLOW_RANK * usual]:
+        # Of two ranks, the lower median is the faster one.
+        median = np.quantile(list(times.values()), 0.5, method="lower")
+        if slow := [f"rank {rank}" for rank, time in times.items() if time > SLOW_RANK * median]:
             factors = np.array(focus.tables["workers"]["slowdown"])
             repaired = factors.clip(max=np.quantile(factors, 0.5, method="lower"))
             text = (
-                f"computing takes {max(times.values()) / usual - 1:.0%} longer on "
+                f"computing takes {max(times.values()) / median - 1:.0%} longer on "
                 f"{join_names(slow)} than on the others. At their speed"
             )
             yield Trial("slowdown", fault(text), result, run("slowdown", tuple(repaired.tolist())))
@@ -150,13 +172,16 @@ def _try_parameters(
     result: Result,
     simulate: Simulate,
 ) -> Iterator[Trial]:
+    """Try each candidate, which is a parameter's name, its new value and a description."""
     base = TrainingPlan(focus.requested, focus.workers)
     plans = [base.with_params({name: value}) for name, value, _ in candidates]
     baselines: dict[object, Result | None] = {base.configure(inputs).model: result}
     for (name, _, change), plan, after in zip(candidates, plans, simulate(plans), strict=True):
         if not (after and _is_affordable(inputs, base.mechanism, result, base.mechanism, after)):
             continue
-        # Compare like with like if the change drops the recorded schedule, as an `apply` does.
+        # Some changes replace the recorded schedule by the library's net, which lacks the recorded
+        # overheads. That must not count as a gain, so the baseline needs the same net. Giving
+        # `apply` selects that net without changing the mean times.
         if (model := plan.configure(inputs).model) not in baselines:
             (baselines[model],) = simulate([base.with_params({"apply": "det(update)"})])
         if name == "accumulation":  # A step then has twice the samples.
@@ -169,29 +194,31 @@ def _try_parameters(
 
 
 def _try_mechanisms(
-    inputs: Inputs, focus: Configuration, known: Mapping[Mechanism, Result], simulate: Simulate
+    inputs: Inputs, focus: Configuration, predicted: Mapping[Mechanism, Result], simulate: Simulate
 ) -> Iterator[Trial]:
-    """Try the mechanisms whose results are `known`, and the common alternatives."""
+    """Try the mechanisms that are already `predicted`, and the common alternatives."""
     if inputs.job and has_other_traffic(inputs.job):
         return  # Other models would gain by omitting that traffic.
     mechanism = focus.requested
     traits = mechanism.traits
-    before = known[mechanism]
+    before = predicted[mechanism]
     common = ["all-reduce", "local-sgd"]
     if Trait.SHARDED_PARAMETERS in traits:
         common = ["all-reduce", "zero1"]
         if inputs.tensor < inputs.per_node < focus.workers:
+            # Sharding within each node needs several workers per node, and several nodes.
             common.append("hsdp")
-    untried = [m for m in map(find_mechanism, common) if not any(map(m.is_equivalent, known))]
-    for other in [*known, *untried]:
+    untried = [m for m in map(find_mechanism, common) if not any(map(m.is_equivalent, predicted))]
+    for other in [*predicted, *untried]:
         other_traits = other.traits
         # A pipeline's step covers one batch in all, not one per worker.
         if other.is_equivalent(mechanism) or Trait.PIPELINE in traits ^ other_traits:
             continue
+        # A model must not win because it declares a faster link or ignores a part of the job.
         unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
         if unequal or configure(inputs, other, focus.workers).omissions != focus.omissions:
             continue
-        after = known.get(other) or simulate([TrainingPlan(other, focus.workers)])[0]
+        after = predicted.get(other) or simulate([TrainingPlan(other, focus.workers)])[0]
         if after and _is_affordable(inputs, mechanism, before, other, after):
             change = Change(f"use {other}", 0, setting=find_framework_name(inputs, other))
             if Trait.SYNCHRONOUS not in traits & other_traits:
@@ -202,6 +229,7 @@ def _try_mechanisms(
 
 
 def _is_fully_sharded(mechanism: Mechanism, result: Result) -> bool:
+    """Return whether all workers together hold one copy of the model, which needs least memory."""
     values = parameter_values(result)
     has_one_copy = values.get("shards", values["workers"]) == values["workers"]
     frees_parameters = bool(values.get("reshard", True))
@@ -228,19 +256,22 @@ def select_changes(trials: Iterable[Trial]) -> tuple[tuple[Change, ...], list[st
             unconverged.append(change.description)
             continue
         gain = significant_difference(before, after, "steps") / before["steps"]
+        # Of several bucket sizes, a later one replaces an earlier one only if it is clearly better.
         if subject not in best or gain > best[subject].gain + MIN_GAIN / 2:
             best[subject] = replace(change, gain=gain)
     ranked = sorted(best.values(), key=lambda change: -change.gain)
     changes = []
-    for kind, most in MAX_CHANGES.items():
-        changes += [c for c in ranked if c.kind == kind and c.gain > MIN_GAIN][:most]
+    for kind, limit in MAX_CHANGES.items():
+        changes += [c for c in ranked if c.kind == kind and c.gain > MIN_GAIN][:limit]
     return tuple(changes), unconverged
 
 
 def _list_network_changes(
     inputs: Inputs, values: Mapping[str, float]
 ) -> Iterator[tuple[str, Setting, Change]]:
+    """Yield changes that shorten the transfers, or hide more of them behind computation."""
     if "bandwidth" in values:
+        # The net has one tensor-parallel device's share of the link, but users give the whole rate.
         doubled = 2 * values["bandwidth"] * min(inputs.tensor, inputs.per_node)
         text = f"double the bandwidth to {format_quantity(doubled, BANDWIDTH)}"
         yield "bandwidth", doubled, Change(text, 0)
@@ -255,26 +286,34 @@ def _list_network_changes(
     if inputs.job and not inputs.job.has_layers and values.get("layers") == 1:
         text = f"overlap the backward pass (-p layers={COARSE_LAYERS})"
         yield "layers", COARSE_LAYERS, Change(text, 0, "none; the job may do so already")
-    current = min(values["bucket"], values["size"]) or values["size"] / 64
+    current = min(values["bucket"], values["size"]) or values["size"] / NOMINAL_BUCKETS
     for bucket in list_other_buckets(current):
         text = f"use buckets of {format_quantity(bucket, DATA)}"
         yield "bucket", bucket, Change(text, 0, setting=f"bucket_cap_mb={bucket / 2**20:g}")
 
 
 def list_other_buckets(current: float) -> list[int]:
-    """Return the bucket sizes that are worth trying, as powers of two in bytes."""
+    """Return the bucket sizes that are worth trying, as powers of two in bytes.
+
+    Smaller buckets start their transfers earlier, and larger ones pay the latency less often. The
+    factors are a judgement. For DDP's default of 25 MiB, they give 8, 2 and 128 MiB.
+    """
     return [2 ** round(math.log2(current * factor)) for factor in (1 / 4, 1 / 16, 4)]
 
 
 def _list_doublings(
     inputs: Inputs, focus: Configuration, values: Mapping[str, float]
 ) -> Iterator[tuple[str, Setting, Change]]:
+    """Yield twice the value of each parameter of `_DOUBLED` that may help this job."""
     traits = focus.requested.traits
     current = dict(values)
+    # FSDP has `shards` too, but only more servers add links.
     if Trait.SERVER not in traits or focus.workers > MAX_SHARDED_WORKERS:
         current.pop("shards", None)
     if "steps_per_cycle" in values:
+        # The net of a recorded schedule has the passes merged into its cycle.
         current["accumulation"] = inputs.get_count("accumulation")
+    # More passes help if only the last one communicates, as in DDP, and if the batch may grow.
     if Trait.BUCKETS not in traits or inputs.terms.global_batch is not None:
         current.pop("accumulation", None)
     if "microbatches" in values and "stages" in values:
@@ -288,5 +327,6 @@ def _list_doublings(
             text = f"raise {name} to {doubled}"
             if name == "shards" and "shard_size" in focus.values:
                 text += ", with equal parts"
+            # The settings are PyTorch's, and do not apply to a DeepSpeed job.
             spelled = "" if "zero_stage" in inputs.recording.facts else setting.format(doubled)
             yield name, doubled, Change(text, 0, cost, kind, spelled)

@@ -1,4 +1,13 @@
-"""The inputs of a prediction, and where each comes from."""
+"""The inputs of a prediction, and where each comes from.
+
+A user can judge a prediction only by knowing what it rests on. Each input therefore has an
+*origin*: measured in a trace or benchmark, estimated from other values, given by the user, fitted
+to measured runs, or assumed. Nothing here changes a prediction.
+
+The values are read back from the configured models, so the list shows what was simulated. Some are
+then converted to the user's terms. For example, with tensor-parallel groups of 4, the net has 2
+workers and 25 Gbit/s for a node that the user described as 8 devices and 100 Gbit/s.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +38,13 @@ from spn.sgd.prediction.result import Assumption, format_quantity, format_time
 from spn.sgd.prediction.sensitivity import describe_range
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
+# These are listed in this order whenever a model has them.
 _LISTED = (
     "compute", "update", "size", "bandwidth", "delay", "bucket", "bound", "period", "prefetch",
     "microbatches", "activation", "algorithm", "sharing", "order", "overlap", "backups", "needed",
     "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "restoring", "interval",
 )  # fmt: skip
+MIN_HOST_GAPS = 5 * NEGLIGIBLE  # share of a step that is worth listing; a judgement
 _DIMENSIONS = {"time": TIME, "bytes": DATA}
 # These are listed unless they have the value at which they have no effect.
 _NEUTRAL = {
@@ -63,6 +74,7 @@ def list_assumptions(
     for name in dict.fromkeys(name for entries in listed.values() for name in entries):
         for entry in _merge_entries(name, listed):
             yield _add_uncertainty(entry, priors[name], calibrated) if name in priors else entry
+    # Corrections such as the scaling loss are applied outside the nets, so no model lists them.
     for name, note in CORRECTIONS.items():
         share = getattr(inputs.settings, name) or 0.0
         entry = Assumption(name, share, format_quantity(share, NUMBER), "given", note)
@@ -77,6 +89,7 @@ def list_assumptions(
 
 
 def _add_uncertainty(entry: Assumption, prior: Prior, calibrated: CalibratedInputs) -> Assumption:
+    """Add the 90 % interval and, for a fitted link, the share of its nominal rate."""
     text = entry.text
     if prior.name in calibrated.fitted and prior.is_rate and prior.shape == "share":
         share = calibrated.values[prior.name] / prior.stated
@@ -118,27 +131,8 @@ def _list_values(
     parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
     inputs = inputs.with_defaults(mechanism.presets).with_params(means)
     origins = _find_origins(inputs, configuration)
-    if job and job.servers and "shard_size" in configuration.values and not inputs.settings.shards:
-        parts = (f"{name} {format_quantity(size, DATA)}" for name, size in job.servers.items())
-        origins["shards"] = "measured", f"traced servers: {', '.join(parts)}"
-    if job and job.frozen and "weights" not in inputs.params:
-        is_recorded = "frozen_bytes" in job.recording.sizes or job.servers
-        origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
-    for name in origins.keys() & {"size", "per_node"} if inputs.tensor > 1 else ():
-        origins[name] = origins[name][0], "for one device of each tensor-parallel group"
     origins |= {name: ("fitted", note) for name, note in fitted.items()}
-    noted = [name for name, (_, note) in origins.items() if note]
-    listed = {}
-    for name in dict.fromkeys([*_LISTED, *_list_unusual(parameters), *noted, *inputs.params]):
-        if name in parameters:
-            p = parameters[name]
-            text = p.word or format_quantity(float(p.value), p.dimension)
-            origin, note = origins.get(name, ("assumed", ""))
-            listed[name] = Assumption(name, p.word or float(p.value), text, origin, note)
-        elif name in inputs.params and name in mechanism.parameters:
-            value = inputs.params[name]
-            text = str(list(value) if isinstance(value, tuple) else value)
-            listed[name] = Assumption(name, text, text, "given")
+    listed = _describe_parameters(inputs, mechanism, parameters, origins)
     if _has_default_buffer(plan, listed):
         note = "holds all that TCP has in flight"
         listed["switch_buffer"] = Assumption("switch_buffer", "deep", "deep", "assumed", note)
@@ -158,7 +152,31 @@ def _list_values(
     return listed
 
 
+def _describe_parameters(
+    inputs: Inputs,
+    mechanism: Mechanism,
+    parameters: Mapping[str, Parameter],
+    origins: Mapping[str, tuple[Origin, str]],
+) -> dict[str, Assumption]:
+    """Return entries for the main parameters, and for any that is in use, has a note or is given."""
+    noted = [name for name, (_, note) in origins.items() if note]
+    listed = {}
+    for name in dict.fromkeys([*_LISTED, *_list_unusual(parameters), *noted, *inputs.params]):
+        if name in parameters:
+            parameter = parameters[name]
+            number = float(parameter.value)
+            text = parameter.word or format_quantity(number, parameter.dimension)
+            origin, note = origins.get(name, ("assumed", ""))
+            listed[name] = Assumption(name, parameter.word or number, text, origin, note)
+        elif name in inputs.params and name in mechanism.parameters:  # a distribution or a list
+            value = inputs.params[name]
+            text = str(list(value) if isinstance(value, tuple) else value)
+            listed[name] = Assumption(name, text, text, "given")
+    return listed
+
+
 def _has_default_buffer(plan: TrainingPlan, listed: Mapping[str, Assumption]) -> bool:
+    """Return whether the result depends on the buffer of a switch, whose size nobody stated."""
     uses_tcp = "sharing" in listed and listed["sharing"].value == "tcp"
     is_stated = "switch_buffer" in {*listed, *plan.mechanism.own_declarations}
     return plan.is_contended and uses_tcp and not is_stated
@@ -181,7 +199,7 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
     """Yield the given terms, and the defaults that matter with them. A later entry prevails."""
     terms = inputs.terms
     if terms.lifetime is not None and (source := solve_failures(terms, workers).provenance):
-        for name in FAILURE_TERMS[:-1]:
+        for name in FAILURE_TERMS[:-1]:  # The checkpoint interval is reported as a result.
             seconds = source.parameters[name]
             yield Assumption(name, seconds, format_quantity(seconds, TIME), "assumed")
     if inputs.has_half_precision and find_optimizer_ratio(inputs, 1.0) is None:
@@ -205,30 +223,56 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
             text = f"{value:.3g}"
         yield Assumption(name, value, text, "assumed" if name in inputs.derived else "given")
     if shape := terms.shape:
+        # With adapters, the given `parameters` are only the trained ones.
         name = "parameters" if terms.parameters in (None, shape.parameters) else "all parameters"
         unit, suffix = (1e9, "B") if shape.parameters >= 999.5e6 else (1e6, "M")
         text = f"{shape.parameters / unit:.3g}{suffix} in {shape.layers} layers"
         yield Assumption(name, shape.parameters, text, "estimated", shape.path)
 
 
-def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tuple[Origin, str]]:
-    """Return the origin of each parameter that is not simply a default, and a note."""
+def _find_traced_origins(
+    job: Profile, configuration: Configuration
+) -> dict[str, tuple[Origin, str]]:
+    """Return the origins and notes of the parameters that come from a recording."""
+    detected = {*job.settings, *configuration.values}
+    origins: dict[str, tuple[Origin, str]] = dict.fromkeys(detected, ("measured", ""))
+    origins["compute"] = "measured", "per pass, with host gaps"
+    if job.size is None and "bucket" in job.settings:
+        origins["bucket"] = "estimated", "from the given size"
+    if job.logged_workers and not job.link:
+        origins["compute"] = "measured", "the whole step, assumed to contain no communication"
+    return origins
+
+
+def _annotate_partitions(
+    inputs: Inputs, configuration: Configuration, origins: dict[str, tuple[Origin, str]]
+) -> None:
+    """Note how the model is divided: among servers, into frozen parts, or by tensor parallelism."""
     job = inputs.job
-    origins: dict[str, tuple[Origin, str]] = {}
+    if job and job.servers and "shard_size" in configuration.values and not inputs.settings.shards:
+        parts = (f"{name} {format_quantity(size, DATA)}" for name, size in job.servers.items())
+        origins["shards"] = "measured", f"traced servers: {', '.join(parts)}"
+    if job and job.frozen and "weights" not in inputs.params:
+        is_recorded = "frozen_bytes" in job.recording.sizes or job.servers
+        origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
+    if inputs.tensor > 1:
+        for name in origins.keys() & {"size", "per_node"}:
+            origins[name] = origins[name][0], "for one device of each tensor-parallel group"
+
+
+def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tuple[Origin, str]]:
+    """Return the origin of each parameter that is not simply a default, and a note.
+
+    Later entries replace earlier ones, just as the cluster overrides the trace, and the user both.
+    """
+    job = inputs.job
     if job:
-        detected = {*job.settings, *configuration.values}
-        origins |= dict.fromkeys(detected, ("measured", ""))
-        origins["compute"] = "measured", "per pass, with host gaps"
-        if job.size is None and "bucket" in job.settings:
-            origins["bucket"] = "estimated", "from the given size"
-        if job.logged_workers and not job.link:
-            origins["compute"] = "measured", "the whole step, assumed to contain no communication"
+        origins = _find_traced_origins(job, configuration)
     else:
-        origins["update"] = "assumed", "the optimizer; give it unless compute includes it"
-        origins["layers"] = (
-            "assumed",
-            "of equal time and size; communication overlaps them as in DDP",
-        )
+        origins = {
+            "update": ("assumed", "the optimizer; give it unless compute includes it"),
+            "layers": ("assumed", "of equal time and size; communication overlaps them as in DDP"),
+        }
         if "step" not in {*configuration.values, *configuration.requested.own_declarations}:
             origins["spread"] = "assumed", "coefficient of variation of compute"
     if inputs.terms.global_batch is not None:
@@ -249,6 +293,7 @@ def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tup
         origins[name] = "given", note
     if "compute" in inputs.derived:
         origins["compute"] = "estimated", "from the model's operations, peak_flops and mfu"
+    _annotate_partitions(inputs, configuration, origins)
     return origins
 
 
@@ -259,7 +304,7 @@ def _describe_cluster(inputs: Inputs) -> dict[str, tuple[Origin, str]]:
         origins["per_node"] = "given" if cluster.name else "measured", ""
     for prefix, level in cluster.levels.items():
         if prefix and inputs.per_node == 1:
-            continue
+            continue  # The links within a node are not used.
         origins[f"{prefix}bandwidth"] = level.origin, level.source
         if level.latency is not None:
             note = "collectives follow the measured curve" if level.curve else level.source
@@ -272,6 +317,7 @@ def _is_one_layer(
     mechanism: Mechanism,
     parameters: Mapping[str, Parameter],
 ) -> bool:
+    """Return whether a mechanism could overlap transfers layer by layer, but has only one layer."""
     by_layer = {Trait.SERVER, Trait.COLLECTIVES}  # Others, such as gossip, overlap whole steps.
     if (job and job.has_layers) or mechanism.traits.isdisjoint(by_layer):
         return False
@@ -331,7 +377,9 @@ def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:
 def _structural_assumptions(
     inputs: Inputs, job: Profile, configuration: Configuration
 ) -> Iterator[Assumption]:
-    if job.layout.devices > max(job.layout.data, job.layout.shard) or job.layout.expert > 1:
+    """Yield what the model takes from the trace other than through a listed parameter."""
+    has_several_dimensions = job.layout.devices > max(job.layout.data, job.layout.shard)
+    if has_several_dimensions or job.layout.expert > 1:
         note = "compute includes the tensor-parallel collectives" if inputs.tensor > 1 else ""
         yield Assumption("layout", str(job.layout), str(job.layout), "measured", note)
     if job.schedule and configuration.follows_schedule:
@@ -361,9 +409,16 @@ def _structural_assumptions(
             "counted in compute; kept constant",
         )
     idle = float(np.mean([step.idle for step in job.steps] - list_loader_waits(job, job.steps)))
-    if idle > 5 * NEGLIGIBLE * job.step_time:
+    if idle > MIN_HOST_GAPS * job.step_time:
         note = "counted in compute; not overlapped with added waiting"
         yield Assumption("host gaps", idle, format_time(idle), "measured", note)
+    yield from _describe_layers(inputs, job, configuration)
+
+
+def _describe_layers(
+    inputs: Inputs, job: Profile, configuration: Configuration
+) -> Iterator[Assumption]:
+    """Yield how the traced tensors and operations became the layers of the net."""
     if job.steps[0].gradient_times.size and not (job.steps[0].gradient_sizes > 0).any():
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"

@@ -1,10 +1,19 @@
-"""Where the time of a step goes, and which changes would shorten it."""
+"""Stage 5 of a prediction: where the time of a step goes, and which changes would shorten it.
+
+Computation and transfers overlap, so their durations do not add up to a step. The parts are found
+by ablation instead: a cause is charged the time that a simulation without it saves. If a step takes
+500 ms, or 340 ms on an *instant* network, and a worker computes for 300 ms, then the network costs
+160 ms. The other 40 ms are *waiting*, for stragglers, a server or a pipeline's bubble.
+
+The median and the 99th percentile of a step come from a further simulation, which records the
+firings of every worker.
+"""
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -36,6 +45,7 @@ from spn.sgd.prediction.intervals import list_own_times, summarise_result
 from spn.sgd.prediction.result import Breakdown, Prediction
 from spn.simulation.timeline import record_activities, step_transitions
 
+# A network whose transfers take practically no time.
 INSTANT = {
     "bandwidth": 1e18,
     "local_bandwidth": 1e18,
@@ -43,10 +53,16 @@ INSTANT = {
     "delay": 0,
     "local_delay": 0,
 }
+
+# These limits are judgements.
 RESOLUTION = 0.1  # relative difference of two step times that may be partly sampling error
-SAMPLED_STEPS = 2000
+MAX_TAIL_RATIO = 1.05  # of the recorded 99th percentile to the one that the model keeps
+SAMPLED_STEPS = 2000  # of all workers, which puts 20 beyond the 99th percentile
+MIN_TAIL_STEPS = 200  # With fewer, that percentile would rest on a single step.
+MIN_SAMPLED_ROUNDS = 250  # steps of each worker, which leaves MIN_TAIL_STEPS after the warm-up
+# Recording each worker needs the unfolded net, so these limit the time that percentiles take.
 MAX_SAMPLE_FIRINGS = 2_000_000
-MAX_UNFOLDED = 256
+MAX_UNFOLDED_WORKERS = 256
 MAX_UNFOLDED_NODES = 100_000
 
 
@@ -62,14 +78,15 @@ def explain_prediction(
     predicted = dict(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
-    last = {plan.mechanism: plan for plan in results}.values()
+    largest = {plan.mechanism: plan for plan in results}.values()
     # Rare events or a given precision can make a row long. The parts of a step need less accuracy
     # than that row, but the variants of the advice may take several times as long to converge.
     longest_row = max(result.details.get("firings", 0) for result in results.values())
     try_within = partial(try_plans, inputs, context=context)
     simulate = partial(try_within, max_firings=max(MAX_TRIAL_FIRINGS, longest_row // 4))
     simulate_change = partial(try_within, max_firings=max(MAX_TRIAL_FIRINGS, 4 * longest_row))
-    cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
+    # A model without `compute` has no efficiency, and its step cannot be divided.
+    cases = {p: predicted[p] for p in largest if not math.isnan(predicted[p]["efficiency"])}
     try:
         with budget.limit(None):  # turns the deadline into an error here
             prediction = replace(
@@ -99,26 +116,8 @@ def break_down(
     percentiles: bool = True,
 ) -> tuple[Breakdown, ...]:
     """Split the step of each plan by comparison with an instant network and data loader."""
-    instant = []
-    for plan in cases:
-        # A server's workers interact within a step only through transfers.
-        has_server = Trait.SERVER in plan.mechanism.traits
-        changes: dict[str, Setting] = {**INSTANT, "loading": 0, "scaling_loss": 0}
-        if "tcp_window" in plan.mechanism.parameters:
-            changes["sharing"] = "ideal"  # An instant link has no queue to simulate.
-        instant.append(replace(plan.with_params(changes), coarse=has_server))
-    # The model has spread such slow steps over all others, so it lacks their percentiles.
-    if percentiles and inputs.job and _has_shared_variation(inputs.job):
-        percentiles = False
-    sampled = [
-        plan.configure(inputs) if percentiles and plan.workers <= MAX_UNFOLDED else None
-        for plan in cases
-    ]
-    apply = context.executor.map if isinstance(context.executor, LocalPool) else map
-    deadline = time.time() + budget.remaining()
-    sample = partial(_sample_until, seed=context.seed or 0, deadline=deadline)
-    means = [x["step_time"] - _find_lost_time(inputs, plan, x) for plan, x in cases.items()]
-    samples = apply(sample, sampled, means)
+    instant = [_make_instant(plan) for plan in cases]
+    samples = _sample_plans(inputs, cases, context, percentiles)
     breakdowns = []
     for plan, rate, times in zip(cases, list_throughputs(simulate(instant)), samples, strict=True):
         parts, bottleneck = _split_step(inputs, plan, cases[plan], plan.workers / rate, simulate)
@@ -128,12 +127,40 @@ def break_down(
                 mechanism=plan.mechanism.name,
                 workers=plan.workers,
                 median=lost + float(np.median(times)) if len(times) else math.nan,
-                p99=lost + float(np.quantile(times, 0.99)) if len(times) >= 200 else math.nan,
+                p99=lost + float(np.quantile(times, 0.99))
+                if len(times) >= MIN_TAIL_STEPS
+                else math.nan,
                 parts=parts,
                 bottleneck=bottleneck,
             )
         )
     return tuple(breakdowns)
+
+
+def _make_instant(plan: TrainingPlan) -> TrainingPlan:
+    """Return a plan in which workers only compute and wait for each other."""
+    changes: dict[str, Setting] = {**INSTANT, "loading": 0, "scaling_loss": 0}
+    if "tcp_window" in plan.mechanism.parameters:
+        changes["sharing"] = "ideal"  # An instant link has no queue to simulate.
+    # A server's workers interact within a step only through transfers, so layers no longer matter.
+    return replace(plan.with_params(changes), coarse=Trait.SERVER in plan.mechanism.traits)
+
+
+def _sample_plans(
+    inputs: Inputs, cases: Mapping[TrainingPlan, Result], context: Context, percentiles: bool
+) -> Iterable[Floats]:
+    """Return simulated step times for each plan, or none where percentiles are left out."""
+    if percentiles and inputs.job and _has_shared_variation(inputs.job):
+        percentiles = False
+    configurations = [
+        plan.configure(inputs) if percentiles and plan.workers <= MAX_UNFOLDED_WORKERS else None
+        for plan in cases
+    ]
+    apply = context.executor.map if isinstance(context.executor, LocalPool) else map
+    deadline = time.time() + budget.remaining()
+    sample = partial(_sample_until, seed=context.seed or 0, deadline=deadline)
+    means = [x["step_time"] - _find_lost_time(inputs, plan, x) for plan, x in cases.items()]
+    return apply(sample, configurations, means)
 
 
 def _find_lost_time(inputs: Inputs, plan: TrainingPlan, result: Result) -> float:
@@ -157,16 +184,13 @@ def _split_step(
         return float(plan.workers / list_throughputs(results)[0])
 
     def time_network(compute: float) -> float:
+        """Return the step time with hardly any computation, which is that of the transfers."""
         work: dict[str, Setting] = {"compute": compute, "update": 0}
-        work |= {"step": f"det({compute:.12g} s)", "apply": "det(0 s)"} if means else {}
+        if means:  # The model's own distributions do not follow these parameters.
+            work |= {"step": f"det({compute:.12g} s)", "apply": "det(0 s)"}
         return time_step(work)
 
-    parts = {"compute": local}
-    if job := inputs.job:
-        waits = list_loader_waits(job, job.steps).sum()
-        idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
-        if idle > 1e-6:
-            parts = {"compute": local * (1 - idle), "host and input": local * idle}
+    parts = _split_local_time(inputs.job, local)
     if lost := _find_lost_time(inputs, plan, result):
         parts["scaling loss"] = lost
         step_time -= lost
@@ -177,41 +201,65 @@ def _split_step(
     # The difference of two simulations cannot resolve a transfer that is shorter than their error,
     # but the network adds at most the time that it takes alone.
     difference = abs(step_time - instant)
-    if (
-        0 < difference < step_time * RESOLUTION
-        and (alone := time_network(local * 1e-9)) < difference
-    ):
-        network = min(alone, step_time - local)
+    if 0 < difference < step_time * RESOLUTION:
+        alone = time_network(local * 1e-9)
+        if alone < difference:
+            network = min(alone, step_time - local)
     parts |= {"waiting": max(0.0, step_time - network - local), "network": network}
+
+    # While steps wait for their data, nothing else can make them faster.
     if parts.get("data loader", 0) > MIN_GAIN * step_time:
         return parts, "data loader"
-    # Once transfers outlast the computation that hides them, all of their time counts.
+    # Once transfers outlast the computation that hides them, all of their time counts. The sign of
+    # that is an exposed part of over a tenth of the step, which is a judgement.
     demands = dict(parts)
     if network > step_time / 10:
         load = result.measures.get("link_load")
-        demands["network"] = max(
-            network, step_time * load.value if load else time_network(local / 100)
-        )
-    traits = plan.mechanism.traits
+        transfer_time = step_time * load.value if load else time_network(local / 100)
+        demands["network"] = max(network, transfer_time)
     if INSTANT.keys().isdisjoint(values):  # What the workers of such a model wait for is unknown.
         return parts, max(parts, key=parts.__getitem__)
-    names = {"waiting": "pipeline bubble" if Trait.PIPELINE in traits else "stragglers"}
-    if Trait.SERVER in traits:
-        names["network"] = "server link"
-        if (
-            Trait.BARRIER not in traits
-            and plan.workers * values["update"] > (step_time - network) / 2
-        ):
-            names["waiting"] = "server update"
-    bottleneck = max(demands, key=demands.__getitem__)
-    return parts, names.get(bottleneck, bottleneck)
+    largest = max(demands, key=demands.__getitem__)
+    return parts, _name_bottleneck(largest, plan, values, step_time - network)
+
+
+def _split_local_time(job: Profile | None, local: float) -> dict[str, float]:
+    """Divide a worker's local seconds between its device and its host, in the traced proportion."""
+    if job:
+        waits = list_loader_waits(job, job.steps).sum()  # The net models the loader separately.
+        idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
+        if idle > 1e-6:  # more than rounding
+            return {"compute": local * (1 - idle), "host and input": local * idle}
+    return {"compute": local}
+
+
+def _name_bottleneck(
+    part: str, plan: TrainingPlan, values: Mapping[str, float], time_without_network: float
+) -> str:
+    """Return the cause behind a part of the step."""
+    traits = plan.mechanism.traits
+    if part == "network" and Trait.SERVER in traits:
+        return "server link"
+    if part != "waiting":
+        return part
+    # Without a barrier, a server applies one update for each worker. It is taken for the cause if
+    # that keeps it busy for most of the time.
+    updates_each = Trait.SERVER in traits and Trait.BARRIER not in traits
+    if updates_each and plan.workers * values["update"] > time_without_network / 2:
+        return "server update"
+    return "pipeline bubble" if Trait.PIPELINE in traits else "stragglers"
 
 
 def _has_shared_variation(job: Profile) -> bool:
+    """Return whether the slowest recorded steps are common to all workers, as checkpoints are.
+
+    The model spreads their time over all steps, so its 99th percentile would be too low.
+    """
     runs = [np.array([step.local for step in run]) for run in job.runs]
     recorded = np.hstack([run / run.mean() for run in runs])
-    own = list_own_times(job)
-    return bool(np.quantile(recorded, 0.99) > 1.05 * np.quantile(own / own.mean(), 0.99))
+    independent = list_own_times(job)
+    modelled = independent / independent.mean()
+    return bool(np.quantile(recorded, 0.99) > MAX_TAIL_RATIO * np.quantile(modelled, 0.99))
 
 
 def can_unfold(configuration: Configuration) -> bool:
@@ -237,14 +285,15 @@ def sample_step_times(configuration: Configuration, mean: float, seed: int) -> F
     steps = tuple(m for m in model.measures if m.name == "steps")
     counted = step_transitions(replace(model, measures=steps), None)
     groups = [i for i, t in enumerate(model.net.transitions) if t.name in counted]
-    horizon = mean * max(SAMPLED_STEPS / max(1, len(groups)), 250)
+    horizon = mean * max(SAMPLED_STEPS / max(1, len(groups)), MIN_SAMPLED_ROUNDS)
     fired, _, ends = record_activities(model, horizon, seed, MAX_SAMPLE_FIRINGS)
     tokens = {place.name: place.initial for place in model.net.places}
     samples = [np.zeros(0)]
     for index in groups:
+        # If n workers are tokens that share a transition, every n-th firing ends a round.
         size = max(1, tokens[model.net.transitions[index].arcs[0].place])
         times = np.diff(ends[fired == index][size - 1 :: size])
-        samples.append(times[len(times) // 10 :])
+        samples.append(times[len(times) // 10 :])  # The first tenth is a warm-up.
     pooled = np.concatenate(samples)
     # A user's model may count steps in a way that these intervals do not represent.
-    return pooled if len(pooled) and abs(pooled.mean() / mean - 1) < 0.1 else np.zeros(0)
+    return pooled if len(pooled) and abs(pooled.mean() / mean - 1) < RESOLUTION else np.zeros(0)

@@ -1,4 +1,20 @@
-"""The parameters of a traced job for coarse models, and files that hold them."""
+"""The parameters of a traced job for coarse models, and files that hold them.
+
+``spn calibrate`` lets any model use a trace, also outside ``spn predict``. It writes a *parameter
+file* in the model language, with lines such as::
+
+    param compute : time = 180 ms  // forward and backward pass
+    param size : bytes = 100000000 B  // all gradients
+
+The values are *coarse*: they give the total time and bytes of a step, without layers or buckets.
+Comments in the file say what that loses for this job.
+
+`read_settings` reads such a file as overrides. A generated file has to suit models that lack some
+of its parameters, so its values get fallbacks (:mod:`spn.lang.file_settings`). The number of
+recorded steps marks a file as generated.
+
+Fitting the inputs to measured runs is another task, that of :mod:`spn.sgd.prediction.basis`.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +49,9 @@ from spn.sgd.model.variants import NEGLIGIBLE
 from spn.sgd.prediction.result import format_time
 from spn.sgd.reading.collectives import UNKNOWN_WORLD
 
+# Smaller deviations from a plain job are ignored. Both limits are judgements.
 MAX_RANK_DIFFERENCE = 0.05  # lasting difference between ranks, relative to the mean of a pass
-MAX_FROZEN = 0.05  # of the gradients; the statistics of batch normalisation are fewer
+MAX_FROZEN = 0.05  # relative to the gradients; batch normalisation's statistics stay below it
 # Parameters that a model may lack without a note, since they belong to certain mechanisms.
 _OPTIONAL = (
     "accumulation",
@@ -109,8 +126,8 @@ class Calibration:
     @property
     def warnings(self) -> list[str]:
         """Limits of the recording, and the parameters that it does not determine."""
-        known = {*self.parameters, *self.given}
-        missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
+        determined = {*self.parameters, *self.given}
+        missing = [name for name in ("compute", "size", "bandwidth") if name not in determined]
         job = self.inputs.job
         link = self.inputs.cluster.network
         warnings = [*job.warnings, *self._check_summary(job)] if job else []
@@ -186,6 +203,7 @@ class Calibration:
         yield from job.recording.describe()
 
     def _lines(self) -> Iterator[str]:
+        """Yield the lines of the parameter file."""
         job = self.inputs.job
         if job:
             yield (
@@ -195,11 +213,9 @@ class Calibration:
             )
             if job.source:
                 yield f"// read {' '.join(job.source.split())}"
-            yield from (
-                f"// {' '.join(str(problem).split())}"
-                for problem in job.problems
-                if not any(warning.startswith(problem.what) for warning in job.warnings)
-            )
+            for problem in job.problems:
+                if not any(warning.startswith(problem.what) for warning in job.warnings):
+                    yield f"// {' '.join(str(problem).split())}"
         yield from (
             f"// network: {link.source}"
             for link in dict.fromkeys(self.inputs.cluster.levels.values())
@@ -275,6 +291,7 @@ def calibrate(traces: JobSources, **options: Any) -> Calibration:
 def _summarise_job(
     inputs: Inputs, job: Profile
 ) -> tuple[dict[str, float], dict[str, Distribution]]:
+    """Return the parameters and distributions of the traced mechanism's coarse model."""
     if Trait.PIPELINE in job.traits:
         message = "the ranks of a pipeline differ, so one set of parameters cannot describe them"
         raise make_error(DataError, "E0840", message, help="use spn predict")
@@ -293,8 +310,10 @@ def _summarise_job(
     parameters["spread"] = distributions["step"].cv()
     parameters |= {name: values[name] for name in ("update", "loading") if name in values}
     parameters |= {name: value for name, value in job.settings.items() if name in _PARAMETERS}
-    parameters.pop("shards", None)  # These are not servers.
+    parameters.pop("shards", None)  # Those of hybrid sharding would be taken for servers.
     if len(job.servers) > 1:
+        # The fullest server is the bottleneck. If it holds half of the bytes, the job behaves like
+        # one with two equal servers.
         parameters["shards"] = round(sum(job.servers.values()) / max(job.servers.values()))
     if not job.shows_passes:
         del parameters["accumulation"]
@@ -327,20 +346,27 @@ def read_settings(path: str | Path) -> dict[str, Setting]:
         raise ModelError(*(replace(d, help=help) for d in error.diagnostics)) from None
 
 
-def _parse_settings(source: Source) -> dict[str, Setting]:
+def _parse_values(source: Source) -> dict[str, FileSetting]:
+    """Return the values of a parameter file as they are written."""
     values: dict[str, FileSetting] = {}
-    for s in parse(source).statements:
-        match s:
+    for statement in parse(source).statements:
+        match statement:
             case ast.Dist(distribution=value) | ast.Param(default=value, low=None, high=None) if (
-                value and not s.index and s.name.text not in values
+                value and not statement.index and statement.name.text not in values
             ):
-                values[s.name.text] = FileSetting(_anchor_paths(value))
+                values[statement.name.text] = FileSetting(_anchor_paths(value))
             case _:
                 message = (
                     "a parameter file must have only param and dist statements with values, "
                     "each name once, and no ranges or indices"
                 )
-                raise make_error(DataError, "E0802", message, span=s.span)
+                raise make_error(DataError, "E0802", message, span=statement.span)
+    return values
+
+
+def _parse_settings(source: Source) -> dict[str, Setting]:
+    """Return the overrides in a file. Unlike a FileSetting, plain text warns if it has no effect."""
+    values = _parse_values(source)
     size = str(values.pop(RECORDED_STEPS, "0"))
     if not size.isdecimal():
         message = f"{RECORDED_STEPS} in {source.name} must be a non-negative integer, got {size}"
@@ -349,13 +375,15 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
         return {name: str(value) for name, value in values.items()}
     if {"host", "compute"} <= values.keys():
         values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
+    # The distributions and the spread describe variation, whose tail rests on the recorded steps.
     for name in values.keys() - (_PARAMETERS.keys() - {"spread"}):
         values[name] = replace(values[name], sample_size=int(size))
     _add_fallbacks(values)
     step = values.get("step")
     compute = values.get("compute")
     if step and compute and not compute.needs and not step.find_mentions("compute"):
-        return {**values, "compute": str(compute)}  # An edited step may leave it without effect.
+        # The user has edited the step so that it ignores compute, which deserves that warning.
+        return {**values, "compute": str(compute)}
     return dict(values)
 
 
@@ -364,6 +392,8 @@ def _anchor_paths(value: ast.Expr) -> str:
     text = value.span.text
     folder = Path(value.span.source.name).parent
     firsts = (n.arguments[0].value for n in nodes(value) if isinstance(n, ast.Call) and n.arguments)
+    # A data file is the first argument of a call. Working from the end keeps earlier positions
+    # valid.
     for file in sorted(firsts, key=lambda node: -node.span.start):
         if isinstance(file, ast.Text) and (path := folder / file.value).exists():
             start, end = (at - value.span.start for at in (file.span.start, file.span.end))

@@ -1,4 +1,13 @@
-"""Warnings about what a prediction cannot check, each with its estimated effect."""
+"""Warnings about what a prediction cannot check, each with its estimated effect.
+
+A recording shows one job on one cluster, and a prediction extrapolates from it. Each check here
+recognises one assumption that this needs, and says which input would replace it.
+
+The *effect* ranks the warnings (:mod:`spn.sgd.caveat`). It is the share of the step that depends on
+the assumption. For a doubt about the network, that is the *exposed* share, in which a worker does
+not compute. A job that hides all its transfers thus gets no prominent warning about its bandwidth.
+docs/reference/errors/warnings.md explains the codes.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +31,7 @@ from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, 
 from spn.sgd.prediction.result import Assumption, format_time
 from spn.traces.fitting.independence import independence
 
+# Both values are judgements, and change no estimate. The bandwidth is 100 Gbit/s.
 USUAL_BANDWIDTH = 12.5e9  # bytes/s between machines, only for ranking a warning
 MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
 
@@ -31,10 +41,10 @@ def find_caveats(
 ) -> Iterator[Caveat]:
     """Yield the warnings, given the outcome of each mechanism with the most workers."""
     job = inputs.job
-    assumed = {a.name: a.text for a in assumptions if a.origin == "assumed"}
-    for a in assumptions:
-        if a.origin == "given" and a.note == ONE_LAYER:
-            yield Caveat(f"{a.name} has no effect: {a.note}", "W0202")
+    assumed = {entry.name: entry.text for entry in assumptions if entry.origin == "assumed"}
+    for entry in assumptions:
+        if entry.origin == "given" and entry.note == ONE_LAYER:
+            yield Caveat(f"{entry.name} has no effect: {entry.note}", "W0202")
     yield from _check_peak_rate(inputs)
     if job is None and "size" in assumed:
         yield Caveat("without a trace, the model's default is used for size", "W0802")
@@ -47,20 +57,26 @@ def find_caveats(
     for configuration, outcome in outcomes.items():
         yield from _check_mechanism(inputs, configuration, outcome)
     if job:
-        is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
-        if is_cpu and inputs.cluster.name and inputs.settings.compute is None:
-            message = (
-                f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
-                "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
-            )
-            yield Caveat(message, "W0802")
+        yield from _check_device(inputs, job)
         yield from _check_resized(inputs, job)
         yield from _check_pause(inputs, job)
         yield from (as_caveat(note, "W0801") for note in job.notes)
+        # Slow steps matter most where the most workers wait for each other, and do so most often.
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
         yield from _check_stalls(job, outcome)
         if Trait.PIPELINE not in job.traits:
             yield from _check_ranks(job, outcome)
+
+
+def _check_device(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+    """Warn if a trace from a CPU is combined with a cluster, as if that made it compute faster."""
+    is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
+    if is_cpu and inputs.cluster.name and inputs.settings.compute is None:
+        message = (
+            f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
+            "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
+        )
+        yield Caveat(message, "W0802")
 
 
 def _check_peak_rate(inputs: Inputs) -> Iterator[Caveat]:
@@ -77,17 +93,19 @@ def _check_peak_rate(inputs: Inputs) -> Iterator[Caveat]:
 
 
 def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
-    kept = [name for name in ("compute", "update") if name not in inputs.params]
-    if inputs.changes_recompute and "compute" in kept:
+    """Warn if the user describes another model, but its times are still the traced ones."""
+    traced_times = [name for name in ("compute", "update") if name not in inputs.params]
+    if inputs.changes_recompute and "compute" in traced_times:
         message = "recompute changes only the memory, although it repeats the forward pass"
         yield Caveat(f"{message}: record that job, or give its time as -p compute=TIME", "W0802")
-    if job.size and inputs.terms.parameters is not None and kept:
-        options = " ".join(f"-p {name}=TIME" for name in kept)
+    if job.size and inputs.terms.parameters is not None and traced_times:
+        options = " ".join(f"-p {name}=TIME" for name in traced_times)
         message = f"the traced times do not grow with parameters: for another model, give {options}"
         yield Caveat(message, "W0802")
 
 
 def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+    """Warn about a single recorded pause, such as an evaluation, which shows no period."""
     recording = job.recording
     pause = inputs.terms.pause
     if pause and recording.only_pause is not None and inputs.given_terms.pause_every is None:
@@ -101,6 +119,7 @@ def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
 def _check_network(
     inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
 ) -> Iterator[Caveat]:
+    """Warn if the rate between nodes, or the number of devices that share it, is a guess."""
     job = inputs.job
     has_nodes = inputs.cluster.name or inputs.per_node > 1 or "per_node" in inputs.params
     has_network = "bandwidth" in inputs.params or (job and not job.link and inputs.cluster.network)
@@ -115,12 +134,8 @@ def _check_network(
         yield Caveat(message, "W0803", exposed)
     cluster = inputs.cluster
     yield from (Caveat(message, "W0803") for message in cluster.warnings)
-    if (
-        cluster.node
-        and cluster.node is not cluster.network
-        and inputs.per_node == 1
-        and not cluster.name
-    ):
+    ignores_node = inputs.per_node == 1 and cluster.node is not cluster.network
+    if cluster.node and ignores_node and not cluster.name:
         message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
         yield Caveat(message, "W0803")
     traced = inputs.job.layout.devices if inputs.job else 1
@@ -131,6 +146,8 @@ def _check_network(
         )
         effect = None
         if inputs.job and inputs.job.size:
+            # On NVLink, little is exposed. What is at stake is an all-reduce, which sends about
+            # twice the gradients, on a usual network.
             transfer = 2 * inputs.job.size / USUAL_BANDWIDTH
             effect = max(exposed, transfer / (transfer + inputs.job.step_time))
         yield Caveat(message, "W0803", effect)
@@ -139,6 +156,7 @@ def _check_network(
 def _check_mechanism(
     inputs: Inputs, configuration: Configuration, outcome: Outcome
 ) -> Iterator[Caveat]:
+    """Warn about what a mechanism's net omits from the recorded job, or has to assume."""
     job = inputs.job
     mechanism = configuration.requested
     name = mechanism.name
@@ -150,6 +168,7 @@ def _check_mechanism(
         yield Caveat(message, "W0804")
     if job is None or configuration.follows_schedule:
         return
+    # Without the user's settings, the recorded schedule may have been used.
     if needs_schedule(Inputs(job=job), mechanism):
         message = f"these settings replace the recorded collectives by the library's {name}"
         yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
@@ -173,6 +192,8 @@ def _check_mechanism(
         )
         blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
         yield Caveat(message, "W0804", float(blocked) / outcome.step_time or None)
+    # Slack, as in SSP, absorbs single slow steps but not a series. The net draws them
+    # independently.
     times = list_own_times(job)
     test = independence(times) if Trait.SLACK in mechanism.traits else None
     if test and test.doubtful and times.std() > MIN_EFFECT * times.mean():
@@ -181,6 +202,7 @@ def _check_mechanism(
 
 
 def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+    """Warn about a slow data loader or host, whose effect on more workers is unknown."""
     if loader := find_loader(job):
         message = (
             f"steps wait for the data loader, which needs {format_time(loader.period)} per step; "
@@ -204,6 +226,7 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
 
 
 def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+    """Warn if too few steps or ranks were recorded to predict the slowest worker."""
     workers = outcome.synchronised
     steps = len(job.steps)
     advice = f"record {SAMPLES_PER_MEMBER * workers:,} steps"
@@ -216,7 +239,7 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
             f"which can miss rare slow ones: {advice}"
         )
         yield Caveat(message, "W0403", recording_error(job, outcome))
-    if 1 < len(job.runs) != workers:
+    if len(job.runs) > 1 and len(job.runs) != workers:
         excess = build_workload(job, 1, has_barrier=False).slowdown.max() - 1
         if excess > MIN_EFFECT:
             message = (

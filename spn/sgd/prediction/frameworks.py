@@ -1,4 +1,10 @@
-"""What the training frameworks call the mechanisms and settings of a plan."""
+"""What the training frameworks call the mechanisms and settings of a plan.
+
+Advice is easier to follow in the terms of the user's own script. For example, an accumulation of 4
+is ``gradient_accumulation_steps=4`` in Hugging Face's Trainer and ``accumulate_grad_batches=4`` in
+Lightning. ``spn record`` notes the framework. All of them are built on PyTorch, whose spelling is
+used wherever their tables have no entry.
+"""
 
 from __future__ import annotations
 
@@ -44,6 +50,7 @@ _MECHANISMS = {
         for n, name in {0: "all-reduce", **ZERO_STAGES}.items()
     },
 }
+# In these templates, {} is the value. An empty template hides that of PyTorch.
 _PYTORCH_SETTINGS = {
     "nodes": "torchrun --nnodes={}",
     "processes per node": "torchrun --nproc-per-node={}",
@@ -95,11 +102,11 @@ class Launch:
 
 
 def find_framework(inputs: Inputs, mechanism: Mechanism) -> str:
-    """Return the recorded framework, or else PyTorch if that needs no more memory than estimated."""
+    """Return the recorded framework, or else one that implements the mechanism as it is modelled."""
     name = str(inputs.recording.facts.get("framework"))
     if name in _MECHANISMS:
         return name
-    # ZeroRedundancyOptimizer cannot shard master weights.
+    # ZeroRedundancyOptimizer cannot shard master weights, so it would exceed the estimated memory.
     is_zero1 = mechanism.traits >= {Trait.SHARDED_OPTIMIZER, Trait.BUCKETS}
     return "DeepSpeed" if is_zero1 and inputs.has_master_weights else "PyTorch"
 
@@ -147,6 +154,7 @@ def _list_settings(
 ) -> Iterator[tuple[str, float]]:
     yield "nodes", math.ceil(plan.workers / inputs.per_node)
     yield "processes per node", min(plan.workers, inputs.per_node)
+    # A pipeline divides the samples of a step among its micro-batches.
     passes = values.get("microbatches", values["accumulation"])
     batch = inputs.batch
     if inputs.job and inputs.job.steps[0].early_updates:  # A GAN's pass can take several batches.

@@ -1,4 +1,14 @@
-"""Reading of measured runs from text, tables and recordings."""
+"""Reading of measured runs from text, tables and recordings.
+
+A *run* is the measured speed of the job with some number of workers, to which a prediction is
+fitted. Each source is first converted to rows, such as ``{"workers": 8, "step_time": 0.5}``. Each
+row then becomes a `Run`: a plan, and its throughput in steps per second summed over the workers.
+With 32 samples per worker and step, ``8=500ms`` and ``512 samples/s on 8 GPUs`` both give 16.
+
+A run counts as made with the values of the request, unless its row has others. A recording shows
+its own settings, so its row states those that differ. The *modelled* recording is the one from
+which the net is built. docs/how-to/runs.md describes the formats.
+"""
 
 from __future__ import annotations
 
@@ -46,12 +56,16 @@ TIME_COLUMNS = {
     "step_time_s": 1.0,
     "step_time_ms": 1e-3,
 }
-# Columns that label a run or report another of its results, and so are not settings.
+# Columns that label a run or report another of its results, and so are not settings. They are ignored
+# without a warning. Examples are run_id, p99_ms and an unnamed index, but not gpus_per_host.
 _DESCRIPTIVE = re.compile(
     r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
+# These limits are judgements.
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
+MAX_REPETITION_RATIO = 1.15  # Runs that differ by more probably had different settings.
+MAX_SIZE_DIFFERENCE = 0.02  # between the gradients in two recordings of one job
 HEAD = 2**20  # bytes of a trace that hold its metadata
 SAMPLE_COLUMNS = ("samples_per_s", "tokens_per_s")
 _WORKERS = "workers|gpus|devices|ranks|world_size"
@@ -59,7 +73,9 @@ _SAMPLES = "samples|images|examples|sequences"
 # "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
 _ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
 _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
+# This distinguishes such text from a file name.
 _LISTED = re.compile(r"\d\s*[=:]| on \d")
+# A comma between digits, as in 72,000, does not separate runs.
 _SEPARATOR = re.compile(r"(?<=\D),|, | and ")
 _HELP = "write 8=910ms, 8=35samples/s or 8=72000tokens/s, summed over all 8 workers"
 
@@ -158,20 +174,24 @@ def read_runs(
         raise _error("there", f"is no measured run of {', '.join(map(str, mechanisms))}{others}")
     if skipped:
         warnings.append(f"measured runs of {', '.join(sorted(skipped))} are not used")
-    if any(max(rates) > 1.15 * min(rates) for rates in repeats.values()):
+    if any(max(rates) > MAX_REPETITION_RATIO * min(rates) for rates in repeats.values()):
         warnings.append(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
             "in a column such as bucket"
         )
-    runs = [
-        Run(p, float(np.mean(x)), work=_compare_work(p, inputs), assumed_passes=assumed.get(p))
-        for p, x in repeats.items()
-    ]
+    runs = []
+    for plan, rates in repeats.items():
+        work = _compare_work(plan, inputs)
+        runs.append(Run(plan, float(np.mean(rates)), work=work, assumed_passes=assumed.get(plan)))
     return runs, warnings
 
 
 def find_changed_passes(plan: TrainingPlan, inputs: Inputs) -> int | None:
-    """Return the passes per step that the request gives to a run, unless the trace has as many."""
+    """Return the passes per step that the request gives to a run, unless the trace has as many.
+
+    For example, a global batch may imply 16 passes, although the trace has 2. A bare step time does
+    not show which of the two the user ran.
+    """
     job = inputs.job
     if job is None or job.logged_workers or "accumulation" in dict(plan.params):
         return None
@@ -208,10 +228,13 @@ def separate_recordings(
         return sources, measured
     jobs = []
     for size in distinct:
-        own: Any = [source for source, n in zip(sources, sizes, strict=True) if n == size]
-        jobs.append(own[0] if isinstance(own[0], Profile) else read_profile(own, **options))
-    kept = [source for source, n in zip(sources, sizes, strict=True) if n in (0, distinct[-1])]
-    return kept, [*jobs, *_list_items(measured)]
+        files: Any = [source for source, n in zip(sources, sizes, strict=True) if n == size]
+        jobs.append(files[0] if isinstance(files[0], Profile) else read_profile(files, **options))
+    # Size 0 stands for other files, such as benchmarks.
+    modelled_sources = [
+        source for source, n in zip(sources, sizes, strict=True) if n in (0, distinct[-1])
+    ]
+    return modelled_sources, [*jobs, *_list_items(measured)]
 
 
 def _peek_workers(source: object) -> int:
@@ -238,7 +261,11 @@ def _list_items(measured: Measured | None) -> list[Any]:
 
 
 def _read_recordings(measured: Measured, modelled: Profile | None) -> list[RunSource]:
-    """Return the sources with each recording as a Profile. Beside those, the modelled one is a run."""
+    """Return the sources with each recording as a Profile.
+
+    If there are such recordings, the modelled one is a run too, unless it has a single worker or as
+    many as one of them.
+    """
     sources = _list_items(measured)
     for k, source in enumerate(sources):
         if isinstance(source, str | os.PathLike) and _is_recording(Path(source)):
@@ -250,6 +277,7 @@ def _read_recordings(measured: Measured, modelled: Profile | None) -> list[RunSo
 
 
 def _find_labelled(name: str, mechanisms: Sequence[Mechanism]) -> Mechanism | None:
+    """Return the requested or bundled mechanism that a row names. A file also goes by its stem."""
     labels = {canonical_name(Path(m.name).stem): m for m in mechanisms}
     labels |= {canonical_name(m.name): m for m in mechanisms}
     if name in labels or name not in list_mechanisms():
@@ -294,8 +322,12 @@ def _is_recording(path: Path) -> bool:
 def _describe_recording(job: Profile, inputs: Inputs) -> Row:
     """Return a recording as a row, with the settings in which it differs from the modelled one."""
     modelled = inputs.job
-    if modelled and modelled.size and job.size and abs(job.size / modelled.size - 1) > 0.02:
-        raise _error(job.path, f"has other gradients than {modelled.path}, so it is another job")
+    if modelled and modelled.size and job.size:
+        difference = abs(job.size / modelled.size - 1)
+        if difference > MAX_SIZE_DIFFERENCE:
+            raise _error(
+                job.path, f"has other gradients than {modelled.path}, so it is another job"
+            )
     workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
     row["mechanism"] = job.mechanism
@@ -313,7 +345,10 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
 
 
 def _undo_changes(job: Profile, modelled: Profile, inputs: Inputs) -> Row:
-    """Return the recorded values where the request has others, since it did not change that run."""
+    """Return the recorded values of the parameters that the request changes.
+
+    ``-p size=2GB`` asks about another model, but the recording was still made with its own size.
+    """
     row: Row = {}
     if changed := [name for name in ("compute", "update", "size") if name in inputs.params]:
         plan = TrainingPlan(find_mechanism(modelled.mechanism), modelled.layout.devices)
@@ -361,6 +396,7 @@ def _name_column(title: str) -> str:
 def _read_table(
     source: str | os.PathLike[str] | DataFrame, parameters: Collection[str], warnings: list[str]
 ) -> Iterator[tuple[str, Row]]:
+    """Yield the rows of a CSV file or a DataFrame, with the usual column names and no empty cells."""
     if isinstance(source, str | os.PathLike):
         path = os.fspath(source)
         titles, rows, remarks = _read_rows(path)
@@ -409,9 +445,12 @@ def _read_workers(where: str, row: Row) -> int:
 def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the worker steps per second of a run, on which all its columns must agree."""
     rates = {name: _read_number(where, row, name) for name in THROUGHPUT_COLUMNS if name in row}
-    for name in (name for name in TIME_COLUMNS if name in row):
-        rates[name] = plan.workers / (_read_number(where, row, name) * TIME_COLUMNS[name])
-    for name in (name for name in SAMPLE_COLUMNS if name in row):
+    for name, unit_seconds in TIME_COLUMNS.items():
+        if name in row:
+            rates[name] = plan.workers / (_read_number(where, row, name) * unit_seconds)
+    for name in SAMPLE_COLUMNS:
+        if name not in row:
+            continue
         if per_step := _count_per_step(name, plan, inputs):
             rates[name] = _read_number(where, row, name) / per_step
         elif not rates:
@@ -423,6 +462,7 @@ def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> floa
     if not rates:
         raise _error(where, "must have a positive number for its step time or throughput")
     first = next(iter(rates))
+    # A column `unit` must not contradict the name, as "ms" does step_time. UNITS has nanoseconds.
     if UNITS.get(row.get("unit", "")) not in (None, round(1e9 * TIME_COLUMNS.get(first, 0))):
         help = "remove that column, and name that of the times step_s or step_ms"
         raise _error(where, f"has the unit {row['unit']} for {first}", help)
@@ -451,8 +491,8 @@ def _read_batch(plan: TrainingPlan, default: float) -> float:
 
 def _compare_work(plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the batch of a run relative to the predicted one, unless the net accounts for it."""
-    own = dict(plan.params)
-    if "batch" not in own or "compute" in own or "batch" in plan.mechanism.mentions:
+    settings = dict(plan.params)
+    if "batch" not in settings or "compute" in settings or "batch" in plan.mechanism.mentions:
         return 1.0
     if inputs.terms.batch is None:
         help = "give the batch to predict for as -p batch=N"
@@ -496,6 +536,7 @@ def _read_rows(
 
 
 def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
+    """Warn about ignored columns that may be settings, such as bucket_mb for bucket."""
     others = []
     for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
         if name := _match_parameter(column, parameters):

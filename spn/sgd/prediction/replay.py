@@ -1,4 +1,16 @@
-"""The check of a model against the job from which it was built."""
+"""The check of a model against the job from which it was built.
+
+The *replay* simulates the traced job from its local work, its bytes and the estimated network, and
+compares the result with the recorded step time. It leaves out the *overheads*, which are the times
+that collectives took beyond their transfers, since these residuals would make up for any error in
+the network. For example, a step of 290 ms contains an all-reduce of 160 ms. If the bandwidth were
+estimated 100 times too high, the replay would leave 158 ms unexplained.
+
+The *count* compares the model's samples per second with those that ``spn record`` counted. It also
+catches a wrong batch, which no comparison of times can show.
+
+Both checks use the data from which the model was built, so neither tests how it scales.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +32,8 @@ from spn.sgd.model.scenario import TrainingPlan, evaluate, try_plans
 from spn.sgd.model.terms import Terms
 from spn.sgd.prediction.intervals import sampling_error
 
+# These relative errors are judgements. The first is twice `empirical.RUN_ERROR`, by which two runs
+# of one job differ.
 TOLERANCE = 0.05
 MAX_TOLERANCE = 0.15  # however few and noisy the steps are
 COUNT_TOLERANCE = 0.1
@@ -72,7 +86,11 @@ class Replay:
 
     @property
     def misfit(self) -> float:
-        """The log error that remains in predictions. An overhead does not excuse a failed replay."""
+        """The error of the log step time by which prediction intervals are widened.
+
+        This is what remains with the overheads. After a failed replay, they may only conceal a
+        wrong network, so the error without them counts too.
+        """
         remaining = abs(math.log((self.modelled + self.overhead) / self.measured))
         return remaining if self.ok else max(remaining, abs(math.log1p(self.error)))
 
@@ -106,6 +124,7 @@ class Replay:
             return f"{text} The job hardly waits for its network, so this does not test it."
         if self.ok:
             return text
+        # Say whether the overheads make up for most of the missing time.
         if self.overhead > self.unexplained / 2 > 0:
             return (
                 f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on "
@@ -129,7 +148,10 @@ class Count:
 def check_count(
     inputs: Inputs, replay: Replay | None, context: Context, *, fits_time: bool
 ) -> Count | None:
-    """Compare the model of the recorded set-up with the samples that the recorder counted."""
+    """Compare the model of the recorded set-up with the samples that the recorder counted.
+
+    `fits_time` says whether ``compute`` is fitted to measured runs. Without a count, return None.
+    """
     job = inputs.job
     recording = inputs.recording
     if not (job and recording.batch and recording.step_time):
@@ -139,7 +161,8 @@ def check_count(
     else:
         traced, plan = _as_traced(inputs, job)
         step_time = plan.workers / evaluate(traced, [plan], context).rows[0].measures["steps"].value
-    # Together with another time, a given batch describes another job.
+    # A given batch alone claims to be the recorded one, and is checked. Together with another time,
+    # it describes another job.
     is_restated = inputs.settings.compute is None and not inputs.terms.counts_tokens
     batch = inputs.batch if is_restated else recording.batch
     passes = job.settings["accumulation"]
@@ -150,6 +173,7 @@ def check_count(
         modelled=replicas * batch * passes / step_time,
     )
     if abs(check.modelled / check.counted - 1) <= COUNT_TOLERANCE:
+        # The samples agree, but a given sequence length may still misstate the tokens.
         tokens = batch * passes * (inputs.terms.sequence or 0)
         if (
             is_restated
@@ -163,6 +187,8 @@ def check_count(
             )
             return replace(check, disagreement=message)
         return check
+    # The cause is the given batch, the framework's batch or the step time. If the error is split
+    # between batch and time, one of them has at least about half of it.
     counted = f"a worker consumed {samples:.4g} samples in a step of {passes:g} × {batch:g}"
     if batch != recording.batch:
         reason = (
@@ -209,9 +235,10 @@ def configure_traced(inputs: Inputs, job: Profile) -> Configuration:
 
 
 def replay_job(inputs: Inputs, context: Context) -> tuple[Inputs, Replay | None]:
-    """Simulate the traced job, and return the inputs without overheads that it rules out.
+    """Return the inputs and their replay, with the overheads reduced if they prove too large.
 
-    Without the other ranks, an overhead may be a wait that overlapped work and so cost nothing.
+    If only some ranks are traced, an overhead may be a wait for the others that overlapped work and
+    so cost nothing. The overheads are then scaled to the time that the replay leaves unexplained.
     """
     replay = _replay(inputs, context)
     job = inputs.job
@@ -229,18 +256,24 @@ def _replay(inputs: Inputs, context: Context) -> Replay | None:
     job = inputs.job
     if job is None or job.period is None or (job.workers == 1 and job.link is None):
         return None
-    given = inputs
-    inputs, plan = _as_traced(given, job)
+    requested = inputs
+    inputs, plan = _as_traced(requested, job)
     # The library's example values say nothing about this job, so unknown transfers take no time.
     if inputs.cluster.network is None and inputs.settings.bandwidth is None:
         plan = plan.with_params({"bandwidth": _INSTANT})
     if "activation" not in {*job.settings, *inputs.params}:
         plan = plan.with_params({"activation": 1})
-    plans = [plan]
+
+    def time_step(variant: TrainingPlan) -> float:
+        return (
+            variant.workers / evaluate(inputs, [variant], context).rows[0].measures["steps"].value
+        )
+
+    predicted = time_step(plan)
+    modelled = predicted
     if collectives := plan.configure(inputs).tables.get("collectives"):
-        plans.append(plan.with_params({"overhead": (0.0,) * len(collectives["overhead"])}))
-    rows = [evaluate(inputs, [one], context).rows[0] for one in plans]
-    predicted, modelled = (plan.workers / rows[i].measures["steps"].value for i in (0, -1))
+        plan = plan.with_params({"overhead": (0.0,) * len(collectives["overhead"])})
+        modelled = time_step(plan)
     return Replay(
         mechanism=job.mechanism,
         workers=plan.workers,
@@ -251,17 +284,17 @@ def _replay(inputs: Inputs, context: Context) -> Replay | None:
         waiting=job.blocked_time,
         tolerance=min(float(np.fmax(TOLERANCE, sampling_error(job, "duration"))), MAX_TOLERANCE),
         bandwidth=job.link.bandwidth if job.link else None,
-        on_given_network=_try_network(inputs, given, plans[-1], context) if job.link else None,
+        on_given_network=_try_network(inputs, requested, plan, context) if job.link else None,
     )
 
 
 def _try_network(
-    traced: Inputs, given: Inputs, plan: TrainingPlan, context: Context
+    traced: Inputs, requested: Inputs, plan: TrainingPlan, context: Context
 ) -> float | None:
     """Return the step time of the traced job on the given network, if that is another one."""
-    params = {name: given.params[name] for name in _NETWORK if name in given.params}
-    if not params and given.cluster.network == traced.cluster.network:
+    params = {name: requested.params[name] for name in _NETWORK if name in requested.params}
+    if not params and requested.cluster.network == traced.cluster.network:
         return None
-    inputs = replace(traced.with_params(params), cluster=given.cluster)
+    inputs = replace(traced.with_params(params), cluster=requested.cluster)
     (result,) = try_plans(inputs, [plan], context)
     return plan.workers / result["steps"] if result else None

@@ -1,4 +1,12 @@
-"""The result of :func:`spn.predict` and its text and JSON forms."""
+"""The result of :func:`spn.predict` and its text and JSON forms.
+
+The text is a sequence of *blocks*, each a paragraph or a table. The leading blocks hold the checks,
+the main warnings and the predicted table, and can be shown while the explanation is still being
+simulated. The others hold the breakdown of a step, the memory, the advice and the inputs.
+
+Predictions are uncertain by several percent at best, so the text has three significant digits. JSON
+and pandas get the full values in base units.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +28,8 @@ from spn.sgd.model.configuration import Configuration
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.replay import Count, Replay
 
-MAX_WARNINGS = 3
+MAX_WARNINGS = 3  # without --verbose; a judgement, since a long list hides the important ones
+_ALWAYS_SHOWN = ("W0808", "W0809")  # The job does not fit in memory, or contradicts a measurement.
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
 _VERDICTS = {"memory": "memory_verdict", "recomputed_memory": "recomputed_verdict"}  # by measure
 _MEMORY_DETAILS = (*_VERDICTS.values(), "memory_largest_part")
@@ -152,6 +161,7 @@ class Prediction(ResultTable):
     def _list_measured(self) -> list[tuple[Run, float] | None]:
         """Return the entry of `runs` for each row, if there is one."""
         measured = {(r.mechanism, r.workers): (r, x) for r, x in self.runs if r.is_comparable}
+        # With several bandwidths, a run belongs only to the first of its rows.
         return [measured.pop((row["mechanism"], row["workers"]), None) for row in self.rows]
 
     def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
@@ -183,6 +193,7 @@ class Prediction(ResultTable):
             cells = self._format_row(row)
             if row.result and pair:
                 run, held_out = pair
+                # This ratio converts the run to the unit of the table, such as tokens/s.
                 ratio = row.result["steps"] / run.value
                 cells["measured"] = format_amount(row.result[find_rate(row.measures)[0]] / ratio)
                 cells["error without it"] = _format_error(held_out / run.value - 1)
@@ -206,6 +217,7 @@ class Prediction(ResultTable):
             cost = find_cost(row.measures)
             cells[cost.replace("_", " ")] = format_amount(row.result[cost])
         memory = row.measures.get("memory")
+        # A note marks a lower bound, which says little without a capacity to compare it with.
         if memory and (self.capacity < math.inf or not memory.note):
             cells["memory"] = format_peak(memory)
             cells["verdict"] = row.result.details["memory_verdict"]
@@ -214,8 +226,10 @@ class Prediction(ResultTable):
     @property
     def caveats(self) -> list[Caveat]:
         """All warnings, the one with the largest estimated effect first."""
-        known = {caveat.message: caveat for caveat in reversed(self._caveats)}
-        caveats = [known.get(text) or as_caveat(text) for text in dict.fromkeys(self.warnings())]
+        by_message = {caveat.message: caveat for caveat in reversed(self._caveats)}
+        caveats = [
+            by_message.get(text) or as_caveat(text) for text in dict.fromkeys(self.warnings())
+        ]
         return sorted(caveats, key=lambda caveat: -caveat.weight)
 
     def _warning_lines(self, verbose: bool) -> Iterator[str]:
@@ -226,7 +240,7 @@ class Prediction(ResultTable):
             is_failure = caveat.message.startswith(("failed", "interrupted", "NOT CONVERGED"))
             if self.count and caveat.message == self.count.disagreement:
                 is_failure = True
-            if verbose or is_failure or caveat.code in ("W0808", "W0809") or caveat in shown:
+            if verbose or is_failure or caveat.code in _ALWAYS_SHOWN or caveat in shown:
                 yield caveat.headline()
 
     def leading_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
@@ -460,7 +474,7 @@ def format_time(seconds: float) -> str:
     """Format a time to three digits, or a dash if it is unknown."""
     if math.isnan(seconds):
         return "-"
-    if seconds >= 0.9994:
+    if seconds >= 0.9994:  # Just above this, three digits would round to 1000 ms.
         return f"{format_amount(seconds)} s"
     decimals = 1 if seconds > 1e-3 else 2
     return f"{number(round(max(0.0, seconds) * 1e3, decimals), 3)} ms"
@@ -488,4 +502,5 @@ def _format_percent(share: float) -> str:
 def _format_error(share: float) -> str:
     if math.isnan(share):
         return "-"
+    # Adding 0.0 turns a negative zero into a positive one.
     return f"{round(100 * share, 1) + 0.0:+.1f} %"

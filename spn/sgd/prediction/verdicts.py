@@ -1,4 +1,10 @@
-"""Whether a plan fits in memory, as measures of its result and in words."""
+"""Whether a plan fits in memory, as measures of its result and in words.
+
+:mod:`spn.sgd.model.memory` estimates two peaks: in the backward pass, which holds the activations,
+and in the update, which holds the optimizer's temporary values. Its *verdict* compares the range of
+the larger peak with the capacity of a device: "fits", "tight", "does not fit" or "unknown". This
+module only presents that estimate, and names the inputs that would decide an unknown verdict.
+"""
 
 from __future__ import annotations
 
@@ -71,7 +77,7 @@ def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity
     lines[0] += f" Largest part: {memory.largest_part}."
     if memory.largest_part == "logits":
         lines.append("If the loss never holds all logits, as in Liger, give -p fused_loss=true.")
-    is_assumed = find_optimizer_ratio(inputs, 1.0) is None
+    assumes_adam = find_optimizer_ratio(inputs, 1.0) is None
     peaks = {}
     if "activations" in memory.backward:
         peaks["backward pass"] = memory.backward
@@ -79,7 +85,7 @@ def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity
         peaks["end of the backward pass"] = memory.backward
     for title, parts in (peaks | {"update": memory.update}).items():
         listed = list_parts(parts)
-        if is_assumed:
+        if assumes_adam:
             listed = listed.replace("optimizer", "optimizer (if Adam)")
         lines.append(f"The {title} holds {format_memory(sum(parts.values()))}: {listed}.")
     return "\n".join(lines)

@@ -1,4 +1,10 @@
-"""Checks that the mechanism of a prediction keeps its own properties."""
+"""Checks that the mechanism of a prediction keeps its own properties.
+
+A user's mechanism may deadlock so rarely that a short simulation reports a normal throughput. Its
+declared properties are therefore verified on the coarse net, with a limit on the work. A possible
+deadlock replaces the prediction by an error, and any other violation gives a warning. A property
+that remains undecided is not reported.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +24,11 @@ from spn.sgd.model.scenario import TrainingPlan, build_model
 from spn.solvers.verification.verdicts import property_results, scale_work
 from spn.statespace.space import Limits
 
-WORK = 5_000_000  # for all plans
-_HELP = "`spn prove MODEL --for-all workers` shows how"
+# These limits are judgements. Larger ones decide more properties, but delay the prediction.
+WORK = 5_000_000  # for all plans, in the units of `budget`
+PLAN_SHARE = 0.4  # of the remaining work, so that one hard plan leaves some for the others
 LIMITS = Limits(states=20_000)
+_HELP = "`spn prove MODEL --for-all workers` shows how"
 
 
 def check_plans(
@@ -29,22 +37,27 @@ def check_plans(
     """Return failed rows for the plans that can deadlock, and warnings about other properties."""
     rows: dict[TrainingPlan, Row] = {}
     check = cache(partial(_check_plan, inputs))
+
+    def find_failing_plan(plan: TrainingPlan, name: str) -> TrainingPlan | None:
+        # A counterexample among many workers can be too rare to find, so also try two.
+        for trial in (plan, replace(plan, workers=2 * inputs.tensor)):
+            verdicts = check(trial)
+            if name in verdicts and verdicts[name].holds is False:
+                return trial
+        return None
+
     warnings: dict[tuple[str, str], Caveat] = {}
     plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
     with suppress(budget.WorkLimitError), budget.allow(scale_work(WORK)):
         for plan in plans:
-            for name in (name for name, outcome in check(plan).items() if not outcome):
-                # A run that fails among many workers can be too rare to find.
-                trials = (plan, replace(plan, workers=2 * inputs.tensor))
-                failed = next(
-                    (x for x in trials if name in check(x) and check(x)[name].holds is False), None
-                )
+            for name, verdict in check(plan).items():
+                failed = None if verdict else find_failing_plan(plan, name)
                 if failed is None:
                     continue
                 message = f"property {name} of {plan.mechanism} fails with {failed.workers} workers"
                 if failed is not plan:
                     message += ", and could not be proved for more"
-                if check(plan)[name].claim in ("deadlock_free", "progress"):
+                if verdict.claim in ("deadlock_free", "progress"):
                     error = make_error(
                         AnalysisError, "E0404", f"training can deadlock: {message}", help=_HELP
                     )
@@ -56,7 +69,11 @@ def check_plans(
 
 
 def _check_plan(inputs: Inputs, plan: TrainingPlan) -> dict[str, Verdict]:
-    with suppress(budget.WorkLimitError, ModelError), budget.allow(0.4 * budget.remaining_work()):
+    """Return the verdicts by property, or none if the plan is invalid or takes too much work."""
+    with (
+        suppress(budget.WorkLimitError, ModelError),
+        budget.allow(PLAN_SHARE * budget.remaining_work()),
+    ):
         return property_results(build_model(inputs, replace(plan, coarse=True)), LIMITS)
     return {}
 
