@@ -14,7 +14,7 @@ from spn.core.net import semantics
 from spn.core.net.model import initial_marking
 from spn.proofs.progress import needs_every_worker
 from spn.solvers.verification.properties import check_schedule
-from spn.solvers.verification.verdicts import SMT_CHECKS, ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch, Technique
 from tests.proofs.exhaustive import explore
 from tests.proofs.test_random_nets import generate
 
@@ -208,12 +208,12 @@ def test_verdicts_agree_with_the_definition(seeds):
         model = spn.parse(text := generate_training(seed))
         search = ProofSearch(model, ["n"])
         with budget.allow(2_000_000):
-            skip = [ProofSearch.check_sizes, ProofSearch.prove_thoroughly]
-            general = search.decide(model.properties, skip=skip)
+            techniques = ~(Technique.SINGLE_SIZES | Technique.LAST_SMT)
+            general = search.decide(model.properties, techniques=techniques)
         is_fragile = search.provers and all(map(needs_every_worker, search.provers))
         for n in (1, 2, 3):
             sized = model.with_params(n=n)
-            single = ProofSearch(sized).decide(sized.properties, skip=SMT_CHECKS)
+            single = ProofSearch(sized).decide(sized.properties, techniques=~Technique.SMT)
             for k, stoppable in enumerate((0, min(1, n - 1))):
                 truth = can_continue(sized.net, stoppable)
                 assert single[k].holds == truth and (truth or not general[k]), text

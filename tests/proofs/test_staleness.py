@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import spn
-from spn.solvers.verification.verdicts import ProofSearch
+from spn.solvers.verification.verdicts import ProofSearch, Technique
 from tests.oracles.training import Training
 
 OWN = Path(__file__).parents[1] / "data/mechanisms"
@@ -40,8 +40,8 @@ def prove_for_all(text, claim, names):
     """Search for a general proof, without the checks of single sizes that follow a failure."""
     model = spn.parse(f"{text}\nproperty p : {claim}")
     search = ProofSearch(model, names.split(","))
-    skip = [ProofSearch.check_sizes, ProofSearch.prove_thoroughly]
-    return search.decide(model.properties[-1:], skip=skip)[0]
+    techniques = ~(Technique.SINGLE_SIZES | Technique.LAST_SMT)
+    return search.decide(model.properties[-1:], techniques=techniques)[0]
 
 
 # If workers never idle, each update ages all gradients except those that it applies.

@@ -37,17 +37,15 @@ from spn.proofs.staleness import guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
 from spn.sgd.mechanism import is_from_library
 from spn.solvers.verification.verdicts import (
+    ALL_TECHNIQUES,
     NO_TIME,
-    SMT_CHECKS,
-    TIMED_CHECKS,
-    Check,
     ProofSearch,
+    Technique,
     describe_work_limit,
     name_arrays,
     scale_work,
 )
 from spn.statespace.progress import PROGRESS
-from spn.statespace.properties import check_graph
 from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import Gradients
 
@@ -67,14 +65,7 @@ MAX_SYMBOLS = 3
 SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
 MAX_TRIED = 8  # the largest limit that is found by trying one number after another
 # Quick attempts leave out the stages that can take any amount of work.
-_LONG_CHECKS = (
-    ProofSearch.check_stops,
-    ProofSearch.check_ages,
-    check_graph,
-    *TIMED_CHECKS,
-    ProofSearch.prove_thoroughly,
-    ProofSearch.prove_unfolded,
-)
+_QUICK_TECHNIQUES = ~(Technique.FULL_GRAPH | Technique.TIMING | Technique.LAST_SMT)
 _ALL = pair_text("all ", "all~")
 _TIMED_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
@@ -105,32 +96,39 @@ _NOT_ATTEMPTED = Finding(UNDECIDED, limit="the search was interrupted")
 
 
 class _Scope:
-    """Answers questions by a proof search, without its stages `skip`."""
+    """Decides cells for the parameter values that one proof search covers."""
 
     def __init__(
-        self, search: ProofSearch, skip: Sequence[Check] = (), share: float | None = None
+        self,
+        search: ProofSearch,
+        techniques: Technique = ALL_TECHNIQUES,
+        share: float | None = None,
     ) -> None:
         self.search = search
         self.model = search.model
         self.names = search.names
-        self._skip = (ProofSearch.check_sizes, *skip)
+        self._techniques = techniques & ~Technique.SINGLE_SIZES  # These have scopes of their own.
         self._share = share
         self._decide = cache(self._run_search)
 
     def _run_search(self, claim: str, *counts: Node, is_trial: bool = False) -> Verdict:
-        skip: list[Check] = [*SMT_CHECKS] if is_trial else []
+        """Decide a claim. A trial is one of many numbers, and gets no search for invariants."""
+        techniques = self._techniques
+        if is_trial:
+            techniques &= ~Technique.SMT
         if counts:
             # A limit is shown only if it holds for any delays, so no timed counterexample is needed.
-            skip += (*TIMED_CHECKS, ProofSearch.prove_thoroughly, ProofSearch.prove_unfolded)
-        return self._decide_property(Property(name=claim, claim=claim, conditions=counts), *skip)
+            techniques &= ~(Technique.TIMING | Technique.LAST_SMT)
+        p = Property(name=claim, claim=claim, conditions=counts)
+        return self._decide_property(p, techniques)
 
-    def _decide_property(self, p: Property, *skip: Check) -> Verdict:
-        skipped = [*self._skip, *skip]
+    def _decide_property(self, p: Property, techniques: Technique) -> Verdict:
+        """Decide a property, and note if it holds at least once the timeouts stop firing."""
         timeouts: tuple[str, ...] = ()
         # This comes first, because the search for a proof without the assumption can take all work.
-        if p.claim in PROGRESS and ProofSearch.prove_first not in skipped:
+        if p.claim in PROGRESS and Technique.FIRST_SMT in techniques:
             timeouts = self._prove_without_timeouts(p)
-        (verdict,) = self.search.decide([p], skip=skipped, share=self._share)
+        (verdict,) = self.search.decide([p], techniques=techniques, share=self._share)
         if timeouts and verdict.untimed is None:
             return replace(verdict, timeouts=timeouts)
         return verdict
@@ -160,7 +158,8 @@ class _Scope:
         return _describe_verdict(self._decide(claim))
 
     def check_property(self, p: Property) -> Finding:
-        return _describe_verdict(self._decide_property(find_property(self.model.properties, p)))
+        p = find_property(self.model.properties, p)
+        return _describe_verdict(self._decide_property(p, self._techniques))
 
     @cached_property
     def _survival(self) -> tuple[Node | None, Verdict]:
@@ -404,9 +403,9 @@ class _Row:
     def _create_scope(self, extent: _Extent | int, is_quick: bool) -> _Scope:
         search = self._get_search(extent)
         if isinstance(extent, int):
-            return _Scope(search, SMT_CHECKS)
+            return _Scope(search, ~Technique.SMT)
         if is_quick:
-            return _Scope(search, _LONG_CHECKS, QUICK_STAGE_SHARE)
+            return _Scope(search, _QUICK_TECHNIQUES, QUICK_STAGE_SHARE)
         return _Scope(search)
 
     def ask(self, heading: str, extent: _Extent | int, work: float, *, is_quick: bool) -> None:

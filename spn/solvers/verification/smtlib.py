@@ -13,7 +13,7 @@ from spn.core.version import __version__
 from spn.proofs import Z3_LOCK
 from spn.proofs.obligations import GUIDE, format_blocks, format_comment, recheck_invariants
 from spn.proofs.smt import record_obligations
-from spn.solvers.verification.verdicts import SMT_CHECKS, STAGES, WORK, ProofSearch, scale_work
+from spn.solvers.verification.verdicts import WORK, ProofSearch, Technique, scale_work
 
 
 def format_script(
@@ -58,12 +58,11 @@ def _list_blocks(model: Model, names: Sequence[str], p: Property) -> list[str]:
 
     The search is a new one, so that nothing is taken from the proof of another property.
     """
-    checks = [*SMT_CHECKS, ProofSearch.unfold]
+    techniques = Technique.SMT | Technique.UNFOLDING
     if p.claim == "max_staleness":  # Of the proofs from circuits, only this one states its queries.
-        checks.append(ProofSearch.prove_from_circuits)
-    others = [x.check for x in STAGES if x.check not in checks]
+        techniques |= Technique.CIRCUITS
     with Z3_LOCK, record_obligations() as record:
-        (verdict,) = ProofSearch(model, names).decide([p], skip=others)
+        (verdict,) = ProofSearch(model, names).decide([p], techniques=techniques)
         if not verdict:
             return []
         try:

@@ -1,17 +1,38 @@
-"""The stages by which properties are decided, for given or for all parameter values.
+"""Decide the properties of a model, for given or for all parameter values.
 
-Every command that gives a verdict runs ``STAGES`` in order. A stage ends when it has used its share
-of the counted work (:mod:`spn.core.budget`), so the outcome does not depend on the machine's speed.
+No single technique decides every property, so this is a sequential portfolio: *stages* run one
+after another, cheap ones first, and each receives the properties that are still undecided. The
+tables ``FIRST_STAGES`` and ``SEARCH_STAGES`` near the end of this file list them, and
+:meth:`ProofSearch.decide` runs them. Each stage is sound by itself. Their order and their shares of
+the work are heuristics, which affect only whether a verdict is reached, and how soon.
+
+For example, ``deadlock_free`` for three philosophers is decided by listing their few markings. For
+a thousand identical workers, it is proved from invariants before the workers are even written out.
+For *all* numbers of workers, a failed proof is followed by a check of the smallest sizes.
+
+Terms:
+
+- A *claim* is the kind of a property, such as ``always`` or ``progress``.
+- The *untimed net* lets any running clock expire next, so it has every run of the timed net, and
+  perhaps more. What holds in all its markings holds for any delays, but its counterexamples count
+  only if the delays allow them. ``Verdict.untimed`` is the verdict on that net.
+- A *folded* net has one copy of identical components, the *replicas*. *Unfolding* writes all out.
+- A *size* gives a value to each parameter that a proof is to cover.
+- *Work* is counted by :mod:`spn.core.budget`, about a million units per second. A stage ends when
+  it has used its share, so the outcome does not depend on the machine's speed.
+
+The provers are imported inside functions, because small nets are decided without loading Z3.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
-from functools import cached_property
+from enum import Flag, auto
+from functools import cached_property, partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -62,22 +83,58 @@ if TYPE_CHECKING:
     from spn.proofs.prover import Prover
     from spn.proofs.rings import RingProver
 
+# The allowances and limits are judgements of how long a user will wait. Lower values leave more
+# properties undecided, and higher ones delay the report that a property is undecided.
 WORK = 30_000_000  # for all properties of a model
-# If properties accompany measures: for the first proof of each, and for all searches after that.
-BRIEF_PROOF_WORK = 3_000_000
-BRIEF_SEARCH_WORK = 3_000_000
-# In a large net every stage is slow, so all of them then share one allowance instead.
+# A search is brief if the user is waiting for measures, as in `spn solve`.
+BRIEF_PROOF_WORK = 3_000_000  # for one call of a stage
+BRIEF_SEARCH_WORK = 3_000_000  # for all SEARCH_STAGES together
+# In a large net every stage is slow, so a brief search also has a lower total.
 BRIEF_LARGE_WORK = 5_000_000
 BRIEF_LARGE_SHARE = 0.5
-UNFOLDING_WORK = 400  # per node that unfolding adds
-REBUILDING_WORK = 80  # per node of the folded net, which unfolding builds again
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
 SIZES = 6  # per parameter, that are checked one by one if there is no proof
 STATES_PER_SIZE = 200_000
+SUSPECTS_SHARE = 0.1  # of the remaining work, for choosing those sizes
+SIZE_SHARE = 0.5  # of the remaining work, for checking one of them
+
+# Estimated costs of unfolding.
+UNFOLDING_WORK = 400  # per node that it adds
+REBUILDING_WORK = 80  # per node of the folded net, which it builds again
+
 NO_TIME = "the time limit was reached; raise --max-seconds"
 Size = Mapping[str, int]
-Check = Callable[["ProofSearch", Pending], Findings]
+
+# In a net with faults, `progress` means that training continues once the faults cease. The stages
+# treat this as a claim of its own, because those that use the delays may let a fault win every race.
+RECOVERY = "progress after faults"
+# Claims about the runs of the net as it is.
+RUN_CLAIMS = (*SAFETY, "live", "reversible", "home", "leads", "progress")
+# Claims that can be read off the untimed reachability graph.
+GRAPH_CLAIMS = (*RUN_CLAIMS, RECOVERY)
+# The markings show neither stopped workers nor ages, so these need the graph of an extended net.
+EXTENDED_CLAIMS = ("survives", "max_staleness")
+ALL_CLAIMS = (*GRAPH_CLAIMS, *EXTENDED_CLAIMS)
+
+
+class Technique(Flag):
+    """The kinds of stages, by which a caller restricts a search. ``~Technique.SMT`` omits one."""
+
+    STRUCTURE = auto()  # arguments from the arcs, and linear programs
+    UNFOLDING = auto()  # needed by every stage that reads the unfolded net
+    SMALL_GRAPH = auto()  # exploration that gives up early
+    FULL_GRAPH = auto()  # exploration up to the limit on states
+    FAIRNESS = auto()
+    TIMING = auto()  # arguments from the values of the delays
+    CIRCUITS = auto()
+    SINGLE_SIZES = auto()
+    FIRST_SMT = auto()  # the first attempt at a proof from invariants
+    LAST_SMT = auto()  # longer attempts, when all else has failed
+    SMT = FIRST_SMT | LAST_SMT
+
+
+ALL_TECHNIQUES = ~Technique(0)
 
 
 def scale_work(work: float) -> float:
@@ -126,53 +183,56 @@ class ProofSearch(Exploration):
         self.roles = (model.net.folded or model.net).roles
         self.domain: list[Node] = []
         self._is_unfolded = False
-        self._declared: tuple[Node, ...] = ()
-        self._obstacle = "the invariants that were found do not imply it"
+        self._declared_domain: tuple[Node, ...] = ()  # the part that the model file states
+        # Why there is no proof for all sizes, unless a property has a more specific reason.
+        self._invariant_obstacle = "the invariants that were found do not imply it"
         self._circuit_obstacle = "the circuits that were found do not imply it"
-        self._verdicts: dict[int, Verdict] = {}
-        self._out_of_work: set[int] = set()
+        # The state of one call of `decide`. A property is identified by its position.
         self._properties: Sequence[Property] = ()
-        self._skip: Sequence[Check] = ()
+        self._techniques = ALL_TECHNIQUES
+        self._verdicts: dict[int, Verdict] = {}
+        self._out_of_work: set[int] = set()  # the properties that more work might decide
 
     def decide(
         self,
         properties: Sequence[Property],
         *,
-        skip: Sequence[Check] = (),
+        techniques: Technique = ALL_TECHNIQUES,
         is_brief: bool = False,
         share: float | None = None,
     ) -> list[Verdict]:
-        """Return the verdict on every property, in order.
+        """Return the verdict on every property, in order. Later calls reuse graphs and invariants.
 
-        The stages whose checks are in `skip` are left out. If `is_brief`, they get less work. With
-        a `share`, each stage may use that part of the remaining work for each property, instead of
-        its own share. This suits a small allowance, which is of no use if it is divided finely.
+        Parameters
+        ----------
+        properties : sequence of Property
+            They need not be declared in the model.
+        techniques : Technique
+            The kinds of stages to run.
+        is_brief : bool
+            Whether to use the smaller allowances.
+        share : float, optional
+            The part of the remaining work that each call of a stage may use, instead of the stage's
+            own share. This suits a small allowance, which is of no use if it is divided finely.
 
-        An error in a marking of the untimed graph is raised if it leaves a property undecided.
+        Raises
+        ------
+        SpnError
+            If an error in a marking of the untimed graph leaves a property undecided.
         """
+        self._properties = properties
+        self._techniques = techniques
         self._verdicts = dict.fromkeys(range(len(properties)), Verdict(holds=None))
         self._out_of_work = set()
         self.is_finished = False
-        stages = [x for x in STAGES if x.check not in skip]
-        most = scale_work(BRIEF_PROOF_WORK) if is_brief else math.inf
-        work = WORK
-        if is_brief and is_large(self.net):
-            work = BRIEF_LARGE_WORK
-            share = BRIEF_LARGE_SHARE
-        self._properties = properties
-        self._skip = skip
-        pending = dict(enumerate(properties))
+        pending = {}
         for i, p in enumerate(properties):
             if missing := self.roles.list_missing(p.claim):
                 self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {missing[0]}`")
-                del pending[i]
+            else:
+                pending[i] = p
         try:
-            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(work)), ExitStack() as stack:
-                for stage in stages:
-                    if is_brief and stage.check is check_siphons:
-                        stack.enter_context(budget.allow(scale_work(BRIEF_SEARCH_WORK)))
-                    if pending and stage.applies(self):
-                        self._run(stage, pending, most, share)
+            self._run_stages(pending, share, is_brief=is_brief)
         except budget.WorkLimitError:
             self._out_of_work.update(pending)
         except budget.TimeLimitError:
@@ -182,42 +242,58 @@ class ProofSearch(Exploration):
             raise self.failure
         return [self._conclude(i, p) for i, p in enumerate(properties)]
 
-    def _is_suited(self, stage: Stage, p: Property) -> bool:
-        if p.claim in _OWN_CHECKS:
-            common = [*SMT_CHECKS, ProofSearch.check_sizes, ProofSearch.unfold]
-            if p.claim == "max_staleness":
-                common.append(ProofSearch.prove_from_circuits)
-            return stage.check in (*common, *_OWN_CHECKS[p.claim])
-        if any(stage.check in checks for checks in _OWN_CHECKS.values()):
-            return False
-        if p.claim == "progress" and self.roles.fault:  # These let a fault win every race.
-            return stage.check not in (check_schedule, ProofSearch.check_races)
-        return True
+    def _run_stages(self, pending: Pending, share: float | None, *, is_brief: bool) -> None:
+        total_work = WORK
+        call_work = search_work = math.inf
+        if is_brief:
+            call_work = scale_work(BRIEF_PROOF_WORK)
+            search_work = scale_work(BRIEF_SEARCH_WORK)
+            if is_large(self.net):
+                total_work = BRIEF_LARGE_WORK
+                share = BRIEF_LARGE_SHARE
+        # `budget.limit` turns the caller's deadline into a TimeLimitError here.
+        with Z3_LOCK, budget.limit(None), budget.allow(scale_work(total_work)):
+            for stage in FIRST_STAGES:
+                self._run_stage(stage, pending, call_work, share)
+            with budget.allow(search_work):
+                for stage in SEARCH_STAGES:
+                    self._run_stage(stage, pending, call_work, share)
 
-    def _run(self, stage: Stage, pending: Pending, most: float, share: float | None) -> None:
-        """Record the findings of a stage, and remove the properties that it decides."""
-        suited = {i: p for i, p in pending.items() if self._is_suited(stage, p)}
+    def _run_stage(
+        self, stage: VerificationStage, pending: Pending, call_work: float, share: float | None
+    ) -> None:
+        """Run a stage if it applies, and remove the properties that it decides from `pending`."""
+        suited = {i: p for i, p in pending.items() if self._get_claim(p) in stage.claims}
+        if not (suited and stage.technique in self._techniques and stage.applies(self)):
+            return
         groups = [{i: p} for i, p in suited.items()] if stage.is_separate else [suited]
-        reserved = (1 - stage.share) * budget.remaining_work()
-        for k, group in enumerate(groups):
-            if pending.keys().isdisjoint(group):
+        reserved = (1 - stage.share) * budget.remaining_work()  # for the later stages
+        for group in groups:
+            if pending.keys().isdisjoint(group):  # A deadlock has refuted it in the meantime.
                 continue
             budget.check()
             if share is None:
-                # The first property also pays for the invariants that all of them use.
-                available = max(0, budget.remaining_work() - reserved) / min(2, len(groups) - k)
+                available = max(0, budget.remaining_work() - reserved)
+                # Three properties get at least 1/2, 1/4 and 1/4 rather than equal parts, because
+                # the first also pays for the invariants that all of them use.
+                if group is not groups[-1]:
+                    available /= 2
             else:
                 available = share * budget.remaining_work()
-            work = min(most, stage.max_work, available)
+            work = min(call_work, stage.max_work, available)
             try:
                 with budget.allow(work):
                     for i, verdict in stage.check(self, group):
                         self._record(i, verdict, pending)
             except budget.WorkLimitError:
-                if work < stage.max_work:
+                if work < stage.max_work:  # Otherwise a larger allowance would not help.
                     self._out_of_work.update(group)
 
+    def _get_claim(self, p: Property) -> str:
+        return RECOVERY if p.claim == "progress" and self.roles.fault else p.claim
+
     def _record(self, i: int, verdict: Verdict, pending: Pending) -> None:
+        """Store a verdict, keeping what earlier stages found about the untimed net and timeouts."""
         if i not in pending:
             return
         if verdict.untimed is None:
@@ -229,28 +305,27 @@ class ProofSearch(Exploration):
             del pending[i]
         if verdict.holds is False and self._properties[i].claim == "deadlock_free":
             for j, p in enumerate(self._properties):
-                if p.claim == "progress":  # The same run refutes it.
+                if p.claim == "progress":  # The run into the deadlock refutes it too.
                     self._verdicts[j] = replace(verdict, untimed=False, checked=())
                     pending.pop(j, None)
 
     def _conclude(self, i: int, p: Property) -> Verdict:
-        """Add the claim, the story of a counterexample, and the limit that was reached."""
+        """Complete a verdict with the limit reached, its story, its assumptions and its claim."""
         verdict = self._verdicts[i]
         lacks_work = i in self._out_of_work or self._is_too_hard(i)
         if verdict.holds is None and verdict.limit is None and lacks_work:
             reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
             verdict = replace(verdict, reason=reason, limit="work")
-        elif verdict.marking is not None and not verdict.story and not self.names:
+        elif verdict.marking is not None and not verdict.story and self.is_single():
             marking = tuple(verdict.marking.get(place.name, 0) for place in self.net.places)
-            with budget.suspended():  # The counterexample must not be lost.
-                verdict = replace(
-                    verdict, story=tuple(narrate(self.net, p, verdict.firings, marking))
-                )
+            with budget.suspended():  # Reaching a limit now must not lose the counterexample.
+                story = tuple(narrate(self.net, p, verdict.firings, marking))
+                verdict = replace(verdict, story=story)
                 if rests_on_underflow(self.net, verdict):
                     verdict = Verdict(holds=None, reason="a speed becomes too small to represent")
-        if p.claim in PROGRESS and verdict.holds is False:
-            verdict = replace(verdict, untimed=False)
         if p.claim in PROGRESS:
+            if verdict.holds is False:  # For these claims, `untimed` means "for any delays".
+                verdict = replace(verdict, untimed=False)
             faults = self.roles.fault
             assumptions = (f"no further fault ({name_arrays(faults)})",) if faults else ()
             verdict = replace(verdict, assumptions=assumptions)
@@ -259,7 +334,10 @@ class ProofSearch(Exploration):
         return replace(verdict, claim=p.text or p.claim)
 
     def _assume_discarding_faults(self) -> tuple[str, ...]:
-        """Name the faults that may pass a late gradient on, as a deadline of the design can."""
+        """Return the assumption that faults discard gradients, if one may instead pass them on.
+
+        This happens if a deadline that applies late gradients was given the role ``fault``.
+        """
         with suppress(UnsupportedError), budget.suspended():
             if faults := Gradients(self.net.folded or self.net).list_feeding_faults():
                 return (f"that a fault ({name_arrays(faults)}) discards the gradients it takes",)
@@ -283,18 +361,34 @@ class ProofSearch(Exploration):
         """Return whether the verdicts are for one net with many nodes."""
         return self.is_single() and is_large(self.net)
 
-    def prefers_folded(self) -> bool:
-        """Return whether a proof for all replicas at once should precede an exploration."""
-        return self.is_parametric() or has_many_replicas(self.net)
+    def has_no_replicas(self) -> bool:
+        """Return whether the net is available, and has no folded form."""
+        return self._is_unfolded and not self.net.folded
+
+    def has_few_replicas(self) -> bool:
+        """Return whether the net has so few replicas that it was unfolded before any proof."""
+        return self._is_unfolded and bool(self.net.folded) and not has_many_replicas(self.net)
 
     def is_costly_to_unfold(self) -> bool:
-        """Return whether even a long search for such a proof should precede it."""
-        return self.is_large() and self.prefers_folded()
+        """Return whether even a long search for a folded proof should precede unfolding."""
+        return self.is_large() and has_many_replicas(self.net)
 
-    # --- stages
+    def starts_with_quick_proof(self) -> bool:
+        """Return whether a short search for a folded proof should precede any exploration."""
+        return self.is_parametric() or (has_many_replicas(self.net) and not self.is_large())
+
+    def ends_with_long_proof(self) -> bool:
+        """Return whether a long search for a folded proof is possible, and did not come first."""
+        return bool(self.names or self.net.folded) and not self.is_costly_to_unfold()
+
+    # --- the checks of the stages
 
     def unfold(self, properties: Pending) -> Findings:
-        """Charge for writing out the replicas, whether or not an earlier analysis has done so."""
+        """Admit the stages that read the unfolded net, unless it is too large.
+
+        The work is charged even if an earlier analysis has unfolded the net, so that verdicts do
+        not depend on what ran before.
+        """
         if self._is_unfolded:
             return
         folded = self.net.folded or self.net
@@ -315,22 +409,24 @@ class ProofSearch(Exploration):
 
     @cached_property
     def provers(self) -> list[Prover]:
-        """A prover for each case of the model file; none if it has no parametric form."""
+        """A prover for each case of the model file; none if it has no parametric form.
+
+        A file with ``if workers > 1`` has two cases, and a proof must cover both.
+        """
         from spn.lang.parametric.symbolic import SymbolicEvaluator
         from spn.proofs.prover import create_provers
         from spn.proofs.smt import list_values
 
         if self.names and self.model.instantiate:
-            self.domain = SymbolicEvaluator(
-                self.model.instantiate(), self.names, list_values
-            ).domain
-        self._declared = tuple(self.domain)
+            evaluator = SymbolicEvaluator(self.model.instantiate(), self.names, list_values)
+            self.domain = evaluator.domain
+        self._declared_domain = tuple(self.domain)
         try:
             provers = create_provers(self.model, self.names)
         except UnsupportedError as error:
-            self._obstacle = str(error)
+            self._invariant_obstacle = str(error)
             return []
-        implied = (condition for x in provers for condition in x.family.domain)
+        implied = (condition for prover in provers for condition in prover.family.domain)
         self.domain = list(dict.fromkeys((*self.domain, *implied)))
         return provers
 
@@ -339,10 +435,6 @@ class ProofSearch(Exploration):
         from spn.proofs.prover import Prover
 
         return Prover(self.net)
-
-    def prove_first(self, properties: Pending) -> Findings:
-        """Look for a proof that makes it unnecessary to write out the replicas."""
-        return self._prove_folded(properties, is_quick=not self.is_costly_to_unfold())
 
     @cached_property
     def circuits(self) -> CircuitProver | None:
@@ -368,7 +460,7 @@ class ProofSearch(Exploration):
                 reason = "follows, for any delays, from circuits"
                 yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
             elif self.names and not self.provers:
-                obstacles = f"{self._obstacle}, and {obstacle}"
+                obstacles = f"{self._invariant_obstacle}, and {obstacle}"
                 yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
 
     def _find_circuit_proof(self, p: Property) -> Sequence[str] | None:
@@ -382,38 +474,28 @@ class ProofSearch(Exploration):
 
         return RingProver(self.model, self.names)
 
-    def prove_quickly(self, properties: Pending) -> Findings:
-        """Look for a simple proof from invariants, unless that was the first stage."""
-        if not self.net.folded:
-            yield from self.prove_unfolded(properties, is_quick=True)
-        elif not self.prefers_folded():
-            yield from self._prove_folded(properties, is_quick=True)
-
-    def prove_thoroughly(self, properties: Pending) -> Findings:
-        """Guess further invariants of the folded net, unless the first stage has done so."""
-        if (self.names or self.net.folded) and not self.is_costly_to_unfold():
-            yield from self._prove_folded(properties, is_quick=False)
-
-    def _prove_folded(self, properties: Pending, *, is_quick: bool) -> Findings:
+    def prove_folded(self, properties: Pending, *, is_quick: bool = False) -> Findings:
         """Prove properties from invariants that cover all replicas and parameter values."""
         for i, p in self._select_provable(properties).items():
             try:
                 proof = _find_proof(self.provers, p, is_quick=is_quick)
-                obstacle = self._obstacle
+                obstacle = self._invariant_obstacle
             except UnsupportedError as error:
                 proof = None
                 obstacle = str(error)
-                if p.claim in PROGRESS and not self.names:  # It may name a timeout.
+                # The obstacle may name a timeout that can recur, which the user should know.
+                if p.claim in PROGRESS and not self.names:
                     yield i, Verdict(holds=None, reason=obstacle)
             if proof:
                 yield i, proof
+            # The long search comes last, and must not overwrite what `check_sizes` reported.
             elif self.names and is_quick:
                 yield i, Verdict(holds=None, reason=f"no general proof, because {obstacle}")
 
     def prove_unfolded(self, properties: Pending, *, is_quick: bool = False) -> Findings:
-        """Prove properties from invariants of the net as it is, wherever it comes from."""
+        """Prove properties from invariants of the unfolded net, which needs no model file."""
         for i, p in self._select_provable(properties).items():
-            if p.claim in (*SAFETY, *PROGRESS, *_OWN_CHECKS):
+            if p.claim in (*SAFETY, "progress", *EXTENDED_CLAIMS):
                 with suppress(UnsupportedError):
                     if proof := _find_proof([self._unfolded_prover], p, is_quick=is_quick):
                         yield i, proof
@@ -421,7 +503,7 @@ class ProofSearch(Exploration):
     def _select_provable(self, properties: Pending) -> Pending:
         """Leave out what the untimed net has settled, since invariants describe only that net."""
         if self.checker and self.is_finished:
-            properties = {i: p for i, p in properties.items() if p.claim in _OWN_CHECKS}
+            properties = {i: p for i, p in properties.items() if p.claim in EXTENDED_CLAIMS}
         return {
             i: p
             for i, p in properties.items()
@@ -429,7 +511,10 @@ class ProofSearch(Exploration):
         }
 
     def _is_too_hard(self, i: int) -> bool:
-        """Return whether a claim implies deadlock freedom, for which the work did not suffice."""
+        """Return whether a claim implies deadlock freedom, for which the work did not suffice.
+
+        To save time, no proof of the stronger claim is then attempted.
+        """
         unsettled = (j for j in self._out_of_work if self._verdicts[j].holds is None)
         return self._properties[i].claim in PROGRESS and any(
             self._properties[j].claim == "deadlock_free" for j in unsettled
@@ -441,10 +526,10 @@ class ProofSearch(Exploration):
         budget.spend(RULES_WORK * len(self.net.transitions))
         net = add_stops(self.net, max(0, _get_count(p)))
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
-        (verdict,) = search.decide(
-            [Property(name=p.name, claim="progress")], skip=(*SMT_CHECKS, *self._skip)
-        )
-        # In that net, the clock of a stopped token runs on, and can expire in place of another.
+        progress = Property(name=p.name, claim="progress")
+        (verdict,) = search.decide([progress], techniques=self._techniques & ~Technique.SMT)
+        # In that net, the clock of a stopped token runs on, and can expire in place of another. If
+        # such a clock restricts the order of firings, only a proof for any delays carries over.
         computations = (t for t in timed_transitions(net) if t.name in net.roles.compute)
         is_inexact = any(t.servers != 1 and is_bounded(t) for t in computations)
         if is_inexact and verdict.holds is not None and not verdict.untimed:
@@ -452,7 +537,7 @@ class ProofSearch(Exploration):
                 holds=None, reason="it may depend on the delays", untimed=verdict.untimed
             )
         yield i, verdict
-        budget.check()
+        budget.check()  # The inner search reports a passed deadline only in its verdict.
 
     def check_routes(self, properties: Pending) -> Findings:
         """Prove ``max_staleness`` if the routes of the gradients show that all are fresh."""
@@ -475,38 +560,48 @@ class ProofSearch(Exploration):
             verdicts.append(self._check_age(gradients, route, _get_count(p)))
             if not verdicts[-1]:
                 break
+        # The weakest verdict counts: no proof, then one for these delays, then one for any delays.
         yield i, min(verdicts, key=lambda verdict: (bool(verdict), bool(verdict.untimed)))
         budget.check()
 
     def _check_age(self, gradients: Gradients, route: Route, limit: int) -> Verdict:
+        """Decide the limit for one route, the places from a worker's read to its gradient place.
+
+        The added counter holds the number of updates since the route was last empty, and the place
+        EXCESS records a staleness above the limit.
+        """
         budget.spend(RULES_WORK * len(gradients.net.transitions))
         net = add_age_counter(gradients, route, max(0, limit))
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
 
         def decide(condition: Node) -> Verdict:
             claim = Property(name="", claim="always", conditions=(condition,))
-            return search.decide([claim], skip=(*SMT_CHECKS, *self._skip))[0]
+            return search.decide([claim], techniques=self._techniques & ~Technique.SMT)[0]
 
         verdict = decide(Tokens(EXCESS) <= limit)
         if verdict.holds is None and verdict.untimed is None:
             return verdict
+        # The counter stops at the end of the route, so the next update must apply the gradient.
         if verdict and not decide(Tokens(LEFT_WAITING) <= 0).untimed:
             reason = (
                 f"after {route.end}, a gradient may wait for more than one update; give the role "
                 "gradient to the last place that belongs to its worker"
             )
             return Verdict(holds=None, reason=reason)
-        if (
-            verdict.untimed
-            or gradients.is_queue(route)
-            or decide(gradients.count(route) <= 1).untimed
-        ):
+        if verdict.untimed:
+            return verdict
+        # The counter may overestimate the age, except in a queue or with one gradient at a time.
+        if gradients.is_queue(route) or decide(gradients.count(route) <= 1).untimed:
             return verdict
         reason = f"several gradients can be on their way to {route.end}, and tokens have no age"
         return Verdict(holds=None, reason=reason)
 
     def check_races(self, properties: Pending) -> Findings:
-        """Decide properties on the net without the transitions that lose every race."""
+        """Decide properties on the net without the transitions that lose every race.
+
+        For example, a timeout of 5 s never fires against work that takes ``uniform(1 s, 2 s)``.
+        Removing it keeps all timed runs, and rids the untimed net of false counterexamples.
+        """
         if self.checker is None or correlated_rows(self.net):
             return
         losers = dict(find_losers(self.net, self.checker.graph))
@@ -523,12 +618,17 @@ class ProofSearch(Exploration):
         budget.check()
 
     def check_sizes(self, properties: Pending) -> Findings:
-        """Check a property for the smallest parameter values that invariants do not settle."""
+        """Check a property for the smallest parameter values that invariants do not settle.
+
+        A failing size refutes the property. If only a few sizes are suspect and the property holds
+        for each, it is proved. A verdict is yielded after every size, in case the work runs out.
+        """
         ((i, p),) = properties.items()
         reason = self._verdicts[i].reason or "no general proof"
         checked: list[Size] = []
         limit = SIZES * len(self.names)
         with suppress(UnsupportedError):
+            # One more than is checked shows whether the list is complete.
             suspects = self._list_suspects(p, limit + 1)
             for k, size in enumerate(suspects[:limit]):
                 verdict = self._check_size(p, size)
@@ -537,7 +637,7 @@ class ProofSearch(Exploration):
                     return
                 if verdict.holds:
                     checked.append(size)
-                elif len(checked) == k:
+                elif len(checked) == k:  # Only the first undecided size is named.
                     reason += f"; it may fail for {format_sizes([size])}"
                 if verdict.limit:
                     self._out_of_work.add(i)
@@ -554,31 +654,37 @@ class ProofSearch(Exploration):
         from spn.proofs.smt import Solver, iterate_sizes
 
         get_condition = derive_condition if p.claim in PROGRESS else Prover.get_condition
-        for with_firings in (True, False) if self.provers else ():
-            with suppress(UnsupportedError, budget.WorkLimitError), _allow_share(0.1):
-                solvers = [
-                    x.seek_violation(get_condition(x, p), with_firings=with_firings)
-                    for x in self.provers
-                ]
-                sizes: list[Size] = [
-                    size for x in solvers for size in islice(iterate_sizes(x, self.names), limit)
-                ]
-                return sorted(sizes, key=lambda size: sum(size.values()))[:limit]
-        return list(islice(iterate_sizes(Solver(self._declared), self.names), limit))
+        if self.provers:
+            # The state equation excludes more sizes, but Z3 may give up on it.
+            for with_firings in (True, False):
+                with (
+                    suppress(UnsupportedError, budget.WorkLimitError),
+                    _allow_share(SUSPECTS_SHARE),
+                ):
+                    solvers = [
+                        prover.seek_violation(get_condition(prover, p), with_firings=with_firings)
+                        for prover in self.provers
+                    ]
+                    sizes: list[Size] = []
+                    for solver in solvers:
+                        sizes += islice(iterate_sizes(solver, self.names), limit)
+                    return sorted(sizes, key=lambda size: sum(size.values()))[:limit]
+        # Without invariants, every valid size is suspect.
+        return list(islice(iterate_sizes(Solver(self._declared_domain), self.names), limit))
 
     def _check_size(self, p: Property, size: Size) -> Verdict:
         from spn.proofs.prover import find_property
 
-        # These stages have already failed for the sizes that the provers suspect.
-        tried = (ProofSearch.prove_first, ProofSearch.prove_quickly) if self.provers else ()
+        # The first proof has already failed for the sizes that the provers suspect.
+        techniques = ~Technique.FIRST_SMT if self.provers else ALL_TECHNIQUES
         try:
-            with _allow_share(0.5):
+            with _allow_share(SIZE_SHARE):
                 variant = self.model.with_params(**size)
                 search = ProofSearch(variant, limits=replace(self.limits, states=STATES_PER_SIZE))
                 p = find_property(variant.properties, p)
-                if p.span is None:
+                if p.span is None:  # It is not from the file, so it still contains the symbols.
                     p = replace(p, conditions=tuple(substitute(x, size) for x in p.conditions))
-                return search.decide([p], skip=tried)[0]
+                return search.decide([p], techniques=techniques)[0]
         except budget.WorkLimitError:
             return Verdict(holds=None, limit="work")
         except (ModelError, SemanticsError):
@@ -617,53 +723,156 @@ def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Ve
 
 
 @immutable(slots=False)
-class Stage:
-    """A check that may use a share of the remaining work, up to `max_work`.
+class VerificationStage:
+    """One attempt to decide the pending properties.
 
-    If `is_separate`, the properties divide that share, so that a hard one blocks no other.
+    Attributes
+    ----------
+    check : callable
+        Yields positions of properties with their verdicts. An undecided verdict records a reason,
+        and leaves the property to later stages.
+    technique : Technique
+        The kind of stage, by which callers select it.
+    claims : collection of str
+        The claims that the check receives. It passes over those that it cannot decide.
+    applies : callable
+        Whether the stage suits the net. By default, it needs one unfolded net.
+    share : float
+        The part of the remaining work that it may use. Shares are judgements: more than half where
+        little else can decide the claim, and less where success comes quickly or not at all.
+    max_work : float
+        A fixed limit for each call of the check.
+    is_separate : bool
+        Whether each property gets its own call and part of the share, so that a hard one blocks no
+        other.
     """
 
-    check: Check
+    check: Callable[[ProofSearch, Pending], Findings]
+    technique: Technique
+    claims: Collection[str]
     applies: Callable[[ProofSearch], bool] = ProofSearch.is_unfolded
     share: float = 0.5
     max_work: float = math.inf
     is_separate: bool = False
 
 
-SMT_CHECKS = (
-    ProofSearch.prove_first,
-    ProofSearch.prove_quickly,
-    ProofSearch.prove_thoroughly,
-    ProofSearch.prove_unfolded,
+# Proofs and small explorations. Invariants can prove the SAFETY claims (always, invariant, bounded,
+# deadlock_free), progress, survives and max_staleness. They never refute a claim.
+FIRST_STAGES = (
+    # Proves any limit on staleness if the arcs show that no update overtakes a gradient.
+    VerificationStage(
+        ProofSearch.check_routes, Technique.STRUCTURE, ["max_staleness"], ProofSearch.is_single
+    ),
+    # Proves claims for all sizes, or for many replicas, from the simpler invariants.
+    VerificationStage(
+        partial(ProofSearch.prove_folded, is_quick=True),
+        Technique.FIRST_SMT,
+        ALL_CLAIMS,
+        ProofSearch.starts_with_quick_proof,
+        is_separate=True,
+    ),
+    # Proves claims about a large folded net from all invariants that can be guessed.
+    VerificationStage(
+        ProofSearch.prove_folded,
+        Technique.FIRST_SMT,
+        ALL_CLAIMS,
+        ProofSearch.is_costly_to_unfold,
+        is_separate=True,
+    ),
+    # Proves safety, live, progress and max_staleness for rings and pipelines of all sizes.
+    VerificationStage(
+        ProofSearch.prove_from_circuits,
+        Technique.CIRCUITS,
+        [*GRAPH_CLAIMS, "max_staleness"],
+        ProofSearch.is_parametric,
+        share=0.3,
+        is_separate=True,
+    ),
+    # Refutes a claim for all sizes at a small one, or proves it if only a few sizes are in doubt.
+    VerificationStage(
+        ProofSearch.check_sizes,
+        Technique.SINGLE_SIZES,
+        ALL_CLAIMS,
+        ProofSearch.is_parametric,
+        share=0.7,
+        is_separate=True,
+    ),
+    # Decides no claim, but admits the stages that need the unfolded net.
+    VerificationStage(ProofSearch.unfold, Technique.UNFOLDING, ALL_CLAIMS, ProofSearch.is_single),
+    # Decides safety, live and progress from the arcs. It stops before the slow import of an LP solver.
+    VerificationStage(
+        check_structure,
+        Technique.STRUCTURE,
+        GRAPH_CLAIMS,
+        max_work=SETUP_WORK - 1,
+        is_separate=True,
+    ),
+    # Proves safety, live, progress and max_staleness for one large ring or pipeline.
+    VerificationStage(
+        ProofSearch.prove_from_circuits,
+        Technique.CIRCUITS,
+        [*GRAPH_CLAIMS, "max_staleness"],
+        ProofSearch.is_large,
+        share=0.3,
+        is_separate=True,
+    ),
+    # Decides claims on the untimed graph, if that is small.
+    VerificationStage(check_small_graph, Technique.SMALL_GRAPH, GRAPH_CLAIMS),
+    # Decides safety, live and progress from the arcs, now also with linear programs.
+    VerificationStage(check_structure, Technique.STRUCTURE, GRAPH_CLAIMS, is_separate=True),
+    # Proves claims about a net with few replicas from the simpler invariants.
+    VerificationStage(
+        partial(ProofSearch.prove_folded, is_quick=True),
+        Technique.FIRST_SMT,
+        ALL_CLAIMS,
+        ProofSearch.has_few_replicas,
+        share=0.2,
+        is_separate=True,
+    ),
+    # Proves claims about a net without replicas from the simpler invariants.
+    VerificationStage(
+        partial(ProofSearch.prove_unfolded, is_quick=True),
+        Technique.FIRST_SMT,
+        ALL_CLAIMS,
+        ProofSearch.has_no_replicas,
+        share=0.2,
+        is_separate=True,
+    ),
 )
-TIMED_CHECKS = (search_feasible, check_schedule, ProofSearch.check_races, check_runs)
-# These claims are not about the markings of the net itself, so its graph does not decide them.
-_OWN_CHECKS: dict[str, tuple[Check, ...]] = {
-    "survives": (ProofSearch.check_stops,),
-    "max_staleness": (ProofSearch.check_routes, ProofSearch.check_ages),
-}
-STAGES = (
-    Stage(ProofSearch.check_routes, ProofSearch.is_single),
-    Stage(ProofSearch.prove_first, ProofSearch.prefers_folded, is_separate=True),
-    Stage(ProofSearch.prove_from_circuits, ProofSearch.is_parametric, share=0.3, is_separate=True),
-    Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
-    Stage(ProofSearch.unfold, ProofSearch.is_single),
-    Stage(check_structure, max_work=SETUP_WORK - 1, is_separate=True),  # no linear programs yet
-    Stage(ProofSearch.prove_from_circuits, ProofSearch.is_large, share=0.3, is_separate=True),
-    Stage(check_small_graph),
-    Stage(check_structure, is_separate=True),
-    Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
-    Stage(check_siphons),
-    Stage(ProofSearch.check_stops, share=0.7, is_separate=True),
-    Stage(ProofSearch.check_ages, share=0.7, is_separate=True),
-    Stage(check_graph),
-    Stage(search_feasible),
-    Stage(check_schedule),
-    Stage(ProofSearch.check_races),
-    Stage(check_fairness),
-    Stage(check_runs, share=0.7),
-    Stage(ProofSearch.prove_thoroughly, lambda _: True, is_separate=True),
-    Stage(ProofSearch.prove_unfolded, is_separate=True),
+# Searches that can use up any allowance, and the arguments that build on their graph.
+SEARCH_STAGES = (
+    # Proves deadlock_free, and live in a free-choice net, if every siphon holds a marked trap.
+    VerificationStage(check_siphons, Technique.STRUCTURE, GRAPH_CLAIMS),
+    # Decides survives on the graph of a net in which workers can stop.
+    VerificationStage(
+        ProofSearch.check_stops, Technique.FULL_GRAPH, ["survives"], share=0.7, is_separate=True
+    ),
+    # Decides max_staleness on the graph of a net that counts a gradient's age.
+    VerificationStage(
+        ProofSearch.check_ages, Technique.FULL_GRAPH, ["max_staleness"], share=0.7, is_separate=True
+    ),
+    # Decides claims on the untimed graph, where its verdict carries over to the timed net.
+    VerificationStage(check_graph, Technique.FULL_GRAPH, GRAPH_CLAIMS),
+    # Refutes claims by a short run that the delays certainly allow.
+    VerificationStage(search_feasible, Technique.TIMING, GRAPH_CLAIMS),
+    # Decides claims on the graph of markings and remaining delays, if all delays are discrete.
+    VerificationStage(check_schedule, Technique.TIMING, RUN_CLAIMS),
+    # Decides claims on the net without the transitions that are too slow ever to fire.
+    VerificationStage(ProofSearch.check_races, Technique.TIMING, RUN_CLAIMS),
+    # Proves live if the untimed net is live and the delays cannot starve a transition.
+    VerificationStage(check_fairness, Technique.FAIRNESS, GRAPH_CLAIMS),
+    # Refutes claims by simulation with fixed seeds.
+    VerificationStage(check_runs, Technique.TIMING, GRAPH_CLAIMS, share=0.7),
+    # Proves claims from all invariants that can be guessed for the folded net.
+    VerificationStage(
+        ProofSearch.prove_folded,
+        Technique.LAST_SMT,
+        ALL_CLAIMS,
+        ProofSearch.ends_with_long_proof,
+        is_separate=True,
+    ),
+    # Proves claims from invariants of the unfolded net, which can tell replicas apart.
+    VerificationStage(ProofSearch.prove_unfolded, Technique.LAST_SMT, ALL_CLAIMS, is_separate=True),
 )
 
 
