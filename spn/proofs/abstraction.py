@@ -1,9 +1,18 @@
 """Formulas without quantifiers about markings with any number of replicas.
 
-A replicated place is a function from replicas to token counts, with a variable for its total. A few
-replicas, the *witnesses*, have names: if a barrier is disabled, one of them lacks a token. What holds
-for all replicas is stated for each witness. Every real marking satisfies the resulting formula, so
-a contradiction is a proof, while a solution may be spurious.
+A replicated place is an uninterpreted function from replicas to token counts, with a variable for
+its total. Statements about replicas need quantifiers, which two standard steps remove:
+
+- Skolemisation: "some replica satisfies P" gives that replica a name. It is called a *witness*.
+- Finite instantiation: "all replicas satisfy P" is stated only for the witnesses.
+
+Suppose that every worker has ``#busy + #done == 1``, and a barrier needs ``done`` of all workers.
+In a deadlock the barrier is disabled, so a witness w has ``done(w) == 0``. The invariant for w
+gives ``busy(w) == 1``, so w can fire. This contradiction holds for any number of workers.
+
+The method is sound because every real marking satisfies the formula, with suitable witnesses. A
+solution may be spurious, since nothing is said about the other replicas, and a total is tied to its
+terms only by a few inequalities. Which true facts are stated is a heuristic.
 
 If there are several classes of replicas, a witness is a choice of one replica from each class.
 """
@@ -73,6 +82,7 @@ class Formula:
         return z3.Function(name, REPLICA, sort)(self._select(EACH, replicas))
 
     def _select(self, witness: Term, replicas: ReplicaClass) -> Term:
+        """Return a witness's replica in one class."""
         if len(self.family.classes) == 1:
             return witness
         return z3.Function(f"class {replicas}", REPLICA, REPLICA)(witness)
@@ -94,6 +104,7 @@ class Formula:
         """Return a solver with the facts so far. Translating an aggregate adds further facts."""
         solver = Solver((*self.family.domain, *self.family.case))
         budget.spend(len(self._facts) * (20 + len(self.witnesses)))
+        # In a class with a single replica, all witnesses are that replica.
         singles = (
             z3.Implies(Translator().number(indices.length) == 1, self.is_actor(replicas))
             for replicas, indices in self.family.classes.items()
@@ -104,7 +115,11 @@ class Formula:
 
 
 class Marking(Translator):
-    """Arbitrary non-negative counts by name. Translates expressions that read them."""
+    """An arbitrary marking, which translates the expressions that read it.
+
+    ``get(name)`` is the count in the replica EACH, and ``get_total(name)`` the sum over all
+    replicas. With the names of transitions, the same class serves as a vector of firing counts.
+    """
 
     def __init__(self, formula: Formula) -> None:
         super().__init__()
@@ -119,15 +134,16 @@ class Marking(Translator):
         return count
 
     def _create_total(self, name: str) -> Term:
-        own = self.get(name)
+        count = self.get(name)
         if name not in self.replicated:
-            return own
+            return count
         total = self.formula.declare(z3.IntSort(), f"total {name}")
-        self.formula.assume(total >= own)
+        self.formula.assume(total >= count)
         if not self.formula.is_coarse:
+            # The total covers two different replicas, and is positive only if some count is.
             is_actor = self.formula.is_actor(self.replicated[name])
-            self.formula.assume(z3.Or(is_actor, total >= own + evaluate_at(own, ACTOR)))
-            self.formula.assume_for_some(z3.Implies(total > 0, own > 0))
+            self.formula.assume(z3.Or(is_actor, total >= count + evaluate_at(count, ACTOR)))
+            self.formula.assume_for_some(z3.Implies(total > 0, count > 0))
         return total
 
     def _translate(self, node: Node) -> Term:
@@ -142,18 +158,24 @@ class Marking(Translator):
                 return self._hold_for_all(self.truth(node.body))
             case Aggregate(op=BinaryOp.OR):
                 return z3.Not(self._hold_for_all(self.truth(~node.body)))
-            case Aggregate():
-                own = self.number(node.body)
-                extreme = self.formula.declare(own.sort())
-                self.formula.assume(own <= extreme if node.op is Function.MAX else own >= extreme)
-                self.formula.assume_for_some(own == extreme)
+            case Aggregate():  # A maximum or minimum bounds all replicas, and one attains it.
+                value = self.number(node.body)
+                extreme = self.formula.declare(value.sort())
+                self.formula.assume(
+                    value <= extreme if node.op is Function.MAX else value >= extreme
+                )
+                self.formula.assume_for_some(value == extreme)
                 return extreme
             case Binary() if node.op in COMPARISONS:
                 return self._compare(node)
         return super()._translate(node)
 
     def _compare(self, node: Binary) -> Term:
-        """Translate a comparison. One such as ``sqrt(#p) < 3`` may be either true or false."""
+        """Translate a comparison, leaving its outcome open if Z3 lacks the arithmetic.
+
+        A guard such as ``sqrt(#p) < 3`` becomes a free Boolean variable. With replicas that would
+        be unsound, because one variable would give all of them the same outcome.
+        """
         try:
             return super()._translate(node)
         except UnsupportedError:
@@ -162,21 +184,25 @@ class Marking(Translator):
             return self.formula.declare(z3.BoolSort())
 
     def _hold_for_all(self, condition: Term) -> Term:
+        """Return a variable for "all replicas satisfy this". If it is false, a witness does not."""
         holds = self.formula.declare(z3.BoolSort(), "holds for all")
         self.formula.assume(z3.Implies(holds, condition))
         self.formula.assume_for_some(z3.Implies(condition, holds))
         return holds
 
     def add_up(self, body: Node, replicas: ReplicaClass) -> Term:
-        """Return the sum of an expression over all replicas of a class."""
+        """Return the sum of an expression over all replicas of a class.
+
+        By linearity, the sum of ``2 * #p + 1`` over n replicas is twice the total of p, plus n.
+        """
         family = self.formula.family
         if set(family.find_classes(body)) - {replicas}:
             raise UnsupportedError(MIXED_SUM)
         terms = [z3.IntVal(0)]
         for monomial, weight in expand(body).items():
-            own = tuple(x for x in monomial if any(p in self.replicated for p in places_of(x)))
-            common = self.number(collect({tuple(x for x in monomial if x not in own): weight}))
-            match own:
+            varying = tuple(x for x in monomial if any(p in self.replicated for p in places_of(x)))
+            common = self.number(collect({tuple(x for x in monomial if x not in varying): weight}))
+            match varying:
                 case ():
                     terms.append(common * self.number(family.classes[replicas].length))
                 case (Tokens(place),):
@@ -186,18 +212,23 @@ class Marking(Translator):
         return z3.Sum(terms)
 
     def _add_up_nonlinear(self, body: Node, replicas: ReplicaClass) -> Term:
-        """Use the pigeonhole principle: if one sum exceeds another, then so does one of its terms."""
-        own = self.number(body)
-        total = self.formula.declare(own.sort())
+        """Return a variable for a sum such as that of ``#p > 0``, constrained by linear sums.
+
+        By the pigeonhole principle, if one sum exceeds another, then so does one of its terms. This
+        is stated for the sums of 0, of 1 and of each place in the body. For example, if the sum of
+        ``#p > 0`` is below the number of replicas, then p is empty in some witness.
+        """
+        summand = self.number(body)
+        total = self.formula.declare(summand.sort())
         for other in (as_node(0), as_node(1), *map(Tokens, sorted(places_of(body)))):
             excess = total - self.add_up(other, replicas)
             self.formula.assume_for_some(
                 z3.And(
-                    z3.Implies(excess > 0, own > self.number(other)),
-                    z3.Implies(excess < 0, own < self.number(other)),
+                    z3.Implies(excess > 0, summand > self.number(other)),
+                    z3.Implies(excess < 0, summand < self.number(other)),
                 )
             )
-        self.formula.assume(z3.Implies(self._hold_for_all(own >= 0), total >= own))
+        self.formula.assume(z3.Implies(self._hold_for_all(summand >= 0), total >= summand))
         return total
 
 
@@ -237,6 +268,8 @@ class Successor(Marking):
         self.has_actor = t.name in self.replicated
 
     def _translate(self, node: Node) -> Term:
+        # An unaffected expression keeps its term, so an aggregate in it keeps its value and its
+        # witnesses. `find_places` does not look inside a Peer.
         has_peer = any(isinstance(x, Peer) for x in walk(node))
         if not has_peer and find_places(node).isdisjoint(self.effects):
             return self.before._look_up(node)
@@ -256,6 +289,7 @@ class Successor(Marking):
             return total
         if self.has_actor or name not in self.replicated:
             return total + evaluate_at(self.before.number(self.effects[name]), ACTOR)
+        # A shared transition, such as a barrier, changes the place in every replica.
         return total + self.before.add_up(self.effects[name], self.replicated[name])
 
 
@@ -264,14 +298,17 @@ def count_changes(
 ) -> dict[str, Term]:
     """Return by how much firing counts change each place, in one replica or in all together.
 
-    Places with effects that depend on the marking are left out. For upper bounds on the changes, a
-    flush arc need not be one of those.
+    This is C x, for the incidence matrix C and the firing counts x. A place whose change depends on
+    the marking has no row in C, and is left out. If `is_upper_bound`, flush arcs are ignored
+    instead: they only remove tokens, so the true change is at most the result.
     """
     family = firings.formula.family
     effects: dict[str, dict[str, Node]] = {p.name: {} for p in family.net.places}
     for t in family.net.transitions:
         budget.spend(TERM_WORK * len(t.arcs))
-        arcs = tuple(a for a in t.arcs if not (is_upper_bound and a.kind is FLUSH))
+        arcs = t.arcs
+        if is_upper_bound:
+            arcs = tuple(arc for arc in arcs if arc.kind is not FLUSH)
         for place, effect in list_effects(replace(t, arcs=arcs)).items():
             effects[place][t.name] = effect
     changes = {}
@@ -279,6 +316,7 @@ def count_changes(
         if any(map(find_places, row.values())):
             continue
         if owner := family.replicated.get(place):
+            # In `firings`, the "tokens" of a transition are its firing count.
             change = add_all(effect * Tokens(name) for name, effect in row.items())
             changes[place] = firings.add_up(change, owner) if of_totals else firings.number(change)
         else:
@@ -290,7 +328,7 @@ def count_changes(
 def relate_by_firings(
     first: Marking, second: Marking, firings: Marking, *, with_totals: bool = True
 ) -> Term:
-    """Return the state equation between two markings."""
+    """Return the state equation, second = first + C firings, which every run satisfies."""
     changes = count_changes(firings, of_totals=False)
     equations = [second.get(p) == first.get(p) + x for p, x in changes.items()]
     if with_totals and firings.replicated:

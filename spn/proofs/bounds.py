@@ -1,4 +1,10 @@
-"""Bounds that are formulas in the parameters. They are guessed from a few sizes, and then proved."""
+"""Bounds that are formulas in the parameters, and a test of whether transitions can recur.
+
+The table of guarantees needs limits such as "staleness at most N - 1" without being told them. The
+method is guess and check. Z3 maximises a quantity at neighbouring sizes, say 7 for N = 8 and 8 for
+N = 9. Multilinear interpolation gives the guess N - 1, and a last query proves it for all sizes.
+Only that query matters for soundness; the rest is a heuristic.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +28,10 @@ from spn.proofs.flows import list_effects
 from spn.proofs.prover import Prover
 from spn.proofs.smt import Solver, Term, Translator, minimize
 
-LARGEST = 10**12  # A quantity that reaches this is taken to have no bound.
+# A quantity that reaches this arbitrary large value at a trial size is taken to have no bound.
+LARGEST = 10**12
+# The values of each symbol at which to interpolate, tried in turn until they are valid together.
+# They are a judgement. A moderate one comes first, because the smallest sizes are often special.
 TRIAL_VALUES = (8, 3, 1, 20)
 
 
@@ -58,6 +67,10 @@ def may_repeat(
     """Return False only if no run fires one of some transitions infinitely often.
 
     From some point on, the run avoids the transitions `without`, and one replica avoids `without_one`.
+
+    By Dickson's lemma, such a run has a stretch that fires all its recurring transitions and lowers
+    no place. The first query asks for the firing counts of that stretch. The second adds the
+    guards.
     """
     formula = Formula(prover.family, is_coarse=True)
     firings = Marking(formula)
@@ -75,6 +88,7 @@ def may_repeat(
     recurring = [(t, term) for t, term in fires if solver.is_satisfiable(term, *avoided)]
     changed = {place for t, _ in recurring for place in list_effects(t)}
     conditions = [(prover.may_fire(t), term) for t, term in recurring]
+    # Without a guard on such a place, the second query would add nothing.
     if all(find_places(condition) <= changed for condition, _ in conditions):
         return True
     formula.is_coarse = False
@@ -107,8 +121,9 @@ def _interpolate(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None
                 return None
             minima = {minimize(x.solver, -x.term, -LARGEST, *fixed) for x in cases}
             if minima == {None}:
-                break
+                break  # This corner is not a valid size, so try the next cube.
             term = as_node(-min(x for x in minima if x is not None))
+            # The Lagrange basis polynomial is 1 at this corner, and 0 at the others.
             for symbol, low, x in zip(symbols, origin, corner, strict=True):
                 term *= symbol - low if x > low else low + 1 - symbol
             terms.append(term)
@@ -118,7 +133,7 @@ def _interpolate(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None
 
 
 def _factorize(formula: Node, names: Sequence[str]) -> Node:
-    """Take out a factor such as n or n - 1 from a formula that is linear in n."""
+    """Take out a factor n or n - 1 for display: ``b * n - b`` becomes ``b * (n - 1)``."""
     for name, root in product(names, (0, 1)):
         rest = simplify(substitute(formula, {name: root + 1}))
         if rest not in (ZERO, ONE) and not expand(substitute(formula, {name: root})):

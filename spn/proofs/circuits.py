@@ -1,9 +1,22 @@
 """Proofs from the circuits of nets that are marked graphs at every size.
 
-Z3 finds a size and an index that the proof does not cover yet. A search in the net of that size
-finds a path there, which is written with symbolic indices and so covers many sizes. Such examples
-only guide the search: a proof ends when Z3 shows that none is left. For the theorems, see
-:mod:`spn.structural.marked_graph`.
+The workers of a ring or a pipeline (sgd/gossip.spn, sgd/1f1b.spn) are not interchangeable, so their
+indices stay symbolic. One arc such as ``send[i] -> left[i mod n + 1]`` stands for all its *copies*,
+and ``send`` is an *array* of transitions.
+
+In a *marked graph*, each place has one producer and one consumer, so it is an edge between two
+transitions. The proofs rest on three theorems (Commoner, Holt, Even and Pnueli 1971; see
+:mod:`spn.structural.marked_graph`):
+
+- The net is live if every circuit holds a token. A *ranking function* that rises across the empty
+  places shows this, because it cannot rise all the way round a circuit.
+- The net is bounded if it is strongly connected. This is shown by induction on the indices.
+- The tokens on a circuit are conserved. The state equation expresses this, and proves ``always``.
+
+Ranks and paths are found by counterexample-guided inductive synthesis (CEGIS). Z3 finds an
+*example*: a size and an index that the proof does not cover yet. A search in the net of that size
+finds a path there, which is written with symbolic indices and so covers many sizes. These searches
+are heuristics. A proof is sound because it ends only when Z3 shows that no example is left.
 """
 
 from __future__ import annotations
@@ -56,10 +69,15 @@ from spn.proofs.smt import (
 
 CONNECTED = "every place lies on a circuit"
 CONSERVED = "the number of tokens on a circuit never changes"
+# The synthesis need not converge, so these limits end it. They are judgements: lower values lose
+# proofs, and higher ones spend more work on claims that are false.
 MAX_EXAMPLES = 12  # for one claim about paths or tokens
-MAX_STEPS = 400  # of one search
-MAX_RANKINGS = 60
-MAX_COEFFICIENT = 100  # of a ranking
+MAX_STEPS = 400  # nodes that one search visits
+MAX_RANKINGS = 60  # candidates for a ranking function
+MAX_COEFFICIENT = 100  # of a ranking function
+# Examples in which the rank falls by this much are sought in turn, because a gross violation rules
+# out more candidates than a slight one. For soundness, the last value must be 0.
+RANK_DROPS = (1000, 30, 0)
 
 Values = Mapping[str, Node]
 
@@ -95,7 +113,9 @@ class _Counts(Translator):
             return self.tokens(self.net.counted[node.place])
         term = super()._translate(node)
         if isinstance(node, Binary) and node.op is BinaryOp.MOD and not constant(node.right):
-            for k in WRAPS:  # These cases keep the arithmetic of a ring linear.
+            # `a mod n` is nonlinear, but equals a - k n if that lies in 0..n - 1. Spelling out the
+            # usual k changes no value, and keeps the arithmetic of a ring linear.
+            for k in WRAPS:
                 rest = node.left - k * node.right
                 term = z3.If(self.truth((rest >= 0) & (rest < node.right)), self.number(rest), term)
         return term
@@ -191,10 +211,12 @@ class CircuitProver(IndexedProver):
             case "bounded" if self.is_strongly_connected:
                 return [MARKED_GRAPH, CONNECTED]
             case "always" | "invariant" if p.span in self.net.properties:
-                s, copies = self.net.properties[p.span]
-                given = self.net.resolve(Kind.TRANSITION, s.given, copies)[0] if s.given else None
-                parts = self.net.split_claim(s.arguments[0], copies)
-                if all(self._prove_claim(*part, given) for part in parts):
+                statement, copies = self.net.properties[p.span]
+                enabled = None  # the t of `always condition | t`
+                if statement.given:
+                    enabled, _ = self.net.resolve(Kind.TRANSITION, statement.given, copies)
+                parts = self.net.split_claim(statement.arguments[0], copies)
+                if all(self._prove_claim(*part, enabled) for part in parts):
                     return [MARKED_GRAPH, CONSERVED]
         return None
 
@@ -225,7 +247,9 @@ class CircuitProver(IndexedProver):
         empty = []
         successors = {array: {array} for array in self.net.transitions}
         for kind, place, producer, copies in self.net.arcs:
-            for condition, consumer in self._list_ends(place, INPUT) if kind is OUTPUT else ():
+            if kind is not OUTPUT:
+                continue
+            for condition, consumer in self._list_ends(place, INPUT):
                 is_empty = copies.condition & condition & (self.net.places.get_initial(place) <= 0)
                 if self._is_possible(is_empty):
                     empty.append((Edge(is_empty, producer, place, consumer), copies))
@@ -234,12 +258,21 @@ class CircuitProver(IndexedProver):
             for reached in successors.values():
                 if array in reached:
                     reached.update(further)
-        cyclic = [(e, x) for e, x in empty if e.producer.array in successors[e.consumer.array]]
+        # A circuit of transitions is also one of their arrays, so other edges need no rank.
+        cyclic = [
+            (edge, copies)
+            for edge, copies in empty
+            if edge.producer.array in successors[edge.consumer.array]
+        ]
         if not self._has_ranking(cyclic):
             raise UnsupportedError("a circuit may hold no token")
 
     def _has_ranking(self, edges: Sequence[tuple[Edge, Copies]]) -> bool:
-        """Search for a rank, linear in the indices and symbols, that rises along all these edges."""
+        """Search for a rank, linear in the indices and symbols, that rises along all these edges.
+
+        Each array has its own coefficients, which start at 0. An example in which the rank does not
+        rise gives a linear constraint on them, and a second solver proposes the next candidate.
+        """
         coefficients: dict[str, Node] = {}
 
         def rank(t: Reference) -> Node:
@@ -253,18 +286,17 @@ class CircuitProver(IndexedProver):
         search = Solver()
         search.add(*(z3.And(x >= -MAX_COEFFICIENT, x <= MAX_COEFFICIENT) for x in terms.values()))
         for _ in range(MAX_RANKINGS):
-            demands = []
+            constraints = []
             for (edge, copies), rise in zip(edges, rises, strict=True):
-                # A gross violation rules out more rankings than a slight one.
-                violations = (substitute(rise, coefficients) <= -k for k in (1000, 30, 0))
+                violations = (substitute(rise, coefficients) <= -drop for drop in RANK_DROPS)
                 if any(self._is_possible(edge.condition, x) for x in violations):
                     example = self._read_example(self._solver, copies.variables)
                     form = expand(substitute(rise, example))
                     products = (int(weight) * terms[x] for (x,), weight in form.items())
-                    demands.append(z3.Sum(z3.RealVal(0), *products) >= 1)
-            if not demands:
+                    constraints.append(z3.Sum(z3.RealVal(0), *products) >= 1)
+            if not constraints:
                 return True
-            search.add(*demands)
+            search.add(*constraints)
             if not search.is_satisfiable():
                 break
             coefficients = {
@@ -274,7 +306,11 @@ class CircuitProver(IndexedProver):
 
     @cached_property
     def _is_fair(self) -> bool:
-        """Whether every enabled transition provably fires in the end."""
+        """Whether every enabled transition provably fires in the end.
+
+        Liveness then carries over to the timed net. Speeds and weights must be positive and must
+        not tend to 0, which they cannot in a bounded net, and time must pass.
+        """
         may_fade = self.net.has_links  # A speed can tend to 0 if tokens pile up.
         for factor, copies in self.net.factors:
             for condition, value in _list_cases(factor):
@@ -286,9 +322,11 @@ class CircuitProver(IndexedProver):
             return False
         # Immediate transitions that wait for no timed one would keep time from passing.
         timed = self.net.transitions.keys() - self.net.immediate
+        # No transition has the empty name, so only paths to timed transitions count.
         return self.net.immediate <= self._find_connected(Reference(""), INPUT, timed)
 
     def _has_step(self) -> bool:
+        """Return whether some transition has the role ``step`` at every size."""
         conditions = []
         for name, frame in self.net.roles["step"]:
             step, copies = self.net.resolve(Kind.TRANSITION, name, frame)
@@ -305,20 +343,30 @@ class CircuitProver(IndexedProver):
         return all(self._find_connected(self._root, kind) == arrays for kind in OPPOSITE)
 
     def _find_connected(
-        self, root: Reference, kind: ArcKind, known: Collection[str] = (), *, is_empty: bool = False
+        self,
+        root: Reference,
+        kind: ArcKind,
+        targets: Collection[str] = (),
+        *,
+        is_empty: bool = False,
     ) -> set[str]:
-        """Return arrays from all of whose transitions a path leads to `root`, or to a `known` array.
+        """Return the arrays whose transitions all have a path to `root` or to one of `targets`.
 
-        It leaves transitions by arcs of one kind. If `is_empty`, it has no initial tokens.
+        Paths run forwards if `kind` is OUTPUT, and backwards if it is INPUT. If `is_empty`, they
+        use only places without initial tokens.
         """
-        found = set(known)
+        connected = set(targets)
 
         def descends(start: Reference, copies: Copies, sign: int) -> bool:
-            """By induction, it suffices to reach a lower index of the same array."""
+            """Return whether each copy reaches the root, a connected array, or a lower index.
+
+            The path from stage j to stage 1 grows with j, but by induction it suffices to reach
+            stage j - 1. With a `sign` of -1, the induction runs towards the highest index.
+            """
             uncovered = [copies.condition, ~start.equals(root)]
             while (example := self._find_example(uncovered, copies.variables)) is not None:
                 for path, _, end in self._search([start], [kind], example, is_empty=is_empty):
-                    is_goal = ONE if end.array in found else end.equals(root)
+                    is_goal = ONE if end.array in connected else end.equals(root)
                     if end.array == start.array:
                         is_goal |= sign * add_all(end.indices) < sign * add_all(start.indices)
                     if _holds(is_goal, example):
@@ -331,14 +379,16 @@ class CircuitProver(IndexedProver):
             return True
 
         size = -1
-        while size != len(found):
-            size = len(found)
+        while size != len(connected):
+            size = len(connected)
             for array, declarations in self.net.transitions.items():
-                if array not in found and any(
-                    all(descends(x.node, x.copies, sign) for x in declarations) for sign in (1, -1)
-                ):
-                    found.add(array)
-        return found
+                if array in connected:
+                    continue
+                for sign in (1, -1):
+                    if all(descends(x.node, x.copies, sign) for x in declarations):
+                        connected.add(array)
+                        break
+        return connected
 
     def _search(
         self,
@@ -373,31 +423,41 @@ class CircuitProver(IndexedProver):
 
     # --- tokens
 
-    def _prove_claim(self, claim: Node, copies: Copies, given: Reference | None) -> bool:
-        """Deduce a claim from the state equation of the places around those that it reads."""
+    def _prove_claim(self, claim: Node, copies: Copies, enabled: Reference | None) -> bool:
+        """Deduce a claim from the state equation of the places around those that it reads.
+
+        The whole equation has no fixed size, so its rows are instantiated lazily: each spurious
+        violation adds those of a wider neighbourhood. Every row is true, so any choice is sound.
+        The claim need hold only while the transition `enabled`, if any, has its input tokens.
+        """
         counts = self._counts
         places = [self.net.counted[name] for name in sorted(find_places(claim))]
         solver = Solver(self.net.domain)
         solver.add(counts.truth(copies.condition & ~conjoin([claim, *list_preconditions(claim)])))
-        for condition, place in self._list_places(given, INPUT) if given else ():
-            solver.add(z3.Implies(counts.truth(condition), counts.tokens(place) >= 1))
-            places.append(place)
+        if enabled:
+            for condition, place in self._list_places(enabled, INPUT):
+                solver.add(z3.Implies(counts.truth(condition), counts.tokens(place) >= 1))
+                places.append(place)
         stated: set[Edge] = set()
         for attempt in range(1, MAX_EXAMPLES):
             if not solver.is_satisfiable():
                 return True
             example = self._read_example(solver, copies.variables)
-            own = [
-                e for p in places for e in self._list_place_edges(p) if _holds(e.condition, example)
+            claimed = [
+                edge
+                for p in places
+                for edge in self._list_place_edges(p)
+                if _holds(edge.condition, example)
             ]
-            starts = [t for edge in own for t in (edge.producer, edge.consumer)]
+            starts = [t for edge in claimed for t in (edge.producer, edge.consumer)]
             around = (edge for _, edge, _ in self._search(starts, OPPOSITE, example))
             new = (edge for edge in around if edge not in stated)
             edges = list(islice(new, attempt * MAX_STEPS // MAX_EXAMPLES))
-            if not edges and stated.issuperset(own):
+            if not edges and stated.issuperset(claimed):
                 break
-            solver.add(*map(self._state_equation, (*own, *edges)))
-            stated.update(own, edges)
+            solver.add(*map(self._state_equation, (*claimed, *edges)))
+            stated.update(claimed, edges)
+            # Long circuits need searches of their own, so short ones get a few attempts first.
             if attempt == MAX_EXAMPLES // 3:
                 solver.add(*self._state_long_circuits(places))
         return not solver.is_satisfiable()
@@ -408,6 +468,7 @@ class CircuitProver(IndexedProver):
                 yield Edge(produces & consumes, producer, place, consumer)
 
     def _state_equation(self, edge: Edge) -> Term:
+        """Return that a place holds its initial tokens, plus those produced, minus those consumed."""
         counts = self._counts
         initial = counts.number(self.net.places.get_initial(edge.place))
         tokens = initial + counts.firings(edge.producer) - counts.firings(edge.consumer)
@@ -418,6 +479,9 @@ class CircuitProver(IndexedProver):
         """Yield facts about circuits that grow with the size, and whose tokens start in one place.
 
         Along a path without initial tokens, no transition fires more often than the one before.
+
+        For example, if the first stage of a pipeline takes one of 3 credits and the last returns
+        it, no queue between them holds more than 3 tokens, however many stages there are.
         """
         firings = self._counts.firings
         edges = [edge for place in places for edge in self._list_place_edges(place)]
@@ -436,6 +500,7 @@ class CircuitProver(IndexedProver):
         sources = []
         for declarations in self.net.places.values():
             for place, copies, initial in declarations:
+                # A heuristic: an array with the same tokens in every copy is no single source.
                 if initial == ZERO or (copies.variables and isinstance(initial, Number)):
                     continue
                 for edge in self._list_place_edges(place.at(copies.complete({}))):

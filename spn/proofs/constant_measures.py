@@ -2,6 +2,16 @@
 
 Simulation cannot show that such a value never varies, and several exact methods do not support
 averages over firings at all.
+
+``E(x | t)`` is the mean of x at the firings of t. It is replaced by a number if x is linear, and
+one of these arguments shows that x is the same at all of them:
+
+- The transitions that change x take turns with t, on circuits with one token.
+- The model declares ``always x == 0 | t``, and that property can be proved. This is how ``fresh``
+  determines ``staleness`` in sgd/backup_workers.spn. A declaration alone is never trusted.
+- x is a place invariant, so it keeps its initial value.
+
+Without a proof, the measure is left as it is.
 """
 
 from __future__ import annotations
@@ -27,12 +37,13 @@ from spn.structural.marked_graph import evaluate_at_firings
 from spn.structural.proof import is_conserved, prove
 from spn.structural.replicas.tokens import is_large, reduce_replicas
 
-WORK = 5_000_000  # for one attempt at a proof
+# For one attempt at a proof. A judgement: a failed attempt delays the results by up to about 5 s.
+WORK = 5_000_000
 
 
 def substitute_constant_averages(model: Model) -> Model:
     """Replace ``E(x | t)`` if x is conserved, or known from circuits or from ``always x == 0 | t``."""
-    return _substitute_averages(model, partial(_constant_value, model))
+    return _substitute_averages(model, partial(_find_constant_value, model))
 
 
 def reduce_to_tokens(model: Model) -> Model | None:
@@ -92,7 +103,7 @@ def _substitute_averages(model: Model, find_value: Callable[[Node, str], Fractio
         elif isinstance(node, Average) and node.given:
             value = find_value(node.value, node.given)
             if value is not None:
-                # The average remains undefined if the transition never fires.
+                # Adding 0 / throughput keeps the average undefined if the transition never fires.
                 return Number(value) + as_node(0) / Throughput(node.given, span=node.span)
         return node
 
@@ -100,19 +111,21 @@ def _substitute_averages(model: Model, find_value: Callable[[Node, str], Fractio
     return model if measures == model.measures else replace(model, measures=measures)
 
 
-def _constant_value(model: Model, expression: Node, transition: str) -> Fraction | None:
+def _find_constant_value(model: Model, expression: Node, transition: str) -> Fraction | None:
+    """Return the value that an expression provably has whenever a transition fires, or None."""
     net = model.net
     form = linear_form(expression)
     if form is None:
         return None
-    if (tokens := evaluate_at_firings(net, form[0], transition)) is not None:
-        return form[1] + tokens
+    weights, offset = form
+    if (tokens := evaluate_at_firings(net, weights, transition)) is not None:
+        return offset + tokens
     for p in _find_zero_claims(model, expression, transition):
         (claim,) = p.conditions
         if _prove_folded(model, p) or prove(net, claim) or _prove_unfolded(model, p):
             return Fraction(0)
-    if is_conserved(incidence(net), form[0]):
-        return form[1] + sum(form[0].get(p.name, 0) * p.initial for p in net.places)
+    if is_conserved(incidence(net), weights):
+        return offset + sum(weights.get(p.name, 0) * p.initial for p in net.places)
     return None
 
 
@@ -129,7 +142,7 @@ def _prove_folded(model: Model, p: Property) -> bool:
     attempts = _get_attempts(model.net)
     key = p.folded or p
     if key not in attempts:
-        with budget.uncounted():
+        with budget.uncounted():  # The counted work must not depend on who asks first.
             attempts[key] = _attempt_folded_proof(model, p)
     return attempts[key]
 

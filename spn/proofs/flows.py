@@ -1,7 +1,15 @@
-"""Place invariants of a parametric net, whose weights may contain symbols.
+"""Place invariants (P-flows) of a parametric net, whose weights may contain symbols.
 
-With replicas there are three kinds: a sum that is constant within each replica, one that is equal
-in all replicas, and one that is constant in the whole net.
+A *flow* is a vector y of weights with y C = 0, where the incidence matrix C holds the *effect* of
+each transition on each place. No firing changes the weighted sum of tokens, so it keeps its initial
+value. With replicas there are three kinds of invariant:
+
+1. A sum is constant for each replica: ``#idle[i] + #busy[i] == 1``.
+2. A sum is equal in all replicas, because only shared transitions change it, and all alike.
+3. A sum over the whole net is constant: ``sum(#busy[i]) + #free == 1`` for a lock.
+
+The prover uses these equations without a further check, so they are computed in exact arithmetic.
+Missing a flow only loses proofs.
 """
 
 from __future__ import annotations
@@ -10,6 +18,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from fractions import Fraction
+from itertools import product
 
 from spn.core import budget
 from spn.core.expr.evaluate import fold
@@ -54,7 +63,8 @@ from spn.structural.algebra import (
 # For each transition, by how much it changes some quantities. Most of these are token counts.
 Effects = Mapping[str, Mapping[Node, Node]]
 Flow = dict[Node, Node]  # the weight of each quantity
-MAX_TERMS = 100  # of a sum that is written from left to right
+# Longer sums are not simplified, which would nest them too deeply. Both limits are judgements.
+MAX_TERMS = 100
 MAX_KERNEL_SECONDS = 2.0  # nominal, for one system of equations
 MIXED_SUM = "a term of a sum does not belong to one class of replicas"
 
@@ -109,31 +119,40 @@ def evaluate_initially(family: ParametricNet, node: Node) -> Node:
 def find_invariants(
     family: ParametricNet, quantities: Sequence[Node], effects: Effects
 ) -> Iterator[Binary]:
-    """Yield equations that hold initially, and that these effects preserve."""
-    own = [q for q in quantities if is_replicated(family, q)]
+    """Yield equations that hold initially, and that these effects preserve.
+
+    A quantity is a token count, or another expression whose changes are known, such as ``#p == 0``.
+    """
+    replicated = [q for q in quantities if is_replicated(family, q)]
     local = [row for name, row in effects.items() if name in family.replicated]
     shared = [row for name, row in effects.items() if name not in family.replicated]
-    if own:
-        # What another replica does to the shared places must not matter.
-        foreign = [{q: x for q, x in row.items() if q not in own} for row in local]
+    if replicated:
+        # 1. Constant for each replica. The sum must also survive the firings of other replicas,
+        # which change only its shared places.
+        foreign = [{q: x for q, x in row.items() if q not in replicated} for row in local]
         constant = _find_flows(quantities, [*local, *shared, *foreign])
         for flow in constant:
             if is_replicated(family, total := _add_weighted(flow)):
                 yield equal(total, evaluate_initially(family, total))
+        # 2. Equal in all replicas. A shared transition may change the replicas by different
+        # amounts, as a flush arc does. A row with only that quantity forces its weight to 0.
         unequal = [{q: ONE} for row in shared for q, x in row.items() if is_replicated(family, x)]
-        for flow in _find_flows(own, [*local, *unequal]):
+        for flow in _find_flows(replicated, [*local, *unequal]):
             if flow not in constant:
                 yield equal(_add_weighted(flow), Peer(_add_weighted(flow)))
-    # An effect that differs between the replicas cancels only if it does so in each of them.
-    counts = {q: family.classes[family.find_classes(q)[0]].length for q in own}
-    for_all = [{q: counts[q] * x if q in own else x for q, x in row.items()} for row in shared]
-    for flow in _find_flows(quantities, [*local, *for_all]):
-        each = _add_weighted({q: w for q, w in flow.items() if q in own})
-        rest = _add_weighted({q: w for q, w in flow.items() if q not in own})
-        if rest != ZERO or len(family.find_classes(each)) > 1:
-            total = rest if each == ZERO else simplify(aggregate(family, BinaryOp.ADD, each) + rest)
-            copies = add_all(counts[q] * w * q for q, w in flow.items() if q in own)
-            yield equal(total, evaluate_initially(family, copies + rest))
+    # 3. Constant in the whole net. A shared transition changes all n copies of a place, so its effect
+    # counts n times. An effect that differs between the replicas cancels only if it does so in each.
+    counts = {q: family.classes[family.find_classes(q)[0]].length for q in replicated}
+    on_totals = [{q: counts[q] * x if q in counts else x for q, x in row.items()} for row in shared]
+    for flow in _find_flows(quantities, [*local, *on_totals]):
+        replica_sum = _add_weighted({q: w for q, w in flow.items() if q in replicated})
+        total = shared_sum = _add_weighted({q: w for q, w in flow.items() if q not in replicated})
+        if shared_sum == ZERO and len(family.find_classes(replica_sum)) <= 1:
+            continue  # It follows from an invariant of the first kind.
+        if replica_sum != ZERO:
+            total = simplify(aggregate(family, BinaryOp.ADD, replica_sum) + shared_sum)
+        copies = add_all(counts[q] * w * q for q, w in flow.items() if q in replicated)
+        yield equal(total, evaluate_initially(family, copies + shared_sum))
 
 
 def _add_weighted(flow: Flow) -> Node:
@@ -145,8 +164,10 @@ def _add_weighted(flow: Flow) -> Node:
 def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]]) -> list[Flow]:
     """Return weights under which every row adds up to 0, whatever the symbols and the marking.
 
-    A weight is a combination of the monomials in the rows. Comparing coefficients then gives a
-    linear system over the integers.
+    This is the method of undetermined coefficients. For ``n*a -> b``, the weights are taken to be
+    a0 + a1 n and b0 + b1 n. In -n (a0 + a1 n) + b0 + b1 n = 0, each power of n gives a linear
+    equation, and the solution is ``#a + n * #b``. Allowing only the monomials that occur in the
+    rows is a heuristic.
     """
     monomials: dict[Monomial, None] = {(): None}
     for effect in dict.fromkeys(x for row in rows for x in row.values()):
@@ -157,9 +178,11 @@ def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]])
     for row in rows:
         budget.spend(30 * len(row) * len(monomials))
         coefficients = defaultdict[Monomial, dict[int, Fraction]](dict)
-        for q, m in ((q, m) for q in row for m in monomials if (q, m) in index):
-            for product, weight in expand(collect({m: Fraction(1)}) * row[q]).items():
-                coefficients[product][index[q, m]] = weight
+        for quantity, monomial in product(row, monomials):
+            if (quantity, monomial) in index:
+                change = collect({monomial: Fraction(1)}) * row[quantity]
+                for power, weight in expand(change).items():
+                    coefficients[power][index[quantity, monomial]] = weight
         for equation in coefficients.values():
             scale = math.lcm(*(w.denominator for w in equation.values()))
             equations.append({k: int(scale * w) for k, w in equation.items()})
@@ -202,7 +225,7 @@ def _shorten(basis: list[Row]) -> list[Row]:
 
 
 def describe_invariant(invariant: Node) -> str:
-    """Format an invariant in the names of the model."""
+    """Format an invariant without minus signs: ``#a - #b == 0`` becomes ``#a == #b``."""
     if isinstance(invariant, Binary) and isinstance(invariant.right, Peer):
         return f"{format_formula(invariant.left)} is the same for all i"
     if isinstance(invariant, Binary) and invariant.op in COMPARISONS:

@@ -1,4 +1,8 @@
-"""Candidates for invariants that are no equations. The prover checks each by induction."""
+"""Candidates for invariants that linear algebra does not find.
+
+Everything here is a heuristic. :mod:`spn.proofs.prover` checks each candidate by induction, so a
+wrong guess costs only time.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +27,17 @@ from spn.core.expr.symbols import conjoin, disjoin, find_places
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net
 from spn.proofs.flows import list_effects
 
-MAX_PHASES = 100  # markings of a group of counters
+# Markings of a group of counters. A judgement: each adds a case to every later query, and a counter
+# that never wraps around must be given up at some point.
+MAX_PHASES = 100
 
 
 def find_trap(net: Net, places: Iterable[str]) -> list[str]:
-    """Return the largest trap among some places: whatever takes from it leaves a token in it."""
+    """Return the largest trap among some places.
+
+    A trap is a set of places such that every transition that takes a token from it also leaves one
+    in it. Once marked, it stays marked. Places that break this rule are removed until none does.
+    """
     trap = set(places)
     size = 0
     while size != len(trap):
@@ -35,16 +45,21 @@ def find_trap(net: Net, places: Iterable[str]) -> list[str]:
         budget.spend(5 * len(net.transitions))
         for t in net.transitions:
             taken = {a.place for a in t.arcs if a.kind in (INPUT, FLUSH)}
+            # A multiplicity that depends on the marking may be 0.
             fixed = [a for a in t.arcs if not find_places(a.multiplicity)]
-            given = {a.place for a in fixed if a.kind is OUTPUT}
-            kept = {a.place for a in fixed if a.kind is ArcKind.TEST} - taken
-            if trap.isdisjoint(given | kept):
+            filled = {a.place for a in fixed if a.kind is OUTPUT}
+            tested = {a.place for a in fixed if a.kind is ArcKind.TEST} - taken
+            if trap.isdisjoint(filled | tested):
                 trap -= taken
     return [p.name for p in net.places if p.name in trap]
 
 
 def drop_premises(condition: Node) -> Iterator[Node]:
-    """Yield "a implies c" and "b implies c" for the condition "a and b imply c"."""
+    """Yield "a implies c" and "b implies c" for the condition "a and b imply c".
+
+    The stronger claim may be inductive where the original is not. Such conditions arise from
+    ``always c | t``, whose premises are the conditions that enable t.
+    """
     match condition:
         case Binary(BinaryOp.OR, Unary(UnaryOp.NOT, Binary(BinaryOp.AND, first, second)), claim):
             for premise in (first, second):
@@ -56,6 +71,8 @@ def guess_phases(net: Net) -> Iterator[Node]:
     """Yield the few markings that counters can take together, such as version numbers modulo n.
 
     Counters form a group if the same transitions change them, by amounts that depend only on them.
+    The counters ``age[c]`` of rl/discard.spn are such a group: ``publish`` advances all of them
+    modulo ``cohorts``. Each marking of a group is a *phase*.
     """
     effects = [list_effects(t) for t in net.transitions]
     groups = defaultdict[tuple[int, ...], dict[str, Node]](dict)
@@ -66,11 +83,14 @@ def guess_phases(net: Net) -> Iterator[Node]:
             groups[writers][p.name] = as_node(p.initial)
     for writers, group in groups.items():
         rows = [effects[k] for k in writers]
-        initial = {
-            p: n for p, n in group.items() if all(find_places(x[p]) <= {*group} for x in rows)
-        }
+        initial = {}
+        for place, tokens in group.items():
+            if all(find_places(row[place]).issubset(group) for row in rows):
+                initial[place] = tokens
         if initial and (phases := _list_phases(initial, rows)):
-            yield disjoin(conjoin(equal(Tokens(p), n) for p, n in x.items()) for x in phases)
+            yield disjoin(
+                conjoin(equal(Tokens(p), n) for p, n in phase.items()) for phase in phases
+            )
 
 
 def _list_phases(

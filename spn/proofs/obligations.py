@@ -1,4 +1,10 @@
-"""The queries on which a proof rests, written in SMT-LIB 2 for another solver to check."""
+"""The queries on which a proof rests, written in SMT-LIB 2 for another solver to check.
+
+A *proof obligation* is a query that must be unsatisfiable. :mod:`spn.proofs.smt` records them while
+a proof is repeated. They assume the prover's invariants, so :func:`recheck_invariants` adds a proof
+of those by induction. The reader then need not trust the search that found them. ``GUIDE``, the
+header of each script, lists what must still be trusted.
+"""
 
 from __future__ import annotations
 
@@ -92,18 +98,29 @@ def format_comment(text: str) -> str:
 
 def format_blocks(obligations: Iterable[Obligation]) -> Iterator[str]:
     """Yield a self-contained script for each sequence of obligations with the same premises."""
-    for _, same in groupby(obligations, lambda x: [term.get_id() for term in x.premises]):
+    for _, same in groupby(
+        obligations, lambda obligation: [term.get_id() for term in obligation.premises]
+    ):
         group = list(same)
         premises = group[0].premises
-        lines = ["(push 1)", *_declare([*premises, *(term for x in group for term in x.denial)])]
+        lines = [
+            "(push 1)",
+            *_declare([*premises, *(term for obligation in group for term in obligation.denial)]),
+        ]
         lines += _assert(premises)
-        for x in group:
-            query = [format_comment(x.meaning), "(push 1)", *_assert(x.denial), "(check-sat)"]
+        for obligation in group:
+            query = [
+                format_comment(obligation.meaning),
+                "(push 1)",
+                *_assert(obligation.denial),
+                "(check-sat)",
+            ]
             lines.append(textwrap.indent("\n".join([*query, "(pop 1)"]), "  "))
         yield "\n".join([*lines, "(pop 1)"])
 
 
 def _declare(terms: Sequence[Term]) -> list[str]:
+    """Return the declarations of the sorts, variables and functions in some terms."""
     # A solver would simplify the terms, and could lose variables that the script still names.
     formula = z3.And(*terms)
     script = z3.Z3_benchmark_to_smtlib_string(
@@ -125,7 +142,7 @@ def _assert(terms: Iterable[Term]) -> list[str]:
 
 def _pad_operands(text: str) -> str:
     """Rewrite ``(+ x)``, which only Z3 accepts, as ``(+ x 0)``; likewise ``and`` and ``or``."""
-    open_lists: list[list[str]] = [[]]
+    open_lists: list[list[str]] = [[]]  # the items so far within each open parenthesis
     pieces = []
     for token in re.findall(r"\|[^|]*\||[()]|[^\s()]+|\s+", text):
         if token == ")":
@@ -136,6 +153,7 @@ def _pad_operands(text: str) -> str:
             open_lists[-1].append(token)
         if token == "(":
             open_lists.append([])
+        # Z3 prints an empty conjunction as a bare `and`, which becomes `true`.
         has_no_operands = token in _NEUTRAL and pieces[-1:] != ["("]
         pieces.append(_NEUTRAL[token] if has_no_operands else token)
     return "".join(pieces)

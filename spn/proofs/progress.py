@@ -1,9 +1,23 @@
 """Proofs that training can continue for any delays, also if some workers stop.
 
-Suppose that a run has no further fault, and never fires a goal again. From some point on it fires
-only *background* transitions, such as those of slow periods. If another timed transition is then
-running, and the background can neither disable nor reset it, it must fire: a contradiction. That
-such a transition always runs is a condition on markings, which invariants can prove.
+A *goal* is the set of transitions with the role ``step``, or of those that update. ``progress``
+claims that each goal can always fire again without a further fault, and ``survives(f)`` claims the
+same if up to f workers hang in their computation. Freedom from deadlock is not enough: with slow
+periods, sgd/ad_psgd.spn keeps firing even if all its workers wait for each other.
+
+The method reduces this liveness claim to a safety claim, using the fairness of clocks:
+
+1. Suppose that a run has no further fault, and never fires a goal again. From some point on it
+   fires only transitions that recur for ever, the *background*. :func:`_find_background` finds a
+   superset of them from the state equation, and checks that they let time pass.
+2. If another timed transition is then running, and the background can neither disable nor reset it,
+   its clock expires and it fires: a contradiction.
+3. That such a transition always runs is a condition on markings (:func:`derive_condition`), which
+   :mod:`spn.proofs.prover` can prove. If only computations run, there must be more than f.
+
+It is sound to overestimate the background, and to underestimate what is running. Each rule that
+shrinks the background therefore needs an argument, but leaving it out would only lose proofs. The
+counterexamples in tests/proofs/test_progress.py show how training can stall.
 """
 
 from __future__ import annotations
@@ -55,9 +69,12 @@ from spn.statespace.progress import describe_recurrence, is_timeout, list_goals
 
 
 def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> list[str] | None:
-    """Return the facts from which `progress` or `survives` follows, or None."""
-    is_plain = _get_stopped(prover, p) == ZERO and not prover.net.roles.fault
-    if is_plain and prover.is_live_marked_graph():
+    """Return the facts from which `progress` or `survives` follows, or None.
+
+    If a timeout may be why there is no proof, raise UnsupportedError with its name.
+    """
+    is_reliable = _get_stopped(prover, p) == ZERO and not prover.net.roles.fault
+    if is_reliable and prover.is_live_marked_graph():
         return [MARKED_GRAPH]
     facts = prover.prove(derive_condition(prover, p), is_quick=is_quick)
     if facts is None:
@@ -69,7 +86,11 @@ def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> li
 
 
 def exclude_timeouts(prover: Prover) -> tuple[Prover, list[str]]:
-    """Return a prover that assumes no further timeouts, and those that can recur without a goal."""
+    """Return a prover that assumes no further timeouts, and those that can recur without a goal.
+
+    A timeout that is too short can abort every step, so there is no proof for *any* delays.
+    Treating it as a fault gives a proof under an assumption, which the caller must report.
+    """
     roles = prover.net.roles
     if not any(is_timeout(t) and t.name not in roles.fault for t in prover.net.transitions):
         return prover, []
@@ -94,7 +115,7 @@ def guess_survived(provers: Sequence[Prover], names: Sequence[str]) -> Node | No
 
     It is a formula in the parameters `names`, or a positive number.
     """
-    if not provers or not all(x.net.roles.step and x.net.roles.compute for x in provers):
+    if not provers or not all(case.net.roles.step and case.net.roles.compute for case in provers):
         return None
     cases: list[Quantity] = []
     try:
@@ -103,12 +124,14 @@ def guess_survived(provers: Sequence[Prover], names: Sequence[str]) -> Node | No
             goals = list_goals(prover.net.roles).values()
             waits = dict.fromkeys(_describe_wait(prover, goal, may_stop=True) for goal in goals)
             cases += (observe_value(prover, -count, is_waiting) for is_waiting, count in waits)
-        negative = find_upper_bound(cases, names)
+        # Training survives one stop fewer than the least number of computing workers that it ever
+        # waits for. That minimum is found as the maximum of the negated number.
+        negated_minimum = find_upper_bound(cases, names)
     except UnsupportedError:
         return None
-    if negative is None:
+    if negated_minimum is None:
         return None
-    survived = fold(simplify(-negative - 1))
+    survived = fold(simplify(-negated_minimum - 1))
     return None if isinstance(survived, Number) and survived.value < 1 else survived
 
 
@@ -125,14 +148,16 @@ def needs_every_worker(prover: Prover) -> bool:
 def _waits_for(prover: Prover, goal: Collection[str], t: Timed) -> bool:
     """Try to prove that a goal cannot recur once one worker hangs in a transition."""
     faults = prover.net.roles.fault
-    # Without a shared transition, each replica is a marked graph of its own.
+    # In a strongly connected marked graph, each transition waits for every other. Without a shared
+    # transition, however, each replica is a marked graph of its own.
     is_connected = any(name not in prover.family.replicated for name in prover.enabled)
     is_one_graph = is_connected and prover.is_live_marked_graph()
     if not is_one_graph and may_repeat(prover, goal, without=faults, without_one=[t.name]):
         return False
     if t.servers == 1:
         return True
-    # The other clocks go on, but the tokens of the stopped one keep the transition enabled.
+    # With several servers, the other clocks go on. But the stopped worker's token keeps the
+    # transition enabled, which blocks whatever can fire only while it is disabled.
     others = [u for u in prover.net.transitions if u is not t and u.name not in faults]
     if not _get_sole_input(prover, t, others):
         return False
@@ -142,6 +167,7 @@ def _waits_for(prover: Prover, goal: Collection[str], t: Timed) -> bool:
 
 
 def _get_stopped(prover: Prover, p: Property) -> Node:
+    """Return the number of workers that may stop according to a claim."""
     if not prover.net.roles.step:
         raise UnsupportedError("for some values, there is no `role step`")
     if p.claim == "progress":
@@ -153,37 +179,44 @@ def _get_stopped(prover: Prover, p: Property) -> Node:
 
 
 def _describe_wait(prover: Prover, goal: Collection[str], *, may_stop: bool) -> tuple[Node, Node]:
-    """Return when nothing is bound to fire except workers that may stop, and how many these are."""
+    """Return the condition that nothing reliable is bound to fire, and the computing workers.
+
+    If `may_stop`, computations are not reliable, and the second expression counts those that run.
+    Otherwise it is 0.
+    """
     roles = prover.net.roles
     background = _find_background(prover, goal, may_stop=may_stop)
     changed = {place for t in background for place in list_effects(t)}
     ignored = {*roles.fault, *(name for t in background for name in (t.name, *t.resets))}
     may_grow = bool(background) and _may_grow(prover, background)
-    plain = []
-    paused = []
+    never_paused = []  # transitions that run whenever they are enabled
+    not_running = []  # conditions for those whose speed can be 0
     computing = []
     for t in prover.net.transitions:
         if isinstance(t, Immediate):
-            plain.append(t.name)
+            never_paused.append(t.name)
             continue
         moves = _derive_positivity(prover, t.speed * t.transfer.share if t.transfer else t.speed)
         runs = prover.enabled[t.name] & moves
-        # A clock whose speed tends to 0 need not expire.
+        # If tokens pile up, a speed or a share of a link can tend to 0, and the clock need not
+        # expire.
         may_fade = may_grow and (t.transfer or changed & find_places(t.speed))
         if t.name in ignored or changed & find_places(runs) or may_fade:
             continue
         if may_stop and t.name in roles.compute:
             computing.append(_count_workers(prover, t, moves))
         elif moves == ONE:
-            plain.append(t.name)
+            never_paused.append(t.name)
         else:
-            paused.append(aggregate(prover.family, BinaryOp.AND, ~runs))
-    return conjoin([prover.all_disabled(plain), *paused]), add_all(computing)
+            not_running.append(aggregate(prover.family, BinaryOp.AND, ~runs))
+    return conjoin([prover.all_disabled(never_paused), *not_running]), add_all(computing)
 
 
 def _count_workers(prover: Prover, t: Timed, moves: Node) -> Node:
     """Return a lower bound on the number of running clocks in all copies of a transition."""
     count = prover.enabled[t.name] if moves == ONE else prover.enabled[t.name] & moves
+    # An enabled transition has at least one clock. With one plain input, it has one per token, up
+    # to its number of servers.
     inputs = [a for a in t.arcs if a.kind is INPUT]
     if t.servers != 1 and [a.multiplicity for a in inputs] == [ONE]:
         tokens: Node = Tokens(inputs[0].place)
@@ -195,7 +228,11 @@ def _count_workers(prover: Prover, t: Timed, moves: Node) -> Node:
 
 
 def _list_choice_conditions(prover: Prover) -> list[Node]:
-    """Return conditions under which every vanishing marking can be left without a fault."""
+    """Return conditions under which every vanishing marking can be left without a fault.
+
+    Immediate transitions keep all clocks from running. If one is a fault or may have weight 0, an
+    alternative of the same priority must therefore be enabled.
+    """
     immediates = immediate_transitions(prover.net)
     eligible = {t.name: _derive_positivity(prover, t.weight) for t in immediates}
     eligible.update(dict.fromkeys(prover.net.roles.fault, ZERO))
@@ -213,7 +250,11 @@ def _list_choice_conditions(prover: Prover) -> list[Node]:
 
 @explain("A speed, share or weight is always positive.")
 def _derive_positivity(prover: Prover, factor: Node) -> Node:
-    """Return a condition under which a speed or weight is positive; ONE if it always is."""
+    """Return a condition under which a speed or weight is positive; ONE if it always is.
+
+    The condition is sufficient, so ZERO is a safe answer. Products, powers and exponentials are
+    taken apart first, because Z3 handles them badly or not at all.
+    """
     match factor:
         case Number():
             return ONE if factor.value > 0 else ZERO
@@ -245,23 +286,28 @@ def _find_background(prover: Prover, goal: Collection[str], *, may_stop: bool) -
     """Return at least the transitions that a run without goals and faults can fire for ever."""
     roles = prover.net.roles
     excluded = {*goal, *roles.fault}
-    found = _select_recurring(prover, [t for t in prover.net.transitions if t.name not in excluded])
-    if loop := _select_recurring(prover, [t for t in found if isinstance(t, Immediate)]):
+    background = _select_recurring(
+        prover, [t for t in prover.net.transitions if t.name not in excluded]
+    )
+    if loop := _select_recurring(prover, [t for t in background if isinstance(t, Immediate)]):
         raise UnsupportedError(f"{loop[0].name} may fire for ever without time passing")
     unreliable = {*roles.fault, *(roles.compute if may_stop else ())}
-    while causes := _find_causes(prover, found, unreliable):
-        found = _select_recurring(prover, [t for t in found if t.name not in causes])
-    return found
+    while enablers := _find_enablers(prover, background, unreliable):
+        background = _select_recurring(prover, [t for t in background if t.name not in enablers])
+    return background
 
 
 def _count_cycle(prover: Prover, transitions: Sequence[Transition]) -> tuple[Marking, list[Term]]:
     """Return firing counts that lower no place, and upper bounds on what they add to the places.
 
-    By Dickson's lemma, every endless run has such a stretch with all its recurring transitions.
+    By Dickson's lemma, an endless run has an infinite subsequence of markings in which no place
+    decreases. Between two that are far enough apart, every recurring transition fires. So a
+    transition cannot recur unless it occurs in such a *repetitive* vector of firing counts.
     """
     family = replace(prover.family, net=replace(prover.net, transitions=tuple(transitions)))
     firings = Marking(Formula(family, is_coarse=True))
-    for of_totals in (False, True) if family.replicated else (True,):
+    levels = (False, True) if family.replicated else (True,)  # each replica, then their totals
+    for of_totals in levels:
         changes = count_changes(firings, of_totals=of_totals, is_upper_bound=True)
         firings.formula.assume(*(change >= 0 for change in changes.values()))
     return firings, list(changes.values())
@@ -269,6 +315,7 @@ def _count_cycle(prover: Prover, transitions: Sequence[Transition]) -> tuple[Mar
 
 @explain("What recurs without a step or update cannot accumulate tokens.")
 def _may_grow(prover: Prover, transitions: Sequence[Transition]) -> bool:
+    """Return False only if a run of these transitions cannot accumulate tokens without limit."""
     firings, changes = _count_cycle(prover, transitions)
     if len(changes) < len(prover.net.places):
         return True
@@ -277,11 +324,22 @@ def _may_grow(prover: Prover, transitions: Sequence[Transition]) -> bool:
 
 def _select_recurring(prover: Prover, transitions: Sequence[Transition]) -> list[Transition]:
     """Return at least those that can fire for ever in a run of only these transitions."""
-    transitions = _drop_starving(transitions)
+    transitions = _drop_unfed(transitions)
     if not transitions:
         return []
     firings, _ = _count_cycle(prover, transitions)
-    recurring = _select_firing(firings, transitions)
+    return _select_enabled(prover, firings, _select_firing(firings, transitions))
+
+
+def _select_enabled(
+    prover: Prover, firings: Marking, recurring: list[Transition]
+) -> list[Transition]:
+    """Narrow down the recurring transitions by their guards, which the state equation ignores.
+
+    The places that none of them changes keep one marking for ever. That marking must satisfy the
+    invariants, and allow each transition that recurs. For example, a cycle cannot recur if one of
+    its transitions needs such a place marked and another needs it empty.
+    """
     changed = {place for t in recurring for place in list_effects(t)}
     outcomes = _list_lasting_outcomes(prover, recurring)
     # Of the places that change, these keep a value that guards and inhibitor arcs can detect.
@@ -293,7 +351,6 @@ def _select_recurring(prover: Prover, transitions: Sequence[Transition]) -> list
     ]
     if not guarded:
         return recurring
-    # The places that no recurring transition changes must suit all of these transitions at once.
     prover.strengthen()
     formula = firings.formula
     formula.is_coarse = False
@@ -317,7 +374,8 @@ def _list_lasting_outcomes(
     """List the conditions that a transition establishes, and that none of these can undo.
 
     For example, if a worker's read resets its counter and only an update raises it, the counter
-    stays 0 in a run without updates.
+    stays 0 in a run without updates. Likewise, a place that is filled and never drained stays
+    marked. tests/data/mechanisms/rennala.spn needs this rule.
     """
     writers = Counter(place for t in transitions for place in list_effects(t))
     drained = {a.place for t in transitions for a in t.arcs if a.kind in (INPUT, FLUSH)}
@@ -337,8 +395,11 @@ def _list_watched(t: Transition) -> set[str]:
     return places if t.guard is None else places | find_places(t.guard)
 
 
-def _drop_starving(transitions: Sequence[Transition]) -> Sequence[Transition]:
-    """Leave out those that take from a place that none refills. Often no solver is then needed."""
+def _drop_unfed(transitions: Sequence[Transition]) -> Sequence[Transition]:
+    """Leave out the transitions that take from a place that none refills.
+
+    They run out of tokens. This is a shortcut, after which often no solver is needed.
+    """
     while True:
         budget.spend(5 * len(transitions))
         filled = {a.place for t in transitions for a in t.arcs if a.kind is OUTPUT}
@@ -363,10 +424,17 @@ def _select_firing(firings: Marking, transitions: Sequence[Transition]) -> list[
     return [t for t in transitions if t.name not in unseen]
 
 
-def _find_causes(
+def _find_enablers(
     prover: Prover, background: Sequence[Transition], unreliable: Collection[str]
 ) -> set[str]:
-    """Return the transitions that cannot recur, since they would enable another one for good."""
+    """Return the transitions that cannot recur, since they would enable another one for good.
+
+    Suppose that a transition outside the background needs only the place p, from which the
+    background takes nothing. If the background kept filling p, that transition would fire, although
+    by definition it no longer does. So whatever fills p is not in the background either.
+
+    sgd/k_batch_sync.spn needs this rule.
+    """
     ignored = {*unreliable, *(name for t in background for name in (t.name, *t.resets))}
     awaited = {
         _get_sole_input(prover, t, background)

@@ -1,9 +1,25 @@
 """Proofs that a condition holds in all reachable markings of a parametric net, for any delays.
 
-Place invariants are tried first. Then further invariants are guessed, and those that some firing
-can break are removed until the rest are inductive (Flanagan and Leino 2001,
-doi:10.1007/3-540-45251-6_29). Traps and congruences follow. The last resort is the integer state
-equation.
+The method is that of inductive invariants. A set of conditions is *inductive* if it holds
+initially, and no firing leads from a marking that satisfies it to one that does not. It then holds
+in every reachable marking. Delays only restrict the order of firings, so they can be ignored. A
+claim is proved if Z3 finds no marking that satisfies the invariants and violates the claim.
+
+:meth:`Prover._search_proof` adds facts until they suffice:
+
+1. Place invariants (:mod:`spn.proofs.flows`) and capacities.
+2. Guesses, from which those that some firing can break are removed until the rest are inductive.
+   This is the Houdini algorithm (Flanagan and Leino 2001, doi:10.1007/3-540-45251-6_29).
+3. Traps: sets of places that never become empty.
+4. Congruences, such as ``#p mod n == 0``.
+5. The state equation, marking = initial marking + incidence matrix × firing counts, in integers.
+
+The order of these steps and the choice of guesses are heuristics. Every guess, traps included, must
+pass :meth:`Prover._add_inductive`, on which soundness rests. The cases "trap", "lots" and
+"counters" of tests/proofs/test_shapes.py are small examples.
+
+A proof is returned as the list of the facts that it uses, in words. An empty list is a proof too:
+the condition holds in any marking. None means that no proof was found.
 """
 
 from __future__ import annotations
@@ -65,9 +81,12 @@ from spn.proofs.smt import (
 )
 from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
+# Comparisons that remain true if both sides are summed over the replicas.
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
 _STATE_EQUATION = "the state equation in integers"
 MARKED_GRAPH = "the net is a marked graph in which every circuit holds a token"
+# These limits are judgements. Higher ones find more or shorter proofs, but a search that fails then
+# leaves less work for other techniques.
 MAX_GUESSED = 80  # places of a parametric net for which invariants are guessed
 MAX_PAIRS = 150  # guesses that two places exclude each other
 MAX_TRAPS = 8  # rounds in which traps are added
@@ -75,14 +94,22 @@ MAX_CORE = 12  # invariants of a proof among which redundant ones are sought
 
 
 def create_provers(model: Model, symbols: Collection[str] = ()) -> list[Prover]:
-    """Return a prover for each case of a model file, or raise UnsupportedError."""
+    """Return a prover for each case of a model file, or raise UnsupportedError.
+
+    The cases are the ranges of the symbols in which the net has one structure. For example, ``if
+    workers > 1`` gives two. A claim holds for all values if it is proved in every case.
+    """
     if model.instantiate is None or model.has_edited_net:
         raise UnsupportedError("the model was not loaded from a model file")
     return [Prover(family) for family in list_cases(model.instantiate(), symbols, list_values)]
 
 
 def find_property(properties: Sequence[Property], p: Property) -> Property:
-    """Return the form that a property takes with other parameter values."""
+    """Return the form that a property takes with other parameter values.
+
+    It is recognised in `properties` by its position in the file. A claim without operands needs no
+    other form, and neither does a limit that a caller has made up, such as ``survives(n - 1)``.
+    """
     if not (p.folded or p).conditions:
         return p
     if p.span is None and not any(map(find_places, p.conditions)):
@@ -170,42 +197,54 @@ class Prover:
             return [MARKED_GRAPH]
         if p.claim == "bounded" and not self._can_grow():
             return ["no combination of firings adds tokens without removing others"]
-        if (
-            p.claim == "deadlock_free"
-            and len(self.net.places) > MAX_GUESSED
-            and self._is_marked_graph()
-            and not RECORD.get()
-        ):
+        # A heuristic for speed: a marked graph that failed the test above has an empty circuit, so a
+        # long search is futile. While obligations are recorded, that test is not made.
+        is_large = len(self.net.places) > MAX_GUESSED
+        if p.claim == "deadlock_free" and is_large and self._is_marked_graph() and not RECORD.get():
             return None
         return self.prove(self.get_condition(p), is_quick=is_quick)
 
     def is_live_marked_graph(self) -> bool:
-        """Return whether all nets are strongly connected marked graphs without an empty circuit."""
+        """Return whether all nets are strongly connected marked graphs without an empty circuit.
+
+        In a marked graph, each place has one producer and one consumer. Such a net is then live and
+        bounded (Commoner, Holt, Even and Pnueli 1971).
+        """
         if RECORD.get():  # Another solver could not check this argument.
             return False
         # A circuit of the whole net maps to circuits of the folded one.
         return self._is_marked_graph() and is_live_marked_graph(self.net)
 
     def _is_marked_graph(self) -> bool:
-        own = self.family.replicated
-        return (
-            all(isinstance(p.initial, int) for p in self.net.places)
-            and all(a.place in own for t in self.net.transitions if t.name in own for a in t.arcs)
-            and all(a.multiplicity == ONE for t in self.net.transitions for a in t.arcs)
-            and precedence_graph(self.net) is not None
-        )
+        replicated = self.family.replicated
+        for t in self.net.transitions:
+            for arc in t.arcs:
+                # A shared place would have every copy of the transition as a producer or consumer.
+                is_contended = t.name in replicated and arc.place not in replicated
+                if is_contended or arc.multiplicity != ONE:
+                    return False
+        has_fixed_tokens = all(isinstance(p.initial, int) for p in self.net.places)
+        return has_fixed_tokens and precedence_graph(self.net) is not None
 
     @explain("No combination of firings adds tokens without removing others.")
     def _can_grow(self) -> bool:
+        """Return False only if the net is structurally bounded.
+
+        By Dickson's lemma, an unbounded net has a run from some marking to a larger one. The firing
+        counts of that run lower no place, and raise at least one.
+        """
         firings = Marking(Formula(self.family))
         changes = list(count_changes(firings, of_totals=True, is_upper_bound=True).values())
         firings.formula.assume(z3.Sum(changes) > 0, *(change >= 0 for change in changes))
-        return (
-            len(changes) < len(self.net.places) or firings.formula.create_solver().is_satisfiable()
-        )
+        if len(changes) < len(self.net.places):  # The change of some place is unknown.
+            return True
+        return firings.formula.create_solver().is_satisfiable()
 
     def prove(self, condition: Node, *, is_quick: bool = False) -> list[str] | None:
-        """Return the facts from which a condition follows, or None if no proof is found."""
+        """Return the facts from which a condition follows, or None if no proof is found.
+
+        If `is_quick`, the many guesses about pairs of places are left out.
+        """
         if condition in self._proofs:  # `progress` often comes down to `deadlock_free`.
             return self._proofs[condition]
         if self._failures.get((condition, is_quick)) == len(self.invariants):
@@ -220,8 +259,10 @@ class Prover:
         return proof
 
     def _search_proof(self, condition: Node, *, is_quick: bool) -> list[str] | None:
+        # Sums over n replicas can make a query nonlinear, so it is first tried without them.
         totals = (False, True) if self.family.replicated else (False,)
-        if len(self.net.places) > MAX_GUESSED:  # Its invariants are many and long.
+        # A large net has many long invariants, so the sparse state equation comes first.
+        if len(self.net.places) > MAX_GUESSED:
             for with_totals in totals:
                 with suppress(UnsupportedError):
                     if self._follows_from_state_equation(condition, with_totals=with_totals):
@@ -230,6 +271,8 @@ class Prover:
             if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
                 return proof
         self.strengthen()
+        # The first round uses only what `strengthen` has added. In the second, the claim is itself
+        # a guess, because it may be inductive.
         rounds = [[], [condition, *drop_premises(condition)]]
         if not is_quick:
             rounds.append([condition, *self._guess_exclusions()])
@@ -261,7 +304,10 @@ class Prover:
         return not self.seek_violation(condition).is_satisfiable()
 
     def seek_violation(self, condition: Node, *, with_firings: bool = False) -> Solver:
-        """Return a solver for the markings that satisfy the invariants, but not the condition."""
+        """Return a solver for the markings that satisfy the invariants, but not the condition.
+
+        If `with_firings`, the markings also satisfy the state equation.
+        """
         formula = Formula(self.family)
         marking = self.create_marking(formula)
         if with_firings:
@@ -293,14 +339,21 @@ class Prover:
     def _deduce(
         self, condition: Node, *lemmas: Node, with_totals: bool = True, with_firings: bool = False
     ) -> list[str] | None:
+        """Return invariants and lemmas that together imply a condition, or None.
+
+        Each fact is guarded by a Boolean *switch*, so that Z3's unsatisfiable core names the facts
+        that it used. `with_totals` adds sums over the replicas, and `with_firings` the state
+        equation.
+        """
         formula = Formula(self.family)
         marking = Marking(formula)
-        facts = {
-            describe_invariant(x): self._translate_invariant(x, marking)
-            if with_totals
-            else marking.truth(x)
-            for x in (*self.invariants, *lemmas)
-        }
+        facts = {}
+        for invariant in (*self.invariants, *lemmas):
+            text = describe_invariant(invariant)
+            if with_totals:
+                facts[text] = self._translate_invariant(invariant, marking)
+            else:
+                facts[text] = marking.truth(invariant)
         if with_firings:
             facts[_STATE_EQUATION] = relate_by_firings(
                 InitialMarking(formula), marking, Marking(formula)
@@ -312,57 +365,61 @@ class Prover:
         solver.add(violated)
         if solver.is_satisfiable(*switches.values()):
             return None
-        core = {switch.get_id() for switch in solver.list_core()}
-        used = [text for text, switch in switches.items() if switch.get_id() in core]
-        for text in used[::-1] if len(used) <= MAX_CORE else ():
-            # The proof must not be lost in an attempt to shorten it.
-            with (
-                suppress(UnsupportedError, budget.WorkLimitError),
-                budget.allow(budget.remaining_work() / MAX_CORE),
-                explain(None),
-            ):
-                if not solver.is_satisfiable(*(switches[other] for other in used if other != text)):
-                    used.remove(text)
-        return used
+        return _minimize_core(solver, switches)
 
     # --- inductive invariants
 
     def strengthen(self) -> None:
-        """Add the invariants that rest on flush, test and inhibitor arcs."""
+        """Guess and add the invariants that rest on flush, test and inhibitor arcs.
+
+        In sgd/backup_workers.spn, ``cancel`` empties the places of all workers and makes them idle.
+        Linear algebra cannot see that this restores a sum that the other transitions preserve. So
+        the place invariants of the net without such transitions serve as guesses.
+        """
         if self._is_strengthened or not self._may_guess:
             return
-        # A transition that resets places often restores the sums that the others preserve.
-        effects = {
+        fixed_effects = {
             name: dict(row)
             for name, row in self.effects.items()
             if not any(map(find_places, row.values()))
         }
-        quantities: list[Node] = [Tokens(p.name) for p in self.net.places]
-        tested = {
+        inhibitors = {
             a.place for t in self.net.transitions for a in t.arcs if a.kind is ArcKind.INHIBITOR
         }
-        for place in sorted(tested.difference(self.family.replicated)):
+        equations = self._guess_equations(fixed_effects, inhibitors)
+        # A token that inhibits a replica may keep other places of that replica empty.
+        replicated = [p.name for p in self.net.places if p.name in self.family.replicated]
+        guesses: list[Node] = []
+        for place in replicated:
+            if place in inhibitors:
+                guesses += (equal(Tokens(place), 0) | equal(Tokens(q), 0) for q in replicated)
+        guesses += equations
+        for equation in equations:
+            guesses += self._weaken(equation)
+        # Without replicas, every guess is about a sum that the fixed effects leave unchanged.
+        self._add_inductive(guesses, harmless=() if self.family.replicated else fixed_effects)
+        self._add_inductive(list(guess_phases(self.net)))
+        self._is_strengthened = True
+
+    def _guess_equations(
+        self, effects: dict[str, dict[Node, Node]], inhibitors: set[str]
+    ) -> list[Binary]:
+        """Return the new equations that some effects preserve.
+
+        For a shared place p with an inhibitor arc, ``#p == 0`` can act as a complementary place.
+        If each transition changes it by a fixed amount, these amounts are added to `effects`.
+        """
+        quantities: list[Node] = [Tokens(p.name) for p in self.net.places]
+        for place in sorted(inhibitors.difference(self.family.replicated)):
             is_empty = equal(Tokens(place), 0)
             if changes := self._find_changes(is_empty):
                 quantities.append(is_empty)
                 for name in changes.keys() & effects.keys():
                     effects[name][is_empty] = changes[name]
-        known = set(self.invariants)
-        equations = []
-        # With the same effects and quantities as before, all equations are already known.
-        has_new_quantities = len(quantities) > len(self.net.places)
-        if effects != self.effects or has_new_quantities:
-            found = find_invariants(self.family, quantities, effects)
-            equations = [x for x in found if x not in known]
-        own = [p.name for p in self.net.places if p.name in self.family.replicated]
-        blocked = [
-            equal(Tokens(p), 0) | equal(Tokens(q), 0) for p in own if p in tested for q in own
-        ]
-        guesses = [*blocked, *equations, *(x for e in equations for x in self._weaken(e))]
-        # Without replicas, every guess is about a sum that these effects leave unchanged.
-        self._add_inductive(guesses, harmless=() if self.family.replicated else effects)
-        self._add_inductive(list(guess_phases(self.net)))
-        self._is_strengthened = True
+        proved = set(self.invariants)
+        if effects == self.effects and len(quantities) == len(self.net.places):
+            return []  # The equations would be the place invariants again.
+        return [x for x in find_invariants(self.family, quantities, effects) if x not in proved]
 
     def add_lemmas(self, guesses: Sequence[Node]) -> None:
         """Add those guesses to the invariants that can be proved by induction."""
@@ -373,26 +430,31 @@ class Prover:
     def _add_traps(self, condition: Node) -> bool:
         """Exclude violations in which a marked trap is empty. Return whether none is left.
 
-        See Esparza et al. 2014, doi:10.1007/978-3-319-08867-9_40.
+        This is counterexample-guided refinement (Esparza et al. 2014,
+        doi:10.1007/978-3-319-08867-9_40). Z3 proposes a violating marking. If its empty places
+        contain a trap that starts marked, it is unreachable, and the trap becomes an invariant.
+        Traps are sought in the whole net, and within each replica that the solution names.
         """
-        for _ in range(MAX_TRAPS if self._may_guess else 0):
+        if not self._may_guess:
+            return False
+        for _ in range(MAX_TRAPS):
             marking = self.create_marking(Formula(self.family))
             totals = {p.name: marking.get_total(p.name) for p in self.net.places}
             violated = marking.truth(~condition)
             solver = marking.formula.create_solver()
             if not solver.is_satisfiable(violated):
                 return True
-            own = [p for p in totals if p in self.family.replicated]
+            replicated = [p for p in totals if p in self.family.replicated]
             empty = [p for p in totals if not read_integer(solver, totals[p])]
             trap = map(Tokens, find_trap(self.net, empty))
             sums = [add_all(aggregate(self.family, BinaryOp.ADD, p) for p in trap)]
             for replica in marking.formula.witnesses:
-                counts = {p: evaluate_at(marking.get(p), replica) for p in own}
-                empty = [p for p in own if not read_integer(solver, counts[p])]
+                counts = {p: evaluate_at(marking.get(p), replica) for p in replicated}
+                empty = [p for p in replicated if not read_integer(solver, counts[p])]
                 sums.append(add_all(map(Tokens, find_trap(self.net, empty))))
-            known = len(self.invariants)
+            n_invariants = len(self.invariants)
             self._add_inductive([total >= 1 for total in sums if total != ZERO])
-            if len(self.invariants) == known:
+            if len(self.invariants) == n_invariants:
                 break
         return False
 
@@ -401,10 +463,13 @@ class Prover:
 
         These are nonlinear, so they are kept apart from the other invariants.
         """
+        if not self._may_guess:
+            return
         case = (*self.family.domain, *self.family.case)
-        for p in self.net.places if self._may_guess else ():
+        for p in self.net.places:
             tokens = Tokens(p.name)
             changes = [row[tokens] for row in self.effects.values() if tokens in row]
+            # Lots of a constant size are left to the state equation.
             if any(isinstance(x, Number) or find_places(x) for x in changes):
                 continue
             for lot in map(simplify, changes):
@@ -416,6 +481,10 @@ class Prover:
                         yield equal(tokens % lot, 0)
 
     def _weaken(self, equation: Binary) -> Iterator[Node]:
+        """Yield inequalities that may hold if cancelled work breaks an equation.
+
+        sgd/backup_workers.spn needs these guesses for its freedom from deadlock.
+        """
         if not isinstance(equation.right, Peer):
             yield equation.left <= equation.right
             yield equation.left >= equation.right
@@ -424,15 +493,12 @@ class Prover:
                 yield part.body <= evaluate_initially(self.family, part.body)
 
     def _guess_exclusions(self) -> list[Node]:
+        """Guess that places hold at most one token, and that shared places exclude others."""
         places = [Tokens(p.name) for p in self.net.places]
         shared = [p for p in places if not is_replicated(self.family, p)]
-        pairs = list(
-            islice(
-                ((p, q) for p, q in combinations(places, 2) if p in shared or q in shared),
-                MAX_PAIRS,
-            )
-        )
-        return [*(p <= 1 for p in places), *(equal(p, 0) | equal(q, 0) for p, q in pairs)]
+        pairs = ((p, q) for p, q in combinations(places, 2) if p in shared or q in shared)
+        exclusions = (equal(p, 0) | equal(q, 0) for p, q in islice(pairs, MAX_PAIRS))
+        return [*(p <= 1 for p in places), *exclusions]
 
     def may_fire(self, t: Transition) -> Node:
         """Return the condition that a transition is enabled, and none of a higher priority."""
@@ -473,13 +539,19 @@ class Prover:
         """
         if not guesses or not self._may_guess:
             return
+        # A guess is assumed for as long as its switch remains in this dictionary.
         switches = {guess: z3.Bool(f"guess {k}") for k, guess in enumerate(guesses)}
+        # Base case: the guesses must hold initially.
         initial = InitialMarking(Formula(self.family))
         claims = {guess: initial.truth(guess) for guess in switches}
         _remove_violated(initial.formula.create_solver(), claims, switches)
+        # Inductive step: if all hold before a firing, those that it affects must hold after it.
         before = self.create_marking(Formula(self.family))
         before.formula.assume(
-            *(z3.Implies(on, self._translate_invariant(x, before)) for x, on in switches.items())
+            *(
+                z3.Implies(switch, self._translate_invariant(x, before))
+                for x, switch in switches.items()
+            )
         )
         steps = []
         for t in self.net.transitions:
@@ -492,24 +564,46 @@ class Prover:
             }
             steps.append((claims, evaluate_at(before.truth(self.may_fire(t)), ACTOR)))
         solver = before.formula.create_solver()
+        # Removing a guess weakens the hypothesis of the others, so repeat until none is removed.
         checked = 0
         while checked != len(switches):
             checked = len(switches)
             for claims, fires in steps:
                 _remove_violated(solver, claims, switches, fires)
-        known = set(self.invariants)
-        self.invariants += (guess for guess in switches if guess not in known)
+        proved = set(self.invariants)
+        self.invariants += (guess for guess in switches if guess not in proved)
+
+
+def _minimize_core(solver: Solver, switches: Mapping[str, Term]) -> list[str]:
+    """Return the facts behind the last contradiction, without those that prove to be redundant.
+
+    This deletion-based minimisation only makes the proof easier to read.
+    """
+    core = {switch.get_id() for switch in solver.list_core()}
+    used = [text for text, switch in switches.items() if switch.get_id() in core]
+    if len(used) > MAX_CORE:
+        return used
+    for text in used[::-1]:
+        # The proof must not be lost in an attempt to shorten it.
+        with (
+            suppress(UnsupportedError, budget.WorkLimitError),
+            budget.allow(budget.remaining_work() / MAX_CORE),
+            explain(None),
+        ):
+            if not solver.is_satisfiable(*(switches[other] for other in used if other != text)):
+                used.remove(text)
+    return used
 
 
 def _remove_violated(
     solver: Solver, claims: Mapping[Node, Term], switches: dict[Node, Term], *assumptions: Term
 ) -> None:
     """Remove guesses from `switches` until the claims about the remaining ones cannot fail."""
-    while left := {guess: claim for guess, claim in claims.items() if guess in switches}:
+    while remaining := {guess: claim for guess, claim in claims.items() if guess in switches}:
         if not solver.is_satisfiable(
-            z3.Not(z3.And(*left.values())), *switches.values(), *assumptions
+            z3.Not(z3.And(*remaining.values())), *switches.values(), *assumptions
         ):
             return
-        for guess, claim in left.items():
+        for guess, claim in remaining.items():
             if not z3.is_true(solver.evaluate(claim)):
                 del switches[guess]

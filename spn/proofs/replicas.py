@@ -1,11 +1,17 @@
-"""The choice between proving a property on the folded net and writing its replicas out."""
+"""The choice between proving a property on the folded net and writing its replicas out.
+
+This is a heuristic for speed. The number of markings grows exponentially with the replicas, while a
+proof on the folded net, which has one copy of them, takes about the same time for any number.
+"""
 
 from __future__ import annotations
 
 from spn.core.net.model import Net
 from spn.structural.replicas.tokens import is_large
 
-FEW_REPLICAS = 6  # Their markings are usually explored before Z3 has been imported.
+# A judgement: up to this many, the markings are usually explored in less time than Z3's import
+# takes.
+FEW_REPLICAS = 6
 
 
 def has_many_replicas(net: Net) -> bool:

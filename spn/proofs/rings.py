@@ -11,6 +11,10 @@ conditions limit the staleness to N - 1:
    u[i]. The k-th read therefore follows the (k - 1)-th firing of u[i], and the k-th firing applies
    its gradient. A gradient cannot miss a turn.
 3. No gradient passes to another worker, on its way to g[i] or from there to the update.
+
+This is round-robin SGD, as in tests/proofs/test_rings.py. The circuits are put together from paths
+by the counterexample-guided search of :mod:`spn.proofs.circuits`. Which path is tried is a
+heuristic; Z3 then checks that it exists at every size, and how many tokens it holds.
 """
 
 from __future__ import annotations
@@ -44,7 +48,9 @@ class RingProver(IndexedProver):
 
     def __init__(self, model: Model, symbols: Sequence[str]) -> None:
         super().__init__(model, symbols)
-        self._used: dict[str, None] = {}  # the arrays of places on which the argument rests
+        # The arrays of places on which the argument rests. Only these need a single producer and
+        # consumer. A dictionary keeps their order fixed.
+        self._circuit_places: dict[str, None] = {}
         if self.net.resolve_role("local_update"):
             raise UnsupportedError("the rule for rings needs shared updates")
         self._read, is_read = self._find_role("read", Kind.TRANSITION)
@@ -54,9 +60,9 @@ class RingProver(IndexedProver):
             "each worker has one read, one gradient place and one update",
             equal(is_read, self._is_worker) & equal(is_gradient, self._is_worker),
         )
-        self._check_own_circuits()
+        self._check_worker_circuits()
         self._check_common_circuit()
-        self._check_ends(self._used)
+        self._check_ends(self._circuit_places)
 
     def prove_property(self, p: Property) -> Sequence[str]:
         """Return the facts from which ``max_staleness`` follows, or raise UnsupportedError."""
@@ -67,6 +73,7 @@ class RingProver(IndexedProver):
             ((limit, _),) = self.net.split_claim(statement.arguments[0], copies)
         else:
             raise UnsupportedError(f"{p.name} is not declared for all sizes")
+        # The indices are consecutive, so the largest difference between two of them is N - 1.
         are_workers = self._is_worker & _at(self._is_worker, _OTHER)
         self._require(
             "the limit is at least the number of other workers",
@@ -75,6 +82,7 @@ class RingProver(IndexedProver):
         return FACTS
 
     def _require(self, claim: str, condition: Node) -> None:
+        """Raise UnsupportedError unless a condition holds for all sizes and workers."""
         with explain(f"At every size, {claim}."):
             if self._is_possible(~condition):
                 raise UnsupportedError(f"it was not shown that {claim}")
@@ -90,15 +98,16 @@ class RingProver(IndexedProver):
 
     # --- the circuit of each worker
 
-    def _check_own_circuits(self) -> None:
+    def _check_worker_circuits(self) -> None:
+        """Check conditions 2 and 3, by counting the tokens on the three parts of each circuit."""
         places = self._follow_gradients(self._read, OUTPUT)
-        way_in = self._count_tokens(self._read, self._gradient, places)
+        before_gradient = self._count_tokens(self._read, self._gradient, places)
         places = self._follow_gradients(self._update, INPUT)
-        way_on = self._count_tokens(self._gradient, self._update, places)
-        way_back = self._count_tokens(self._update, self._read, self.net.places)
+        before_update = self._count_tokens(self._gradient, self._update, places)
+        before_read = self._count_tokens(self._update, self._read, self.net.places)
         self._require(
             "each worker has one gradient at a time",
-            ~self._is_worker | ((way_in + way_on <= 0) & (way_back <= 1)),
+            ~self._is_worker | ((before_gradient + before_update <= 0) & (before_read <= 1)),
         )
 
     def _follow_gradients(self, end: Vertex, kind: ArcKind) -> set[str]:
@@ -114,24 +123,26 @@ class RingProver(IndexedProver):
             if self._starts_marked(array):
                 raise UnsupportedError(f"{array} may hold a gradient at the start")
             arcs = [a for a in self.net.arcs if a.kind is kind and a.place.array == array]
-            found = {a.transition.array for a in arcs} - transitions
-            transitions |= found
+            reached = {a.transition.array for a in arcs} - transitions
+            transitions |= reached
             further = [
-                a for a in self.net.arcs if a.kind is OPPOSITE[kind] and a.transition.array in found
+                a
+                for a in self.net.arcs
+                if a.kind is OPPOSITE[kind] and a.transition.array in reached
             ]
             if kind is OUTPUT:  # A lock or a turn that a transition needs brings no gradient.
                 further = [a for a in further if not self._starts_marked(a.place.array)]
             crossed += (*arcs, *further)
             places += dict.fromkeys(a.place.array for a in further if a.place.array not in places)
         for arc in crossed:
-            is_own = ZERO
+            is_same_worker = ZERO
             if arc.place.indices and arc.transition.indices:
-                is_own = equal(arc.place.indices[0], arc.transition.indices[0])
+                is_same_worker = equal(arc.place.indices[0], arc.transition.indices[0])
             self._require(
                 f"{arc.place.array} and {arc.transition.array} belong to the same worker",
-                ~arc.copies.condition | is_own,
+                ~arc.copies.condition | is_same_worker,
             )
-        self._used |= dict.fromkeys(places)
+        self._circuit_places |= dict.fromkeys(places)
         return set(places)
 
     def _starts_marked(self, array: str) -> bool:
@@ -145,7 +156,10 @@ class RingProver(IndexedProver):
     # --- the circuit through all updates
 
     def _check_common_circuit(self) -> None:
-        """Join the paths between neighbouring updates, in the order of their indices or against it."""
+        """Check condition 1, by joining the paths between the updates of neighbouring workers.
+
+        The turn may pass in the order of the indices, or against it.
+        """
         kind, update = self._update
         declaration = self.net.transitions[update.array][0]
         (first,) = declaration.node.at(declaration.copies.complete({})).indices
@@ -162,7 +176,7 @@ class RingProver(IndexedProver):
             self._check_one_token(neighbour, self._update)
 
     def _check_one_token(self, start: Vertex, goal: Vertex) -> None:
-        """Check that the paths of all workers from `start` to `goal` hold one token together."""
+        """Check that all workers' paths from `start` to `goal` together hold at most one token."""
         tokens = self._count_tokens(start, goal, self.net.places)
         is_marked = self._is_worker & (tokens > 0)
         is_only_one = ~_at(is_marked, _OTHER) | equal(_WORKER, _OTHER)
@@ -174,7 +188,11 @@ class RingProver(IndexedProver):
     # --- paths
 
     def _count_tokens(self, start: Vertex, goal: Vertex, places: Collection[str]) -> Node:
-        """Return the initial tokens on a path of every worker that uses only some arrays of places."""
+        """Return the initial tokens on a path of every worker that uses only some arrays of places.
+
+        The result is an expression with a case for each form of path. In a ring, for example, the
+        last worker's path wraps around. Cases are added until no worker of any size is uncovered.
+        """
         tokens = ZERO
         uncovered = [self._is_worker]
         meaning = f"At every size, each worker has a path from {start[1].array} to {goal[1].array}."
@@ -188,7 +206,7 @@ class RingProver(IndexedProver):
                 break
             exists = conjoin(condition for condition, _ in path)
             passed = [node for _, (kind, node) in path[1:] if kind is Kind.PLACE]
-            self._used |= dict.fromkeys(place.array for place in passed)
+            self._circuit_places |= dict.fromkeys(place.array for place in passed)
             count = add_all(map(self.net.places.get_initial, passed))
             tokens = conditional(conjoin([*uncovered, exists]), count, tokens)
             uncovered.append(~exists)
@@ -197,7 +215,10 @@ class RingProver(IndexedProver):
     def _find_path(
         self, start: Vertex, goal: Vertex, places: Collection[str], example: Values
     ) -> Path | None:
-        """Search an example for a path with few tokens that passes through no further update."""
+        """Search an example for a path with few tokens that passes through no further update.
+
+        This is a 0-1 breadth-first search, in which a marked place costs 1.
+        """
         queue = deque[Path]([[(ONE, start)]])
         seen = set[Vertex]()
         while queue and len(seen) < MAX_STEPS:

@@ -1,4 +1,16 @@
-"""Translation of expressions to Z3, and questions about the values of parameters."""
+"""Translation of expressions to Z3, and questions about the values of parameters.
+
+:class:`Translator` turns an expression into a *term* of Z3, in exact integer and rational
+arithmetic. :class:`Solver` decides whether terms can hold together. To prove ``n - 1 >= 0`` for ``n
+>= 1``, assume the latter, and show that ``n - 1 < 0`` is unsatisfiable.
+
+Nonlinear integer arithmetic is undecidable, so every query needs a limit. The limit is on Z3's
+deterministic count of resources, so that a busy machine proves the same as an idle one. A query
+that reaches it raises an error, and is never taken as unsatisfiable.
+
+Within :func:`record_obligations`, unsatisfiable queries are kept for export
+(:mod:`spn.proofs.obligations`). :func:`explain` gives them their comments.
+"""
 
 from __future__ import annotations
 
@@ -43,11 +55,12 @@ from spn.core.net.folding import Aggregate
 # The limit of one query, in Z3's own units. In nonlinear arithmetic a unit gets slower as the numbers
 # grow, so this does not rise with the allowance.
 MAX_RESOURCES = 3_000_000
+MAX_SETTING = 2**32 - 1  # Z3's options have 32 bits. As a timeout, this value means none.
+# Estimates that convert Z3's effort to counted work, whose unit is about a microsecond.
 RESOURCES_PER_WORK = 2
-MAX_SETTING = 2**32 - 1  # As a timeout, this means none.
-CONTEXT_WORK = 3_000
-QUERY_WORK = 300
-TERM_WORK = 80
+CONTEXT_WORK = 3_000  # to create a solver
+QUERY_WORK = 300  # to start a query
+TERM_WORK = 80  # to build or evaluate a term
 EASY_WORK = 30_000  # for a question about the values of parameters in the common context
 
 # The garbage collector may free terms in a thread that does not hold spn.proofs.Z3_LOCK.
@@ -90,6 +103,7 @@ def list_preconditions(node: Node) -> Iterator[Node]:
     """
     match node:
         case Binary(op=BinaryOp.AND | BinaryOp.OR):
+            # The right operand is evaluated only if the left one does not settle the result.
             is_settled = ~node.left if node.op is BinaryOp.AND else node.left
             yield from list_preconditions(node.left)
             yield from (is_settled | x for x in list_preconditions(node.right))
@@ -106,6 +120,7 @@ def list_preconditions(node: Node) -> Iterator[Node]:
         case Binary(op=BinaryOp.DIV | BinaryOp.IDIV | BinaryOp.MOD) if find_places(node.right):
             yield ~equal(node.right, 0)
         case Binary(op=operation) | Call(function=operation) if operation not in _ARITHMETIC:
+            # The domain of a function such as `log` is not modelled, so nothing is proved.
             yield ZERO
     for child in children(node):
         yield from list_preconditions(child)
@@ -212,6 +227,7 @@ class Solver:
         budget.spend(CONTEXT_WORK)
         self._context = context or z3.Context()
         self._solver = z3.SimpleSolver(ctx=self._context)
+        # Ctrl-C is left to Python, instead of ending a query as if Z3 had given up.
         self._solver.set(ctrl_c=False)
         self._resources = self._count_resources() if context else 0
         self._additions: list[Sequence[Term]] = []
@@ -226,6 +242,7 @@ class Solver:
     def is_satisfiable(self, *assumptions: Term) -> bool:
         """Run the solver. Raise UnsupportedError if it finds neither a solution nor a contradiction."""
         budget.spend(QUERY_WORK + 20 * len(assumptions))
+        # With one unit more than is left, a query that is cut off also exhausts the allowance.
         affordable = RESOURCES_PER_WORK * (budget.remaining_work() + 1)
         self._solver.set(
             rlimit=math.ceil(min(affordable, MAX_RESOURCES)),
@@ -248,7 +265,11 @@ class Solver:
         return 0
 
     def _create_obligation(self, meaning: str, assumptions: Sequence[Term]) -> Obligation:
-        """Take what was stated last as the denial. Plain variables only switch premises on."""
+        """Split an unsatisfiable query into its premises and the negated conclusion.
+
+        The latter is normally in the assumptions. If these are only Boolean variables that switch
+        premises on, it is what was added last. The split affects only the layout of the script.
+        """
         if all(map(z3.is_const, assumptions)):
             *earlier, denial = self._additions
             return Obligation(meaning, [*chain(*earlier), *assumptions], denial)
@@ -274,7 +295,12 @@ def read_integer(solver: Solver, term: Term) -> int:
 
 
 def minimize(solver: Solver, term: Term, least: int, *assumptions: Term) -> int | None:
-    """Minimise an integer term, stopping at `least`. Return None if there is no solution."""
+    """Minimise an integer term, stopping at `least`. Return None if there is no solution.
+
+    This is a galloping search: steps down from the best solution grow eightfold, but never pass the
+    middle of the remaining interval. Plain bisection would need 40 queries for a `least` of -10¹²,
+    even if the first solution were optimal.
+    """
     if not solver.is_satisfiable(*assumptions):
         return None
     best = read_integer(solver, term)
@@ -289,6 +315,7 @@ def minimize(solver: Solver, term: Term, least: int, *assumptions: Term) -> int 
     return best
 
 
+# A cached call must count the same work as the first one, so neither counts any.
 @lru_cache(maxsize=1024)
 @budget.uncounted()
 @explain(None)

@@ -1,11 +1,21 @@
 """Limits on the staleness of every gradient, for any delays.
 
-:mod:`spn.structural.gradients` defines staleness. Four arguments give a limit:
+A gradient is a token that travels on a *route* from a read to a gradient place
+(:mod:`spn.structural.gradients`). An update that fires meanwhile *overtakes* it, and its staleness
+is the number of such updates. Tokens have no age, so ``max_staleness(b)`` is reduced to conditions
+on markings, which :mod:`spn.proofs.prover` proves. Each of four arguments is sufficient:
 
-- If no update leaves a gradient on its route, the staleness is 0.
-- If a route is a queue, a gradient is aged once by each that is ahead of it.
-- If a route holds one batch at a time, the state equation limits the updates while it stays.
-- Invariants limit the version numbers of :mod:`spn.proofs.versions`.
+- No overtaking, as with backup workers: if no update leaves a gradient on its route, the staleness
+  is 0.
+- Queue, as with a fixed lag: a gradient is overtaken once for each that is ahead of it. It suffices
+  that no update leaves more than b behind.
+- Counting, as in SSP: if a route holds one batch at a time, no exit fires while a gradient stays.
+  The state equation limits the updates in a run without such a firing.
+- Version numbers, for mechanisms that drop old gradients: see :mod:`spn.proofs.versions`.
+
+All four count only to the end of the route. If a gradient can wait in further places, it must also
+be proved that the next update applies it. The order of the arguments, and the functions that guess,
+are heuristics.
 
 Rings have no parametric net, and are left to :mod:`spn.proofs.rings`.
 """
@@ -44,6 +54,7 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
     """Return the facts from which ``max_staleness`` follows, or None."""
     (limit,) = prover.get_property(p).conditions
     gradients = Gradients(prover.net)
+    # The arcs alone may show it, but that argument would leave no obligations to export.
     if gradients.is_fresh and limit == ZERO and not RECORD.get():
         return [FRESH]
     facts = []
@@ -68,17 +79,18 @@ def _prove_by_counting(
     conditions: list[Node] = [] if limit == ZERO else [limit >= 0]
     if gradients.waiting_places:
         prover.add_lemmas(_guess_waiting_limits(prover, gradients))
-        conditions += _leave_none_waiting(prover, gradients)
+        conditions += _list_waiting_conditions(prover, gradients)
     facts = []
     if limit == ZERO or gradients.is_queue(route):
-        conditions += _limit_overtaken(prover, gradients, route, limit)
+        conditions += _list_overtaking_conditions(prover, gradients, route, limit)
     else:
         age = _observe_age(prover, gradients, route)
         with explain(f"The updates that pass a gradient on its way to {route.end} are limited."):
             may_exceed = age.solver.is_satisfiable(age.term > Translator().number(limit))
-        if may_exceed:
-            conditions += _limit_overtaken(prover, gradients, route, ZERO)
+        if may_exceed:  # Counting fails, but further invariants may exclude all overtaking.
+            conditions += _list_overtaking_conditions(prover, gradients, route, ZERO)
         else:
+            # The count is valid only if each of these exits empties the route.
             batches = _list_batches(gradients, route).values()
             conditions += (gradients.count(route) <= batch for batch in batches)
             facts.append(_COUNTED)
@@ -91,9 +103,9 @@ def _prove_by_versions(
     """Prove that a gradient is taken only if few updates have followed its worker's last read."""
     versioned = _get_versioned_prover(prover, gradients, route)
     conditions: list[Node] = [~_may_take(versioned, gradients, route) | (limit >= AGE)]
-    conditions += _keep_stamps(versioned, gradients, route)
+    conditions += _list_stamp_conditions(versioned, gradients, route)
     if gradients.waiting_places:
-        conditions += _leave_none_waiting(versioned, gradients)
+        conditions += _list_waiting_conditions(versioned, gradients)
     return _prove_all(versioned, conditions, [_STAMPED], is_quick=is_quick)
 
 
@@ -110,9 +122,9 @@ def _prove_all(
 
 
 def guess_staleness(provers: Sequence[Prover], names: Sequence[str]) -> list[Node]:
-    """Return the least b for which counting is likely to prove ``max_staleness(b)``, if any.
+    """Return candidates for the least b in ``max_staleness(b)``, as formulas in `names`.
 
-    The least that version numbers are likely to prove follows it.
+    There is at most one from counting and one from version numbers. The caller must prove them.
     """
     guesses = []
     for observe in (_observe_counts, _observe_versions):
@@ -127,24 +139,30 @@ def guess_staleness(provers: Sequence[Prover], names: Sequence[str]) -> list[Nod
 
 
 def _observe_counts(prover: Prover) -> Iterator[Quantity]:
+    """Yield quantities whose maximum limits the staleness; none if nothing is overtaken."""
     gradients = Gradients(prover.net)
-    for route in () if gradients.is_fresh else gradients.routes:
+    if gradients.is_fresh:
+        return
+    for route in gradients.routes:
         prover.strengthen()
         if gradients.is_queue(route):
             for t in gradients.list_updates(route):
                 behind = gradients.count_overtaken(route, t)
                 yield observe_value(prover, behind, prover.enabled[t])
-        elif not prover.implies(conjoin(_limit_overtaken(prover, gradients, route, ZERO))):
+        elif not prover.implies(
+            conjoin(_list_overtaking_conditions(prover, gradients, route, ZERO))
+        ):
             yield _observe_age(prover, gradients, route)
 
 
 def _observe_versions(prover: Prover) -> Iterator[Quantity]:
+    """Yield for each route the age of a gradient at the time when it is taken."""
     gradients = Gradients(prover.net)
     for route in gradients.routes:
         if not may_track_age(prover, gradients, route):
             raise UnsupportedError("the net does not keep track of ages")
         versioned = _get_versioned_prover(prover, gradients, route)
-        if not versioned.implies(conjoin(_keep_stamps(versioned, gradients, route))):
+        if not versioned.implies(conjoin(_list_stamp_conditions(versioned, gradients, route))):
             raise UnsupportedError("a worker may have several gradients")
         yield observe_value(versioned, AGE, _may_take(versioned, gradients, route))
 
@@ -165,7 +183,7 @@ def _may_take(prover: Prover, gradients: Gradients, route: Route) -> Node:
     return disjoin(_may_fire(prover, t) for t in takers) & (Tokens(route.end) > 0)
 
 
-def _keep_stamps(prover: Prover, gradients: Gradients, route: Route) -> list[Node]:
+def _list_stamp_conditions(prover: Prover, gradients: Gradients, route: Route) -> list[Node]:
     """Return the conditions that no read overwrites the stamp of a gradient on the route."""
     count = gradients.count(route)
     return [
@@ -173,7 +191,7 @@ def _keep_stamps(prover: Prover, gradients: Gradients, route: Route) -> list[Nod
     ]
 
 
-def _leave_none_waiting(prover: Prover, gradients: Gradients) -> list[Node]:
+def _list_waiting_conditions(prover: Prover, gradients: Gradients) -> list[Node]:
     """Return the conditions that each update applies all gradients that have left their routes."""
     return [
         ~_may_fire(prover, t) | (gradients.count_left_waiting(t) <= 0)
@@ -195,7 +213,9 @@ def _may_fire(prover: Prover, t: str) -> Node:
     return prover.may_fire(prover.net.transitions[transition_index(prover.net)[t]])
 
 
-def _limit_overtaken(prover: Prover, gradients: Gradients, route: Route, limit: Node) -> list[Node]:
+def _list_overtaking_conditions(
+    prover: Prover, gradients: Gradients, route: Route, limit: Node
+) -> list[Node]:
     """Return the conditions that no update leaves more than `limit` gradients on a route."""
     return [
         ~_may_fire(prover, t) | (gradients.count_overtaken(route, t) <= limit)
@@ -211,19 +231,21 @@ def _list_batches(gradients: Gradients, route: Route) -> dict[str, Node]:
 
 
 def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity:
-    """Count the updates from the first that ages a gradient to the last.
+    """Count the updates from the first that overtakes a gradient to the last.
 
-    This assumes that each transition of :func:`_list_batches` leaves the route empty.
+    The markings at these two updates satisfy the invariants, and the state equation relates them.
+    The gradient stays, so no transition of :func:`_list_batches` fires in between. This assumes
+    that each of those transitions leaves the route empty, which the caller must prove.
     """
     prover.strengthen()
     updates = gradients.list_updates(route)
     is_shared = bool(prover.net.roles.update)
-    ways = []
+    overtakes = []  # for each update, the condition that it can overtake this worker's gradient
     for t in updates:
         if is_shared and t in prover.family.replicated:  # It may be another worker's copy.
-            ways.append(~prover.all_disabled([t]) & (gradients.count(route) > 0))
+            overtakes.append(~prover.all_disabled([t]) & (gradients.count(route) > 0))
         else:
-            ways.append(prover.enabled[t] & (gradients.count_overtaken(route, t) > 0))
+            overtakes.append(prover.enabled[t] & (gradients.count_overtaken(route, t) > 0))
     formula = Formula(prover.family, is_coarse=True)
     first = prover.create_marking(formula)
     last = prover.create_marking(formula)
@@ -232,8 +254,8 @@ def _observe_age(prover: Prover, gradients: Gradients, route: Route) -> Quantity
     # The update that is enabled in the last marking is the last to be counted. If each worker has a
     # copy of it, that might be the worker's own, so the last marking is taken after the update.
     is_after = is_shared and any(t in prover.family.replicated for t in updates)
-    at_last = gradients.count(route) > 0 if is_after else disjoin(ways)
-    facts = [first.truth(disjoin(ways)), last.truth(at_last)]
+    at_last = gradients.count(route) > 0 if is_after else disjoin(overtakes)
+    facts = [first.truth(disjoin(overtakes)), last.truth(at_last)]
     facts += (firings.get(t) == 0 for t in _list_batches(gradients, route))
     counts = [firings.get_total(t) if is_shared else firings.get(t) for t in updates]
     solver = formula.create_solver()

@@ -4,6 +4,15 @@ Two places are added to a net, without changing its behaviour. Every update rais
 every read copies it to the worker's STAMP. Their difference, AGE, is the number of updates since
 the worker's last read. A mechanism that limits staleness keeps track of this number in places of
 its own, so the invariants that are guessed here relate those places to AGE.
+
+The added places are *history variables*, also called ghost variables. No guard or original arc
+reads them, so the net has the same runs as before. AGE is the staleness of a gradient provided that
+its worker has not read again, which :mod:`spn.proofs.staleness` proves separately.
+
+A *tracker* is a place in which the mechanism may record the age: a flag that an update clears, a
+counter, a countdown, or a copy of a version number. tests/proofs/test_versions.py has the
+mechanisms that need these forms, among them Rennala and Ringmaster SGD. The choice of trackers and
+all guesses are heuristics, since the prover keeps only what is inductive.
 """
 
 from __future__ import annotations
@@ -28,14 +37,15 @@ AGE = Tokens(VERSION) - Tokens(STAMP)
 
 
 def may_track_age(prover: Prover, gradients: Gradients, route: Route) -> bool:
-    """Return whether version numbers can show more about a route than counting does.
+    """Return whether version numbers apply to a route, and can show more than counting does.
 
-    That takes a mark (:func:`_list_marks`), and a guard or an arc that the state equation ignores.
-    A timed read gets no stamp, because it reads when its clock starts, which is no firing.
+    They would be unsound for a timed read, which reads when its clock starts and not when it fires.
+    The other tests only save time: there must be a tracker, and a guard or an arc that the state
+    equation ignores.
     """
     net = prover.net
     has_timed_read = any(t.name in route.entries for t in timed_transitions(net))
-    if has_timed_read or gradients.is_queue(route) or not _list_marks(prover, gradients, route):
+    if has_timed_read or gradients.is_queue(route) or not _list_trackers(prover, gradients, route):
         return False
     has_guard = any(t.guard is not None for t in net.transitions)
     arcs = (arc for t in net.transitions for arc in t.arcs)
@@ -44,7 +54,7 @@ def may_track_age(prover: Prover, gradients: Gradients, route: Route) -> bool:
     )
 
 
-def _list_marks(prover: Prover, gradients: Gradients, route: Route) -> list[Tokens]:
+def _list_trackers(prover: Prover, gradients: Gradients, route: Route) -> list[Tokens]:
     """List a worker's other places that decide when its gradient leaves, or an update fires."""
     owners = prover.family.replicated
     deciders = (*route.exits, *gradients.list_updates(route))
@@ -61,11 +71,13 @@ def add_versions(gradients: Gradients, family: ParametricNet, route: Route) -> P
     for t in updates:
         added[t].append(Arc(kind=OUTPUT, place=VERSION))
     for t in route.entries:
+        # Multiplicities are evaluated before the firing, but a read sees its own update.
         version = Tokens(VERSION) + 1 if t in updates else Tokens(VERSION)
         added[t].append(Arc(kind=FLUSH, place=STAMP))
         added[t].append(Arc(kind=OUTPUT, place=STAMP, multiplicity=version))
     folding = net.folding
     if folding and (owner := folding.owners.get(route.end)):
+        # With local updates, each worker has its own parameters, and so its own version.
         replicated = (STAMP, VERSION) if net.roles.local_update else (STAMP,)
         folding = replace(folding, owners={**folding.owners, **dict.fromkeys(replicated, owner)})
     net = replace(
@@ -94,31 +106,35 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
     if cancelling:
         effects = {t: row for t, row in prover.effects.items() if t not in cancelling}
         yield from find_invariants(prover.family, [Tokens(p.name) for p in net.places], effects)
-    marks = _list_marks(prover, gradients, route)
-    thresholds = _list_thresholds(prover, marks)
-    for mark in marks:
-        yield mark <= count
-        yield equal(mark, Tokens(STAMP))  # It holds the version that was read.
-        yield (count <= 0) | (mark >= AGE)  # It counts the updates.
+    trackers = _list_trackers(prover, gradients, route)
+    thresholds = _list_thresholds(prover, trackers)
+    for tracker in trackers:
+        yield tracker <= count
+        yield equal(tracker, Tokens(STAMP))  # It holds the version that was read.
+        yield (count <= 0) | (tracker >= AGE)  # It counts the updates.
     for counter, limit in thresholds:
-        if counter in marks:
+        if counter in trackers:
             yield (count <= 0) | (counter >= AGE) | (counter > limit)  # It stops above the limit.
     declared = (p.conditions[0] for p in prover.family.properties if p.claim == "max_staleness")
     for limit in dict.fromkeys([ZERO, *declared, *(limit for _, limit in thresholds)]):
-        yield from ((p <= 0) | (limit >= AGE) for p in (*marks, count))  # It means "young enough".
+        # A token in the tracker, or on the route, means that the gradient is young enough.
+        yield from ((p <= 0) | (limit >= AGE) for p in (*trackers, count))
     for t in net.transitions:
-        for arc in t.arcs if t.name in route.entries else ():
-            mark = Tokens(arc.place)
-            if arc.kind is OUTPUT and mark in marks:
-                yield (mark <= 0) | (AGE + mark <= arc.multiplicity)  # It counts down.
+        if t.name not in route.entries:
+            continue
+        for arc in t.arcs:
+            tracker = Tokens(arc.place)
+            if arc.kind is OUTPUT and tracker in trackers:
+                yield (tracker <= 0) | (AGE + tracker <= arc.multiplicity)  # It counts down.
+    # A tracker may be empty during some phase of the server.
     shared = [Tokens(p.name) for p in net.places if p.name not in prover.family.replicated]
-    exclusions = (equal(p, 0) | equal(q, 0) for p in marks for q in shared if p != q)
+    exclusions = (equal(p, 0) | equal(q, 0) for p in trackers for q in shared if p != q)
     yield from islice(exclusions, MAX_PAIRS)
 
 
-def _list_thresholds(prover: Prover, marks: Sequence[Tokens]) -> list[tuple[Node, Node]]:
-    """List (x, b) for each test of x <= b, or of its opposite, in which x reads one of `marks`."""
-    names = {mark.place for mark in marks}
+def _list_thresholds(prover: Prover, trackers: Sequence[Tokens]) -> list[tuple[Node, Node]]:
+    """List (x, b) for each test of x <= b, or of its opposite, in which x reads one of `trackers`."""
+    names = {tracker.place for tracker in trackers}
     multiplicities = (arc.multiplicity for t in prover.net.transitions for arc in t.arcs)
     thresholds = []
     for expression in (*prover.enabled.values(), *multiplicities):
