@@ -1,4 +1,13 @@
-"""The bound on a mechanism's throughput as a formula, and the size at which its bottleneck changes."""
+"""The bound on a mechanism's throughput as a formula, and the size at which its bottleneck changes.
+
+This is asymptotic bound analysis, as for closed queueing networks. A typical result is
+``min(bandwidth / size, N / cycle)``, where the *cycle* is the time of one worker's step without
+contention. Few workers are limited by their cycle, and many by the shared link. The resource with
+the lowest limit is the *bottleneck*.
+
+:mod:`spn.sgd.comparison.resource_limits` computes the limits, and
+:mod:`spn.sgd.comparison.limit_formulas` their formulas. This module writes the row of the table.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +20,7 @@ from itertools import count
 
 from spn.core import budget
 from spn.core.errors import ModelError
-from spn.core.expr.nodes import Node, call, constant
+from spn.core.expr.nodes import Exact, Node, call, constant
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, simplify, substitute
 from spn.core.expr.typeset import typeset
 from spn.core.formatting import number
@@ -22,6 +31,7 @@ from spn.lang.parametric.formulas import Formulas, Origins
 from spn.sgd.comparison.limit_formulas import express_limit, split_rate
 from spn.sgd.comparison.resource_limits import TOLERANCE, Limit, find_limits
 
+# Judgements of what is a large cluster, and of how long one cell of the table may take.
 MAX_SIZE = 4096  # up to which a change of the bottleneck is sought
 CHANGE_WORK = 3_000_000  # for that search, in one model
 
@@ -64,10 +74,11 @@ def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
     formulas = Formulas(origins, [p.name for p in model.parameters if not p.word])
     bound = min(limit.value for limit in limits)
     terms, cycles = _express_terms(get_folded(model) or model, limits, formulas)
-    formula = call("min", *terms) if terms[1:] else terms[0]
+    formula = call("min", *terms) if len(terms) > 1 else terms[0]
     size = model.size_parameter
     symbol = get_size_symbol(model)
     parts: list[str | Node] = [substitute(formula, {size: symbol})]
+    # The formula of a link or server holds for other sizes only if the size stayed a symbol.
     if len(terms) > len(cycles) and (size in formulas.fixed or not get_folded(model)):
         parts.append(f" for {symbol.name} = {get_size(model)}")
     if solved.unit_factor != 1 and any(_needs_seconds(term, model) for term in terms):
@@ -86,14 +97,18 @@ def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
 
 
 def _needs_seconds(rate: Node, model: Model) -> bool:
-    """Return whether a formula holds only in seconds, as 200 does for a literal delay of 5 ms."""
-    first, second = (
-        constant(
-            substitute(rate, {p.name: p.value * unit**p.dimension.time for p in model.parameters})
-        )
-        for unit in (1.0, 2.0)
-    )
-    return bool(first and second and not math.isclose(first, 2 * second))
+    """Return whether a formula holds only in seconds, as 200 does for a literal delay of 5 ms.
+
+    A formula that holds in any unit is halved if all times among its parameters are doubled.
+    """
+
+    def evaluate(stretch: float) -> Exact | None:
+        values = {p.name: p.value * stretch**p.dimension.time for p in model.parameters}
+        return constant(substitute(rate, values))
+
+    original = evaluate(1.0)
+    slowed = evaluate(2.0)
+    return bool(original and slowed and not math.isclose(original, 2 * slowed))
 
 
 def _find_limits(model: Model) -> list[Limit]:
@@ -109,6 +124,7 @@ def _express_terms(
     """Return the distinct formulas of the limits, and the values of the cycle times in them."""
     terms: list[Node] = []
     cycles = []
+    # The model may have a parameter of the same name.
     cycle = "cycle'" if "cycle" in formulas.values else "cycle"
 
     def format_time(time: float) -> str:
@@ -128,17 +144,23 @@ def _express_terms(
             else:
                 terms.append(express_limit(limit, model.net, formulas, "steps"))
         except UnsupportedError:
-            if limit.value == min(x.value for x in limits):  # The others can be left out.
+            # Omitting a term leaves a valid bound, but the bottleneck must at least be named.
+            if limit.value == min(x.value for x in limits):
                 terms.append(Symbol(f"limit({_name_resource(limit)})"))
     return list(dict.fromkeys(terms)), cycles
 
 
 def _name_resource(limit: Limit) -> str:
+    """Return the name without indices or members, such as ``server`` for ``server[1].optimize``."""
     return re.split(r"[.\[]", limit.name)[0] or "the cycle"
 
 
 def _describe_change(model: Model) -> str:
-    """Find by bisection from which size the bottleneck is that of a large cluster."""
+    """Say from which size the bottleneck is that of a large cluster.
+
+    The size is found by doubling and then bisection, which assumes that this resource remains the
+    bottleneck once it has become it. Only a folded net is cheap enough to build at all those sizes.
+    """
     folding = (model.net.folded or model.net).folding
     if not folding or folding.high != model.size_parameter:
         return "not examined"
@@ -147,6 +169,7 @@ def _describe_change(model: Model) -> str:
     @cache
     def find_bottlenecks(least: int) -> tuple[int, list[str]]:
         """Return the next valid size, such as a number of whole nodes, and its tightest limits."""
+        # If sizes must be multiples of some number, the model's own size is at least that number.
         for size in range(least, least + own_size):
             budget.spend(1000)
             with suppress(ModelError):

@@ -6,6 +6,16 @@ to try, and words the verdicts. docs/reference/mechanisms.md defines the columns
 A cell is decided in a *scope*: for all sizes, for the model's own size, or for a small one. An
 *attempt* asks the question of one cell in one scope. All attempts share one allowance of counted
 work, and are made in the order of ``_ROUNDS``, so that the cheap ones of all models come first.
+
+For example, the cell "max staleness" is first attempted with the number of workers as a symbol. A
+limit is guessed, and if it is proved, the cell reads "≤ N - 1 (all N)". Otherwise single sizes are
+tried, and it may read "≤ 1 (N = 2); ≤ 2 (N = 3)". This is an anytime algorithm: whenever the work
+runs out, each cell shows what is known. The order of attempts and the guessed limits are
+heuristics.
+
+Start at :func:`derive_guarantees`. A :class:`_Row` keeps the findings about one model, and a
+:class:`_Scope` makes its attempts. *Own* values are the parameter values of the compared model, and
+a *general* finding holds for all sizes.
 """
 
 from __future__ import annotations
@@ -55,19 +65,21 @@ NOT_APPLICABLE = "does not apply"
 SOME_DELAYS = "not for all delays"
 CAN_CONTINUE = "can continue"
 SURVIVED = "stopped workers survived"
+# The limits are judgements of how long a user will wait; a million units take about a second. Lower
+# values leave more cells undecided.
 WORK = 22_000_000  # for all cells of up to MODELS_PER_ALLOWANCE models; more get it in proportion
 MODELS_PER_ALLOWANCE = 8
 ATTEMPT_SHARE = 0.6  # of the work and the time that are left
 MAX_ATTEMPT_WORK = 6_000_000
 MAX_QUICK_WORK = 2_500_000  # about twice what the longest proof in the library takes
 QUICK_STAGE_SHARE = 0.9  # of a quick attempt, in which usually only one stage needs much work
-MAX_SYMBOLS = 3
+MAX_SYMBOLS = 3  # in one proof; their products make its arithmetic nonlinear
 SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
 MAX_TRIED = 8  # the largest limit that is found by trying one number after another
 # Quick attempts leave out the stages that can take any amount of work.
 _QUICK_TECHNIQUES = ~(Technique.FULL_GRAPH | Technique.TIMING | Technique.LAST_SMT)
 _ALL = pair_text("all ", "all~")
-_TIMED_CLAIMS = ("live", "reversible", "home", "leads")
+_LIVENESS_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
     "Guarantees hold for any delays. N is the number of workers, and defaults that depend on it "
     "change with it. Other parameters keep their values, unless a formula names them."
@@ -151,7 +163,8 @@ class _Scope:
             return self.search.provers, ()
         return [prover for prover, _ in cases], tuple(t for _, names in cases for t in names)
 
-    def _show(self, formula: Node) -> Node:
+    def _rename_size(self, formula: Node) -> Node:
+        """Write the size parameter as N."""
         return substitute(formula, {self.model.size_parameter: get_size_symbol(self.model)})
 
     def check_claim(self, claim: str) -> Finding:
@@ -168,28 +181,33 @@ class _Scope:
         if self._needs_every_worker():
             return ZERO, Verdict(holds=True)
         progress = self._decide("progress")
-        if not _is_shown(progress):
+        if not _holds_barring_timeouts(progress):
             return None, progress
         if progress.timeouts:
             provers, _ = self._without_timeouts
         guess = guess_survived(provers, self.names)
-        if guess is not None and _is_shown(verdict := self._decide("survives", guess)):
+        if guess is not None and _holds_barring_timeouts(
+            verdict := self._decide("survives", guess)
+        ):
             return guess, verdict
         if self.names:
             return None, progress
-        survived = None
-        proof = progress
+        return self._try_survived_counts()
+
+    def _try_survived_counts(self) -> tuple[Node | None, Verdict]:
+        """Stop 1, 2, … workers of a single net, until training is no longer proved to survive."""
+        best = None
         for count in map(as_node, range(1, MAX_TRIED + 2)):
             verdict = self._decide("survives", count, is_trial=True)
-            if not _is_shown(verdict):
+            if not _holds_barring_timeouts(verdict):
                 break
-            survived = count
-            proof = verdict
-        if survived is not None:
-            return survived, proof
+            best = count, verdict
+        if best:
+            return best
         return (ZERO if verdict.untimed is False else None), verdict
 
     def _needs_every_worker(self) -> bool:
+        """Return whether one stopped worker provably can end training."""
         if provers := self.search.provers:
             return all(map(needs_every_worker, provers))
         # In a strongly connected marked graph, each transition waits for every other.
@@ -199,6 +217,7 @@ class _Scope:
         return bool(self.search.circuits and self.search.circuits.is_strongly_connected)
 
     def count_survived(self) -> Finding:
+        """Return how many workers can stop without ending training: 0, or a lower bound."""
         progress = self._decide("progress")
         if progress.untimed is False:
             notes = ("Training can end although no worker stops", *_list_assumptions(progress))
@@ -207,11 +226,16 @@ class _Scope:
         if survived is None:
             return _describe_undecided(verdict)
         if survived != ZERO:
-            return Finding(typeset("≥ ", self._show(survived)), _list_assumptions(verdict))
+            return Finding(typeset("≥ ", self._rename_size(survived)), _list_assumptions(verdict))
         # A deadline may be what cuts a stopped worker off, but a fault is assumed not to fire.
-        return Finding("0", _question_faults(progress))
+        return Finding("0", _list_fault_notes(progress))
 
     def limit_staleness(self) -> Finding:
+        """Return "unbounded", or the least limit on staleness that can be proved.
+
+        Limits that the invariants suggest are tried first, and then the usual ones. If the last of
+        these fails in the untimed net, the cell says that the staleness can exceed it.
+        """
         nets = [self.model.net.folded or self.model.net]
         if self.names:
             nets = [prover.net for prover in self.search.provers]
@@ -229,7 +253,7 @@ class _Scope:
         for limit in self._sort(self._list_usual_limits()):
             if self.names or limit == ZERO:
                 verdict = self._decide("max_staleness", limit)
-            else:
+            else:  # The invariants have had their turn, so only exploration can add anything.
                 verdict = self._decide("max_staleness", limit, is_trial=True)
             if verdict.untimed:
                 return self._describe_limit(limit, verdict)
@@ -244,7 +268,7 @@ class _Scope:
         """List 0, N - 1 and the mechanism's own counts; for a single net, also small numbers."""
         counts = _get_counts(self.model)
         values = {x: Symbol(x) if x in self.names else as_node(n) for x, n in counts.items()}
-        limits = [ZERO, *(values[name] for name in _list_own_counts(self.model))]
+        limits = [ZERO, *(values[name] for name in _list_mechanism_counts(self.model))]
         if self.model.size_parameter in values:
             limits.append(fold(values[self.model.size_parameter] - 1))
         if not self.names:
@@ -256,15 +280,16 @@ class _Scope:
         return sorted(dict.fromkeys(limits), key=lambda limit: _evaluate(limit, self.model))
 
     def _describe_limit(self, limit: Node, verdict: Verdict) -> Finding:
-        text = "0" if limit == ZERO else typeset("≤ ", self._show(limit))
-        return Finding(text, _question_faults(verdict))
+        text = "0" if limit == ZERO else typeset("≤ ", self._rename_size(limit))
+        return Finding(text, _list_fault_notes(verdict))
 
     def _describe_unbounded(self) -> Finding:
         # Updates go on for as long as a worker hangs, and each of them ages its gradient.
         survived, _ = self._survival
         assert survived is not None
+        # If some valid values tolerate no stopped worker, the cell must exclude them.
         if list_values(ONE, (*self.search.domain, survived < 1), 1):
-            return Finding("unbounded", condition=self._show(_is_positive(survived)))
+            return Finding("unbounded", condition=self._rename_size(_express_positivity(survived)))
         return Finding("unbounded")
 
 
@@ -281,7 +306,7 @@ def _ages_stopped_workers(net: Net) -> bool:
     return False
 
 
-def _is_positive(count: Node) -> Node:
+def _express_positivity(count: Node) -> Node:
     """Return ``N > needed`` for ``N - needed``."""
     if isinstance(count, Binary) and count.op is BinaryOp.SUB:
         return count.left > count.right
@@ -301,7 +326,7 @@ def _evaluate(formula: Node, model: Model) -> float:
     return float(value)
 
 
-def _is_shown(verdict: Verdict) -> bool:
+def _holds_barring_timeouts(verdict: Verdict) -> bool:
     """Return whether a claim holds for any delays, except perhaps for timeouts that are too short."""
     return bool(verdict.untimed or verdict.timeouts)
 
@@ -316,8 +341,8 @@ def _list_assumptions(verdict: Verdict) -> tuple[str, ...]:
     return tuple(f"Assumes {assumption}" for assumption in assumptions)
 
 
-def _question_faults(verdict: Verdict) -> tuple[str, ...]:
-    """List the assumptions about faults, for a cell that misleads if a fault is none."""
+def _list_fault_notes(verdict: Verdict) -> tuple[str, ...]:
+    """Return footnotes on the faults, for a cell that misleads if a deadline was declared as one."""
     advice = "If that is a deadline which is part of the design, remove its `role fault`"
     return tuple(f"Assumes {assumption}. {advice}" for assumption in verdict.assumptions)
 
@@ -331,13 +356,14 @@ def _describe_undecided(verdict: Verdict) -> Finding:
 
 
 def _describe_verdict(verdict: Verdict) -> Finding:
+    """Word a verdict as a cell. "yes" is reserved for what does not rest on the model's delays."""
     if verdict.holds is False:
         return Finding("no", _list_assumptions(verdict), is_refutation=True)
     if verdict.timeouts:
         return Finding("yes", _list_assumptions(verdict))
     if verdict.holds:
         # Of a liveness property, the untimed net shows only that some delays allow it.
-        is_general = verdict.untimed and not verdict.claim.startswith(_TIMED_CLAIMS)
+        is_general = verdict.untimed and not verdict.claim.startswith(_LIVENESS_CLAIMS)
         return Finding("yes" if is_general else "with these delays", _list_assumptions(verdict))
     if verdict.untimed is False:
         return Finding(SOME_DELAYS, is_refutation=True)
@@ -370,6 +396,7 @@ class _Row:
 
     def __init__(self, model: Model) -> None:
         self.model = model
+        # The name of the size parameter. An edited net cannot be built again at another size.
         self.size = "" if model.has_edited_net else model.size_parameter
         self.properties = [
             p for p in model.properties if p.claim not in ("deadlock_free", "progress")
@@ -386,7 +413,7 @@ class _Row:
         self._get_search = cache(self._create_search)
         self._get_scope = cache(self._create_scope)
         self._has_further_symbols = False  # whether the widest scope has others than the size
-        self.spent = 0.0
+        self.spent = 0.0  # the work of all attempts so far
 
     def _create_search(self, extent: _Extent | int) -> ProofSearch:
         if isinstance(extent, int):
@@ -403,18 +430,18 @@ class _Row:
     def _create_scope(self, extent: _Extent | int, is_quick: bool) -> _Scope:
         search = self._get_search(extent)
         if isinstance(extent, int):
-            return _Scope(search, ~Technique.SMT)
+            return _Scope(search, ~Technique.SMT)  # A small size is simply explored.
         if is_quick:
             return _Scope(search, _QUICK_TECHNIQUES, QUICK_STAGE_SHARE)
         return _Scope(search)
 
-    def ask(self, heading: str, extent: _Extent | int, work: float, *, is_quick: bool) -> None:
+    def attempt(self, heading: str, extent: _Extent | int, work: float, *, is_quick: bool) -> None:
         """Make one attempt with at most this much work, and record what it finds."""
         _, question = self._questions[heading]
-        most = MAX_ATTEMPT_WORK
+        max_work = MAX_ATTEMPT_WORK
         if is_quick and not isinstance(extent, int):
-            most = MAX_QUICK_WORK
-        work = max(0, min(work, scale_work(most)))
+            max_work = MAX_QUICK_WORK
+        work = max(0, min(work, scale_work(max_work)))
         try:
             with Z3_LOCK, budget.share(ATTEMPT_SHARE), budget.allow(work):
                 available = budget.remaining_work()
@@ -436,9 +463,13 @@ class _Row:
         # Many cells have no proof for all sizes. If the search for one had most of the work that
         # any attempt gets, the cell does not suggest that more would help.
         is_general = extent in (_Extent.WIDEST, _Extent.ALL_SIZES)
-        had_enough = not is_quick and work > scale_work(most) / 2
+        had_enough = not is_quick and work > scale_work(max_work) / 2
         if is_general and had_enough and finding.limit == describe_work_limit():
             return
+        self._record(heading, extent, finding)
+
+    def _record(self, heading: str, extent: _Extent | int, finding: Finding) -> None:
+        """Store a finding. An undecided one erases neither an earlier verdict nor its obstacle."""
         earlier = self._findings[heading].get(extent)
         if earlier and not finding.is_decided:
             if earlier.is_decided:
@@ -462,11 +493,8 @@ class _Row:
         attempts: Attempts = []
         for heading, findings in self._findings.items():
             own = findings.get(_Extent.OWN, _NOT_ATTEMPTED)
-            if (
-                self._needs_own(heading)
-                and own.text in (UNDECIDED, SOME_DELAYS)
-                and not own.is_final
-            ):
+            may_improve = own.text in (UNDECIDED, SOME_DELAYS) and not own.is_final
+            if self._needs_own(heading) and may_improve:
                 attempts.append((heading, _Extent.OWN))
         return attempts
 
@@ -491,12 +519,13 @@ class _Row:
         return [(heading, x) for heading, x in attempts if self._findings[heading][x].limit]
 
     def _list_open_cells(self) -> list[str]:
+        """List the cells that are neither decided for all sizes nor refuted for the own values."""
+        if not self.size:
+            return []
         return [
             heading
             for heading in self._findings
-            if self.size
-            and not self._get_general(heading)
-            and not self._get_own(heading).is_refutation
+            if not self._get_general(heading) and not self._get_own(heading).is_refutation
         ]
 
     def _needs_own(self, heading: str) -> bool:
@@ -535,12 +564,13 @@ class _Row:
     # --- the cells
 
     def _describe_missing_roles(self, claim: str) -> Finding | None:
+        """Return the cell for a claim whose roles the model lacks, and otherwise None."""
         roles = (self.model.net.folded or self.model.net).roles
         missing = roles.list_missing(claim)
         if roles.absent.intersection(missing):
             return Finding(NOT_APPLICABLE)
         if missing:
-            noun = "roles" if missing[1:] else "role"
+            noun = "roles" if len(missing) > 1 else "role"
             return Finding(NOT_DECLARED, (f"Needs the {noun} {join_names(missing)}",))
         return None
 
@@ -558,12 +588,16 @@ class _Row:
             if not own.is_decided:
                 return _explain_undecided(own.obstacle, own.limit)
             return own if own.text == NOT_APPLICABLE else _add_scope(own, "these values")
-        size = get_size(self.model)
         if own.is_refutation:
-            return self._add_sizes(own, [size])
+            return self._add_sizes(own, [get_size(self.model)])
         general = self._get_general(heading)
         if general and self._covers_own(general):
             return self._add_all_sizes(general)
+        return self._describe_by_size(heading, own, general)
+
+    def _describe_by_size(self, heading: str, own: Finding, general: Finding | None) -> Finding:
+        """Join the findings for single sizes, refutations first: "no (N = 3); yes (N = 2, 4)"."""
+        size = get_size(self.model)
         findings = self._findings[heading] | {_Extent.OWN: own}
         by_size = {n: x for n, x in findings.items() if isinstance(n, int)} | {size: own}
         sizes: dict[Finding, list[int]] = {}
@@ -589,6 +623,7 @@ class _Row:
         return _add_scope(finding, get_size_symbol(self.model), f" = {listed}")
 
     def _add_all_sizes(self, finding: Finding) -> Finding:
+        """Append "(all N)", "(all N > needed)" or "(all N, if backups > 0)"."""
         symbol = get_size_symbol(self.model)
         if finding.condition is None:
             return _add_scope(finding, _ALL, symbol)
@@ -606,7 +641,7 @@ def _add_scope(finding: Finding, *scope: str | Node) -> Finding:
     return replace(finding, text=typeset(finding.text, " (", *scope, ")"))
 
 
-def _list_own_counts(model: Model) -> list[str]:
+def _list_mechanism_counts(model: Model) -> list[str]:
     """List the count parameters that the mechanism declares, apart from its size."""
     counts = (p for p in model.parameters if p.kind == "count" and p.name != model.size_parameter)
     return [p.name for p in counts if p.span and not is_from_library(p.span)]
@@ -614,10 +649,11 @@ def _list_own_counts(model: Model) -> list[str]:
 
 def _list_token_counts(model: Model) -> list[str]:
     """List those of the mechanism's own counts that are numbers of tokens."""
-    return [name for name in _list_own_counts(model) if _counts_tokens(model, name)]
+    return [name for name in _list_mechanism_counts(model) if _counts_tokens(model, name)]
 
 
 def _counts_tokens(model: Model, name: str) -> bool:
+    """Return whether a parameter occurs in an initial marking, a multiplicity or a guard."""
     with suppress(UnsupportedError):
         for net in (prover.net for prover in create_provers(model, [name])):
             nodes = [as_node(p.initial) for p in net.places]
@@ -649,7 +685,7 @@ def _make_attempts(rows: Sequence[_Row]) -> None:
         for row in sorted(rows, key=lambda row: row.spent):
             for heading, extent in list_attempts(row):
                 left = work - sum(x.spent for x in rows)
-                row.ask(heading, extent, ATTEMPT_SHARE * left, is_quick=is_quick)
+                row.attempt(heading, extent, ATTEMPT_SHARE * left, is_quick=is_quick)
 
 
 @immutable(slots=False)
@@ -676,18 +712,20 @@ def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
             _make_attempts(list(rows.values()))
     except KeyboardInterrupt:
         interrupted = True
-    marks: dict[str, str] = {}
+    marks: dict[str, str] = {}  # the number of each footnote, in the order of first use
 
     def format_cell(finding: Finding) -> str:
-        own = [marks.setdefault(note, _format_mark(len(marks) + 1)) for note in finding.notes]
-        return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in own))
+        cell_marks = [
+            marks.setdefault(note, _format_mark(len(marks) + 1)) for note in finding.notes
+        ]
+        return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in cell_marks))
 
     cells = {
         label: {heading: format_cell(x) for heading, x in row.describe_cells().items()}
         for label, row in rows.items()
     }
     footnotes = [typeset(mark, f" {note}.") for note, mark in marks.items()]
-    standard = tuple((label, *(own[x] for x in _COLUMNS)) for label, own in cells.items())
+    standard = tuple((label, *(texts[x] for x in _COLUMNS)) for label, texts in cells.items())
     blocks: list[str | Table] = [
         Table(tuple(map(Column, ("model", *_COLUMNS))), standard, "guarantees"),
         LEGEND,

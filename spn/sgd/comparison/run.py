@@ -1,4 +1,10 @@
-"""Comparison of models, with what can be proved about those that are training mechanisms."""
+"""Comparison of models, with what can be proved about those that are training mechanisms.
+
+:func:`spn.experiments.compare.run_comparison` solves every model at every point of the grid. Each
+such row is an *alternative*. :func:`_add_proofs` then appends the guarantees, the theorems on which
+alternative is faster, and the bounds on throughput. If these run out of work or time, the table
+keeps its measures and says so.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +28,7 @@ from spn.simulation.options import require
 from spn.solvers import Solver
 from spn.solvers.verification.verdicts import describe_work_limit, scale_work
 
+# Both limits are judgements, which keep the appendix of a large grid short and quick.
 MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined
 WORK = 30_000_000  # for the theorems and the bounds
 
@@ -96,15 +103,15 @@ def compare(
     >>> spn.compare(["sgd/async_ps.spn", "sgd/ring.spn"], {"workers": [8, 16]}).summary[0]
     'For workers = 8 to 16, ring has the highest value of steps.'
     """
-    wanted = options.pop("guarantees", None)
-    require(wanted in (None, True, False), "guarantees", "true or false", wanted)
+    guarantees = options.pop("guarantees", None)
+    require(guarantees in (None, True, False), "guarantees", "true or false", guarantees)
     return run_comparison(
         models,
         grid,
         method,
         measure=measure,
         params=params,
-        conclude=partial(_conclude, wanted=wanted),
+        conclude=partial(_add_proofs, guarantees=guarantees),
         preview=preview,
         **options,
     )
@@ -116,18 +123,20 @@ def is_mechanism(model: Model) -> bool:
     return bool(roles.step) or {"steps", "step_time"} <= {m.name for m in model.measures}
 
 
-def _conclude(
-    table: ResultTable, points: list[Point], rows: Sequence[Row], wanted: bool | None
+def _add_proofs(
+    table: ResultTable, points: list[Point], rows: Sequence[Row], guarantees: bool | None
 ) -> ResultTable:
-    if wanted is False or len(rows) != len(points):
+    """Add guarantees, theorems and bounds. If `guarantees` is None, do so only for mechanisms."""
+    if guarantees is False or len(rows) != len(points):
         return table
+    # The points may have been solved for some measures only, but proofs need the whole model.
     points = [replace(point, measures=None, properties=True) for point in points]
     try:
         with budget.limit(None):  # turns the deadline into an error here
             names = {
                 name
                 for name, model in first_models(points).items()
-                if wanted or is_mechanism(model)
+                if guarantees or is_mechanism(model)
             }
             alternatives = [
                 Alternative(row.coordinates, point.load(), row.result)
@@ -150,19 +159,22 @@ def _conclude(
 
 
 def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
-    """Keep the largest cluster of each configuration."""
+    """Keep the largest cluster of each configuration, since one proof usually covers all sizes."""
     largest: dict[object, Alternative] = {}
-    for x in alternatives:
-        size = x.model.size_parameter
-        key = tuple(value for name, value in x.coordinates.items() if name != size)
-        if key not in largest or x.coordinates.get(size, 0) > largest[key].coordinates.get(size, 0):
-            largest[key] = x
+    for alternative in alternatives:
+        coordinates = alternative.coordinates
+        size = alternative.model.size_parameter
+        configuration = tuple(value for name, value in coordinates.items() if name != size)
+        previous = largest.get(configuration)
+        if previous is None or coordinates.get(size, 0) > previous.coordinates.get(size, 0):
+            largest[configuration] = alternative
     if len(largest) > MAX_ALTERNATIVES:
         largest = {x.coordinates[MODEL]: x for x in largest.values()}
     return list(largest.values())
 
 
 def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
+    """Append the table of guarantees, and attach its cells to the rows of every size."""
     from spn.sgd.comparison.guarantees import derive_guarantees
 
     sizes = {x.coordinates[MODEL]: x.model.size_parameter for x in alternatives}
@@ -184,11 +196,11 @@ def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> 
 
 def _add_bounds(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
     rows = []
-    for x in alternatives:
-        if "steps" in x.result.measures:
-            solved = x.result.measures["steps"].in_unit_of(table.measures["steps"])
-            if cells := describe_bound(x.model, solved):
-                rows.append({MODEL: table.label(x.coordinates), **cells})
+    for alternative in alternatives:
+        if "steps" in alternative.result.measures:
+            solved = alternative.result.measures["steps"].in_unit_of(table.measures["steps"])
+            if cells := describe_bound(alternative.model, solved):
+                rows.append({MODEL: table.label(alternative.coordinates), **cells})
     if rows:
         title = f"upper bounds on {label_with_unit('steps', table.measures['steps'].unit)}"
         table = replace(table, appendix=(*table.appendix, _tabulate(rows, title)))
