@@ -1,6 +1,6 @@
 """Proofs from the circuits of nets that are marked graphs at every size.
 
-The workers of a ring or a pipeline (sgd/gossip.spn, sgd/1f1b.spn) are not interchangeable, so their
+The workers of a ring or of a pipeline such as sgd/1f1b.spn are not interchangeable, so their
 indices stay symbolic. One arc such as ``send[i] -> left[i mod n + 1]`` stands for all its *copies*,
 and ``send`` is an *array* of transitions.
 

@@ -57,8 +57,8 @@ def find_trap(net: Net, places: Iterable[str]) -> list[str]:
 def drop_premises(condition: Node) -> Iterator[Node]:
     """Yield "a implies c" and "b implies c" for the condition "a and b imply c".
 
-    The stronger claim may be inductive where the original is not. Such conditions arise from
-    ``always c | t``, whose premises are the conditions that enable t.
+    The stronger claim may be inductive where the original is not. The property ``enough`` of
+    tests/data/mechanisms/elastic.spn needs this.
     """
     match condition:
         case Binary(BinaryOp.OR, Unary(UnaryOp.NOT, Binary(BinaryOp.AND, first, second)), claim):
