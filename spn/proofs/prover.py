@@ -493,7 +493,10 @@ class Prover:
                 yield part.body <= evaluate_initially(self.family, part.body)
 
     def _guess_exclusions(self) -> list[Node]:
-        """Guess that places hold at most one token, and that shared places exclude others."""
+        """Guess that places hold at most one token, and that shared places exclude others.
+
+        Proofs about the random nets of tests/proofs/test_ordinary_nets.py use these guesses.
+        """
         places = [Tokens(p.name) for p in self.net.places]
         shared = [p for p in places if not is_replicated(self.family, p)]
         pairs = ((p, q) for p, q in combinations(places, 2) if p in shared or q in shared)
