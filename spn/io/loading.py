@@ -757,6 +757,8 @@ def _not_a_model_error(path: Path | str, kind: str) -> SpnError:
         "a model is a text in the model language; profiling traces are for spn trace, fit and "
         "calibrate"
     )
+    if kind == "JSON":
+        help += "; solve a JANI model with Storm"
     return make_error(DataError, "E0802", f"{path} is {kind}, not a model", help=help)
 
 

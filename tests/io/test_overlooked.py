@@ -27,10 +27,11 @@ def test_shapes_of_pnml_labels(label):
     assert (net.places[0].initial, arc.kind.name, arc.multiplicity.value) == (3, "INHIBITOR", 2)
 
 
-def test_jani_is_exported_but_not_imported():
+def test_jani_is_exported_but_not_imported(tmp_path):
     model = spn.parse("place p = 1  timed t : p -> p ~ exp(rate = 2/s)")
+    spn.export(model, tmp_path / "net.jani")
     with pytest.raises(spn.DataError, match="solve a JANI model with Storm"):
-        spn.parse(serialize_model(model, "jani").files[""])
+        spn.load(tmp_path / "net.jani")
 
 
 def test_jani_goal_excludes_vanishing_markings():

@@ -8,6 +8,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.lang import elaborate
+from spn.simulation.splitting import splitting
 
 MODEL = """param workers : count = 3
 place crew = 1, up[i in 1..workers] = 1, down[i in 1..workers], fixing[i in 1..workers]
@@ -101,9 +102,7 @@ FUNCTIONS = {
         replace(model, measures=(spn.Measure(name="x", body=spn.Throughput("fix[1]")),))
     ),
     "checkpoint": lambda model: spn.simulate(model, checkpoint="run.json", **OPTIONS),
-    "splitting": lambda model: spn.solve(
-        model, "simulate", splitting="#down[1]", levels=[1], seed=1
-    ),
+    "splitting": lambda model: splitting(model, "#down[1]", levels=[1], seed=1, precision=0.3),
     "reference": lambda model: spn.simulate(model, engine="python", **OPTIONS),
 }
 

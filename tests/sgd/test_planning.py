@@ -297,3 +297,9 @@ def test_a_plan_fits_an_unknown_bandwidth_as_a_prediction_does():
 
     with pytest.raises(SpnError, match="measured runs must be given"):
         plan(RUN, deadline=1e7, bandwidth="fit")
+
+
+def test_a_plan_for_a_mechanism_without_buckets():
+    options = {"workers": 8, "mechanism": "overlap", "bandwidth": "10Gbps"}
+    best = plan(RUN, deadline=1e7, **options)["best"]
+    assert best["duration"] == pytest.approx(predict(RUN, **options)["duration"][0])

@@ -62,18 +62,8 @@ FORMATS = tuple(
 
 
 def format_of(data: bytes, name: str) -> Format | None:
-    """Detect the format by content, then by suffix. Return None for the model language.
-
-    Raises DataError for JSON, such as a trace or a JANI model, which no importer reads.
-    """
+    """Detect the format by content, then by suffix. Return None for the model language."""
     head = data[:1024].replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xfe\xff \t\r\n")
-    if head.startswith(b"{"):
-        raise make_error(
-            DataError,
-            "E0822",
-            f"{name or 'the text'} is JSON, not a Petri net",
-            help="read a trace with `spn trace` or `spn predict`; solve a JANI model with Storm",
-        )
     by_content = next((f for f in FORMATS if re.match(f.signature, head, re.DOTALL)), None)
     return by_content or next(
         (f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None

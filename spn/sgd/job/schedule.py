@@ -38,10 +38,8 @@ REDUCTIONS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER, Collective.REDUC
 MAX_SCALAR_BYTES = 256
 # Work that stops for less than this share of a reduction only competes with it for the device.
 MIN_BLOCKED_SHARE = 0.25
-ONE_SIGMA_LEVELS = (
-    0.16,
-    0.84,
-)  # quantiles one standard deviation from a normal distribution's mean
+# The quantiles that lie one standard deviation from the mean of a normal distribution.
+ONE_SIGMA_LEVELS = (0.16, 0.84)
 # The pattern of models/library/costs.spn whose cost stands for each collective, unless all-reduce.
 _PATTERNS = {
     Collective.ALL_GATHER: "all_gather",

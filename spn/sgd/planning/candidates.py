@@ -27,7 +27,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
-from spn.sgd.prediction.advice import list_other_buckets
+from spn.sgd.prediction.advice import find_bucket_size, list_other_buckets
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.breakdown import INSTANT
 
@@ -241,7 +241,7 @@ def _list_settings(
         return
     yield base
     if Trait.BUCKETS in traits and inputs.settings.bucket is None and workers > 1:
-        current = min(values["bucket"], values["size"])
+        current = find_bucket_size(values)
         # All buckets below one layer behave alike, and so do all that hold the whole model.
         smallest = 0 if inputs.job else values["size"] / values["layers"]
         for bucket in list_other_buckets(current):

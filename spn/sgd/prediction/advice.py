@@ -286,10 +286,14 @@ def _list_network_changes(
     if inputs.job and not inputs.job.has_layers and values.get("layers") == 1:
         text = f"overlap the backward pass (-p layers={COARSE_LAYERS})"
         yield "layers", COARSE_LAYERS, Change(text, 0, "none; the job may do so already")
-    current = min(values["bucket"], values["size"]) or values["size"] / NOMINAL_BUCKETS
-    for bucket in list_other_buckets(current):
+    for bucket in list_other_buckets(find_bucket_size(values)):
         text = f"use buckets of {format_quantity(bucket, DATA)}"
         yield "bucket", bucket, Change(text, 0, setting=f"bucket_cap_mb={bucket / 2**20:g}")
+
+
+def find_bucket_size(values: Mapping[str, float]) -> float:
+    """Return the positive number of bytes from which the search for a better bucket starts."""
+    return min(values["bucket"], values["size"]) or values["size"] / NOMINAL_BUCKETS
 
 
 def list_other_buckets(current: float) -> list[int]:

@@ -1,7 +1,7 @@
 """Prior distributions: the uncertain inputs of a prediction, and what is plausible before any run.
 
 The width of a prior depends on where its value came from. A rate from the user's benchmark is good
-to 10 %, whereas a link that is sold as 100 Gbit/s may deliver anything from 5 to 97 % of that. Every
+to 20 %, whereas a link that is sold as 100 Gbit/s may deliver anything from 5 to 97 % of that. Every
 prior is a transformation of a standard normal variable, its *score*, so that `fitting` can treat
 all inputs alike. Positive quantities are log-normal, and shares of a whole are logit-normal.
 

@@ -230,9 +230,8 @@ def suggest_measurement(
     workers = min(plan.workers, max(workers, devices_per_replica))
     if prior.name in ("compute", "fixed_share"):  # A run without communication isolates these.
         workers = inputs.tensor
-    elif _is_traced(
-        calibrated, TrainingPlan(plan.mechanism, workers)
-    ):  # Repeating the trace adds nothing.
+    elif _is_traced(calibrated, TrainingPlan(plan.mechanism, workers)):
+        # Repeating the trace adds nothing.
         workers = min(plan.workers, 2 * workers)
     run = f"{plan.mechanism} on {count(workers, 'worker')}"
     if workers >= inputs.per_node > 1 or prior.name == "bandwidth":

@@ -152,9 +152,8 @@ def _find_bucket(schedule: Schedule, compression: float) -> float:
     between them, the default limit is assumed if the sizes allow it.
     """
     buckets = schedule.payloads[schedule.is_gradient] / compression
-    buckets = buckets[
-        buckets > buckets.max() / 100
-    ]  # Much smaller reductions are not full buckets.
+    # Much smaller reductions are not full buckets.
+    buckets = buckets[buckets > buckets.max() / 100]
     if len(buckets) == 2 and buckets[0] >= buckets[1]:
         return float(buckets[0])
     return float(min(buckets[1:-1], default=max(buckets.max(), DEFAULT_BUCKET)))

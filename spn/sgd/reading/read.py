@@ -389,10 +389,9 @@ def _merge_tensor_groups(
 
 def _count_gradients(job: Profile, trace: Trace) -> Profile:
     """Add the passes of a step, and the bytes of gradients and of frozen parameters."""
+    # The rank of a server computes no gradients, and is dropped.
     training_workers = {step.worker for step in job.steps if step.gradient_times.size}
-    steps = [
-        s for s in job.steps if s.worker in training_workers
-    ] or job.steps  # drops a server's rank
+    steps = [s for s in job.steps if s.worker in training_workers] or job.steps
     size = float(merge_gradients(step.gradient_sizes for step in steps).clip(0).sum())
     passes = len(select_typical(steps)[0].backward)
     settings: dict[str, float] = {"accumulation": passes}

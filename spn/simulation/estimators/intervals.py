@@ -51,9 +51,8 @@ VISIBLE_ROUNDING = 1e-9  # A rounding error above this share of the value is rep
 MAGNITUDE_SHARE = 0.1
 MSER = 5  # rows per mean in MSER-5
 MIN_MSER_MEANS = 4  # The half that remains needs two means to have a variance.
-MSER_TOLERANCE = (
-    1.05  # The minimum is flat and noisy, so an earlier truncation near it is preferred.
-)
+# The minimum is flat and noisy, so an earlier truncation near it is preferred.
+MSER_TOLERANCE = 1.05
 MAX_CORRELATION = 0.9  # The correction multiplies a variance by 19 here, and diverges at 1.
 # Standard errors beyond which two parts of a run differ. Every reward is tested in every sample, so
 # the usual 2 would often raise a false alarm.

@@ -129,7 +129,8 @@ def splitting(  # noqa: PLR0913 (one keyword for each option)
         single live recurrent class (E0732), or ``replications`` is given although all measures are
         long-run averages (E0705).
     """
-    whole_model = expand_mean_delays(validate_model(model))
+    validate_model(model).net.unfold()
+    whole_model = expand_mean_delays(model)
     failures = find_unsupported(whole_model, _check_supported)
     model = drop_measures(whole_model, failures)
     check_types(

@@ -89,12 +89,16 @@ class _ProcessBuilder:
         """Check the markings near the initial one, to fail before a full search."""
         r = semantics.rules(self.net)
         for m, vanishing, firings in visit_markings(self.net):
-            for t in () if vanishing else self.general:
+            if vanishing:
+                continue
+            for t in self.general:
                 k = self.index[t.name]
                 running = semantics.running_clocks(r, k, m)
                 if running > 1:
                     raise self._several(t, np.array(m))
-                for fired, after in firings if running else ():
+                if not running:
+                    continue
+                for fired, after in firings:
                     if (
                         fired != k
                         and (end := settle(r, after)) is not None
@@ -173,7 +177,7 @@ class _ProcessBuilder:
         races = []
         of = {self.index[t.name]: t for t in self.general}
         cache: dict[Race, tuple[float, Floats, float]] = {}
-        for i in range(int(self.number[-1]) + 1 if len(self.number) else 0):
+        for i in range(int(self.number.max(initial=-1)) + 1):
             own = np.flatnonzero(source == i)
             arcs = self.timed[own]
             fired = [of.get(int(graph.transition[a])) for a in arcs.tolist()]

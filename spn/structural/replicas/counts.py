@@ -111,7 +111,9 @@ class Folder:
 
     def _check_links(self, own: set[str]) -> None:
         for t in self.net.transitions:
-            for name in t.transfer.links if isinstance(t, Timed) and t.transfer is not None else ():
+            if not (isinstance(t, Timed) and t.transfer):
+                continue
+            for name in t.transfer.links:
                 if name in own:
                     raise NotFoldableError(f"{t.name} goes over {name}, a link of one replica")
 

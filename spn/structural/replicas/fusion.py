@@ -138,7 +138,9 @@ def fuse_series(model: Model) -> Model:
     for row in rows(model.net):
         with suppress(_NotFusableError):
             model = _fuse_parts(model, row)
-    for t in immediate_transitions(model.net) if is_order_free else ():
+    if not is_order_free:
+        return model
+    for t in immediate_transitions(model.net):
         with suppress(_NotFusableError):
             model = _fuse_server(model, t.name)
     return model
