@@ -1,4 +1,9 @@
-"""Loading and exporting of models, including the data files that they reference."""
+"""Loading and exporting of models, including the data files that they reference.
+
+`load` recognises the format of a file. A text of the model language is parsed to a syntax tree, which
+becomes an ``Instantiation`` together with the given parameter values. ``elaborate`` builds the model
+from that. The compiler opens no files itself, so it gets imports and fitted data through `Files`.
+"""
 
 from __future__ import annotations
 

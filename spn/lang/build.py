@@ -1,4 +1,9 @@
-"""Construction of a model from a checked file and the values of its parameters."""
+"""Construction of a model from a checked file and the values of its parameters.
+
+`Builder.run` first expands loops and components to single statements. It evaluates those that declare
+the net, and then the measures and properties, which refer to the net. Errors are collected instead of
+raised, so that one run reports all of them. `Builder.model` assembles the result.
+"""
 
 from __future__ import annotations
 

@@ -24,6 +24,7 @@ from spn.lang.replicas import (
     MAX_REPLICAS,
     FoldedRange,
     FoldingPlan,
+    NamedReplicasError,
     NotSymmetricError,
     Partition,
     create_label,
@@ -81,6 +82,38 @@ def fold_model(source: Instantiation) -> tuple[Builder, Model] | None:
         with suppress(NotSymmetricError, EvaluationError, ModelTooLargeError):
             return _fold_ranges(source, _create_partition(source, plan))
     return None
+
+
+def fold_unnamed_replicas(source: Instantiation) -> Net | None:
+    """Fold the replicas that a file does not name, or return None if that is not possible.
+
+    If machine 1 of 16 has a failure of its own, the other 15 are still interchangeable, and a Markov
+    chain need only count them. Proofs cannot use this net, since its classes do not cover the range.
+    """
+    for plan in select_plans(source):
+        if plan.parts or len(plan.ranges) > 1:
+            continue
+        with suppress(NotSymmetricError, EvaluationError, ModelTooLargeError, ModelError):
+            return _fold_without(source, plan, set())
+    return None
+
+
+def _fold_without(source: Instantiation, plan: FoldingPlan, named: set[int]) -> Net | None:
+    """Fold a range without the `named` indices, and try again if the file names further ones."""
+    partition = _create_partition(source, plan)
+    (whole,) = partition.ranges
+    others = tuple(i for i in whole.indices if i not in named)
+    if len(others) < 2:
+        raise NotSymmetricError
+    whole.classes = (replace(whole.classes[0], indices=others),)
+    whole.written_out = tuple(sorted(named))
+    try:
+        folded = _fold_ranges(source, partition)
+    except NamedReplicasError as error:
+        if not error.indices:
+            raise
+        return _fold_without(source, plan, named | error.indices)
+    return folded[1].net if folded else None
 
 
 def select_plans(source: Instantiation) -> Iterator[FoldingPlan]:

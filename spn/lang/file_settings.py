@@ -47,11 +47,13 @@ class FileSetting:
         The name and the text of another value of the file that `text` mentions, such as the mean
         of a distribution. If the model is not given that parameter, the text replaces the name.
     scales_default : (str, str) or None
-        For a fallback, another parameter and the factor by which its default has to grow.
+        For a fallback, another parameter and the factor by which its default has to grow. A model
+        without accumulation computes 4 passes as one, so its batch grows: ``("batch", "4")``.
     factor_of : str
         The parameter whose fallback includes this value as a factor, if there is one.
     warn_if_set : (str, Diagnostic) or None
-        A parameter that is doubtful in combination with this value, and the warning about it.
+        A parameter that is doubtful in combination with this value, and the warning about it. For
+        example, ``accumulation`` would multiply a logged step that may already contain all passes.
     """
 
     text: str
@@ -113,7 +115,10 @@ def adapt_settings(
 
 
 def _scale_defaults(file: ast.File, factors: Mapping[str, str]) -> dict[str, FileSetting]:
-    """Multiply the defaults of the named parameters, if they are plain integers."""
+    """Multiply the defaults of the named parameters, if they are plain integers.
+
+    Any other default is the author's own formula, which may already allow for the factor.
+    """
     scaled = {}
     for statement in file.statements:
         if isinstance(statement, ast.Param) and statement.default and not statement.derived:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -9,7 +10,7 @@ from dataclasses import dataclass, field
 from spn.core.net.folding import ReplicaClass
 from spn.core.source import Span
 from spn.lang.evaluate import Evaluator, Frame, Index, format_index
-from spn.lang.replicas import NotSymmetricError
+from spn.lang.replicas import NamedReplicasError, NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
@@ -201,12 +202,25 @@ class Names:
         for kind, name, span, frame in self._pending:
             if (kind, name) not in self.declared and span not in reported:
                 if self.evaluator.partition:  # It may be a particular replica.
-                    raise NotSymmetricError
+                    raise NamedReplicasError(self._find_named(self.evaluator.partition))
                 reported.add(span)
                 self.report.instance = frame
                 self._report_missing(kind, name, span)
         self._pending.clear()
         self.report.instance = ""
+
+    def _find_named(self, partition: Partition) -> set[int]:
+        """Return the indices in references such as ``up[3]``, where only ``up[*]`` is declared."""
+        indices = set()
+        for kind, name, _, _ in self._pending:
+            if (kind, name) in self.declared:
+                continue
+            for number in re.finditer(r"\d+", name):
+                for label, _, index in partition.list_representatives(int(number[0])):
+                    folded = name[: number.start()] + label + name[number.end() :]
+                    if (kind, folded) in self.declared:
+                        indices.add(index)
+        return indices
 
     def _report_missing(self, kind: Kind, name: str, span: Span) -> None:
         family = self.families.get((kind, name.rpartition("[")[0]))

@@ -30,6 +30,13 @@ class NotSymmetricError(Exception):
     """The members of a range cannot be described by representatives."""
 
 
+class NamedReplicasError(NotSymmetricError):
+    """A file refers to the replicas with some `indices`, as with ``up[1]`` in an arc."""
+
+    def __init__(self, indices: set[int]) -> None:
+        self.indices = indices
+
+
 class FoldingPlan(NamedTuple):
     """One way to fold a file. Elaboration shows whether it fits.
 
@@ -65,11 +72,13 @@ class FoldedRange:
     """A range and its classes.
 
     ``names`` holds the spellings of the range's end, which a component may receive as an argument.
+    The indices in ``written_out`` belong to no class, so their nodes count as shared.
     """
 
     written: ast.Range
     indices: range
     classes: tuple[ReplicaClass, ...]
+    written_out: tuple[int, ...] = ()
     names: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -101,7 +110,7 @@ class Partition:
         """Return the classes that make up a range, or its indices if it is not folded."""
         for r in self.ranges:
             if indices == r.indices and written.high.span.text in r.names:
-                return r.classes
+                return (*r.classes, *r.written_out)
         whole = self.ranges[0].indices
         if self.is_part(written) and whole.start <= indices.start <= indices.stop <= whole.stop:
             for replicas in self.classes:
@@ -132,7 +141,7 @@ class Partition:
     def list_representatives(self, index: int) -> Iterator[tuple[str, ReplicaClass, int]]:
         """Yield each label that may stand for an index, with its class and the replica in that."""
         for r in self.ranges:
-            if index in r.indices:
+            if index in r.indices and index not in r.written_out:
                 replicas = next(c for c in r.classes if index in c.indices)
                 yield replicas.label, replicas, index
         if 1 <= index <= self.group_size:

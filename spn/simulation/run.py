@@ -1,4 +1,9 @@
-"""The entry point of simulation: validate the options and run one estimator per kind of measure."""
+"""The entry point of simulation: validate the options and run one estimator per kind of measure.
+
+Long-run averages need a few long runs, whereas transient values and first passages need many short
+ones. The measures are therefore divided by kind, and the results merged. For a net without races,
+such as a pipeline, the faster max-plus recursion replaces the simulation of single events.
+"""
 
 from __future__ import annotations
 

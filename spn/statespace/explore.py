@@ -1,4 +1,9 @@
-"""Construction of the Markov reward model of an exponential net."""
+"""Construction of the Markov reward model of an exponential net.
+
+A search from the initial marking finds all reachable ones. A marking is *vanishing* if an immediate
+transition is enabled, so that no time passes in it, and *tangible* otherwise. Vanishing markings are
+eliminated, which leaves the rates between the tangible ones and the value of each reward in them.
+"""
 
 from __future__ import annotations
 

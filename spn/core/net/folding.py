@@ -56,7 +56,8 @@ class Folding:
     classes : tuple of ReplicaClass
         A partition of these ranges.
     owners : mapping of str to ReplicaClass
-        The class of each place, link, transition and shared draw that has one, by name.
+        The class of each place, link, transition and shared draw that has one, by name. A shared
+        draw is one random value that several transitions use, as the layers of one step do.
     """
 
     low: str
@@ -83,7 +84,10 @@ class Aggregate(Atom):
 
 
 def assume_equal_markings(node: Node) -> Node:
-    """Rewrite the aggregates in an expression for replicas that all have the same marking."""
+    """Rewrite the aggregates in an expression for replicas that all have the same marking.
+
+    That is so in the initial marking. It also suits the mean of a sum, since replicas have equal means.
+    """
     if not isinstance(node, Aggregate):
         return rebuild_expression(node, assume_equal_markings)
     return node.replicas.count * node.body if node.op is BinaryOp.ADD else node.body
@@ -98,7 +102,8 @@ class Unfoldable:
 
     A user who inspects ``model.net.places`` of a small model should not have to know about folding.
     Such an *implicit* read therefore unfolds the model as well, but raises E0431 instead of building
-    a huge net. The package itself never relies on this, as tests/lang/test_unfolding.py checks.
+    more than 50,000 nodes.
+    The package itself never relies on this, as tests/lang/test_unfolding.py checks.
     """
 
     # These slots are unset in an object without a folded form. They are no dataclass fields, so

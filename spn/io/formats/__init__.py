@@ -8,7 +8,6 @@ from importlib import import_module
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
-from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.io.formats.choice import Choice

@@ -32,6 +32,7 @@ independent   sequences of unequal length           a distribution from which ea
 `fit_mixture` smooths the totals of that table. Both aim to preserve the expected maximum of many
 draws, because that is the cost of a barrier.
 
+``job.runs`` lists the steps of each traced rank.
 Throughout, ``times`` has one row for each step of each rank and one column for each operation, in
 seconds, and ``totals`` are its row sums. *Profiled* steps are those in the trace. *Timed* steps are
 the many others, of which ``spn record`` measures only the duration. See also "Variation" in
@@ -121,7 +122,7 @@ def find_loader(job: Profile) -> Loader | None:
     if longest_gap > max(2 * np.median(batches), len(run) / 4):
         # The loader kept up for a long stretch, so its buffer may have filled and its rate is
         # unknown. The p-value is the probability that waits at random steps would all have come
-        # this early.
+        # this early. "Long" is a judgement: a wait was skipped, for a quarter of the recording.
         p_value = ((starved[-1] + 1) / len(run)) ** len(starved)
         has_caught_up = bool(p_value < WARM_UP_SIGNIFICANCE)
         return Loader(float(durations.mean()), 0.0, is_steady=False, has_caught_up=has_caught_up)
@@ -162,7 +163,8 @@ def find_scheduled_steps(totals: Floats, steps: Sequence[MeasuredStep]) -> Flags
     """Return which rows contain work that the program schedules, such as a checkpoint.
 
     Such a step is periodically slow, runs additional operators, or is slow on three quarters of the
-    ranks at once. It is flagged on all ranks, even if only rank 0 writes the checkpoint.
+    ranks at once. It is flagged on all ranks, even if only rank 0 writes the checkpoint. Three
+    quarters is a judgement: too many for independent stalls, but it lets a few ranks skip the work.
     """
     numbers, step_index = np.unique([step.number for step in steps], return_inverse=True)
     is_scheduled = find_periodic_steps(_group_maxima(totals, step_index), numbers)
@@ -276,7 +278,7 @@ def count_observed_steps(job: Profile) -> int:
 
 
 def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
-    """Return one row of the profiled `times` for each timed step, with that step's deviation.
+    """Return a row of the profiled `times` for each timed step and worker, varying as timed.
 
     Scheduled work and slow drift are taken to be common to all workers. What remains is the slowest
     of the job's n workers, so one worker's quantile q is the quantile q^n of the timed steps.

@@ -72,7 +72,7 @@ class CollectiveRow(NamedTuple):
 
 @immutable(kw_only=True, eq=False)
 class Workload:
-    """The operations of one pass.
+    """The operations of one pass or, for a recorded schedule, of one cycle of steps.
 
     Attributes
     ----------
@@ -509,7 +509,8 @@ def _build_from_messages(
         last_first = np.flatnonzero(is_pull)[np.argsort(-arrivals.mean(axis=0))]
         events[:, last_first] = np.minimum.accumulate(events[:, last_first], axis=1)
         settings["order"] = "listed"
-    elif len(np.unique(np.argsort(arrivals), axis=0)) > 2:  # more than two orders of arrival
+    elif len(np.unique(np.argsort(arrivals), axis=0)) > 2:
+        # Two orders of arrival can result from one near tie. More suggest that none is enforced.
         settings["order"] = "random"
     # Time before the first request and after the last reply overlaps nothing. It is moved to where
     # no transfer is in flight either, after the last parameter has arrived.
@@ -620,6 +621,7 @@ def _tabulate_collectives(
     gradient_bytes = np.where(schedule.is_gradient, schedule.payloads, 0.0)
     weight_bytes = np.zeros_like(gradient_bytes)
     if Trait.SHARDED_OPTIMIZER in job.traits:
+        # `spreads` marks all-gathers and broadcasts, by which a sharded job sends its weights.
         # A reduction to one rank has the pattern of a broadcast, but carries gradients.
         weight_bytes = np.where(schedule.spreads & ~schedule.is_gradient, schedule.payloads, 0.0)
     gradient_share = gradient_bytes / size / job.settings.get("compression", 1)
@@ -649,7 +651,11 @@ def format_collectives(rows: Sequence[CollectiveRow]) -> Table:
 
 
 def follow_graph(job: Profile, graph: OperationGraph) -> Workload:
-    """Describe the operations of a server's worker, for ``models/library/graph.spn``."""
+    """Describe the operations of a server's worker, for ``models/library/graph.spn``.
+
+    The graph was read from one worker, and its branches overlap in time. Its variation is therefore
+    used as recorded, and not decomposed like that of a chain.
+    """
     count = graph.times.shape[1]
     return Workload(
         names=[f"operation {k + 1}" for k in range(count)],

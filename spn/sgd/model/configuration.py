@@ -98,7 +98,8 @@ class Configuration:
     period: int = 1  # recorded steps between two exchanges
     saved_update: float = 0.0  # seconds by which sharding shortens the optimizer
     omissions: tuple[str, ...] = ()  # measured properties for which the model has no parameter
-    has_scaling_loss: bool = False  # which a prediction adds to the steps of the net
+    # Whether a prediction lengthens the net's steps by a loss for each doubling of the workers.
+    has_scaling_loss: bool = False
 
     @property
     def mechanism(self) -> str:
@@ -229,6 +230,7 @@ def configure(
     # Later values replace earlier ones. The defaults already leave out what rows 5 and 6 set.
     values = _describe_cluster(inputs) | _choose_defaults(inputs, model) | traced.values
     tables = traced.tables | _tabulate_slowdowns(inputs, model, traced.workload, workers)
+    # A curve holds the times of an all-reduce that a benchmark measured for several sizes.
     takes_curves = "curve_points" in model.parameters and Trait.COLLECTIVES in model.traits
     if takes_curves and (curves := inputs.cluster.tabulate_startup(inputs.params)):
         tables["network"] = dict(curves)
@@ -437,7 +439,8 @@ def _describe_chain(
     if requested_layers is not None:
         max_layers = max(1, requested_layers)
     elif bucket and not (editable or inputs.coarse):
-        # A bucket is sent as a whole, so about one layer for each bucket is enough.
+        # A bucket is sent as a whole, so about one layer for each bucket is enough. Besides the
+        # full buckets, there is a layer for the remainder and one to spare.
         max_layers = min(max_layers, int(1 / bucket) + 2)
     workload = _build_workload(
         job,
@@ -656,6 +659,7 @@ def _list_omissions(
     job = inputs.job
     declared = model.parameters
     slowest = float(workload.slowdown.max()) if workload and workers > 1 else 1.0
+    # A difference within twice the precision of a simulation would not show in the result.
     if slowest > 1 + 2 * NEGLIGIBLE and "slowdown" not in declared:
         yield f"a rank that is {slowest - 1:.0%} slower than the average"
     is_relevant = {

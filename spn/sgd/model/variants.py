@@ -43,7 +43,7 @@ MAX_LAYERS = 32
 MAX_PIPELINE_LAYERS = 128  # more, because the stages divide these layers among them
 MAX_SERVER_LAYERS = 8
 MAX_SERVER_SIZE = 512  # layers times workers, since a server's net has places for each pair
-FEW_WORKERS = 8  # A server with at most so many workers always keeps its layers.
+FEW_WORKERS = 8  # A server with at most so many workers always gets MAX_SERVER_LAYERS.
 OVERLAP_PER_LAYER = 0.02  # the share of a step that overlap must be able to save, for each layer
 
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in library/network.spn

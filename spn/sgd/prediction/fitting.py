@@ -306,7 +306,7 @@ class _Fit:
             residuals = np.log(times / self.measured) / self.noise
             if residuals @ residuals + proposal @ proposal < cost + COST_TOLERANCE:
                 was_linear = (abs(np.log(times / self._extrapolate(proposal))) < noise / 2).all()
-                # The noise weighs the runs, so a large change of it moves the minimum.
+                # The noise weighs the runs, so the minimum has moved if it changed by over a half.
                 has_same_weights = np.allclose(noise, self.noise, rtol=0.5)
                 self.scores = proposal
                 self.times = times
@@ -402,7 +402,8 @@ class _Fit:
         """Return the scores at one end of the profile-likelihood interval of the stated input j.
 
         Fix its score at the `end` of the prior's interval, and refit the free inputs. If the cost
-        then exceeds its minimum by more than Z², the runs contradict that value, so try a shorter move.
+        then exceeds its minimum by more than Z² and the tolerance, the runs contradict that value, so
+        try a shorter move. The shortest move is kept in any case, which errs towards a wide interval.
         """
         limit = self._compute_cost(self.scores) + Z**2 + COST_TOLERANCE
         start = self.scores.copy()

@@ -111,6 +111,7 @@ def list_windows(
         del windows[-1]  # The gaps matter, and the one after the last mark is unknown.
     if is_adjacent.all():
         windows = _join_until_update(timeline, landmarks, windows)
+    # With only two steps, there is no majority to show which one is unusual.
     if len(windows) > 2 and _is_first_distorted(work, windows):
         del windows[0]
     return windows

@@ -115,7 +115,8 @@ def build_timeline(trace: Trace, records: Flags, servers: Flags, launched: Ints)
     launched = _complete_launches(trace, launched, device)
     start = trace.start_ns
     # In the Nsight report nsys-unet-4gpu-nobroadcast, kernels seem to start before their launch.
-    # Delay the device's clock by the least amount that restores causality.
+    # Delay the device's clock by the least amount that restores causality. Offsets below
+    # a millisecond hardly change a step, and are left alone.
     has_launch = device & (launched != NO_TIME)
     clock_offset = (launched[has_launch] - start[has_launch]).max(initial=0)
     if clock_offset > MIN_SILENCE_NS:
@@ -262,6 +263,7 @@ def _correct_late_ends(
     with gloo and TensorFlow. If work resumes after a gap of 50 ms and the transfer ends 1 ms later,
     the gap would seem to have another cause. The longest gap that ends within `max_delay` before
     the transfer is attributed to it, provided that the gap is more than twice as long as the delay.
+    That factor is a judgement, which keeps the short gaps between operators from counting as waits.
     """
     # The worker's own thread ends these records, when wait() returns, so they are never late.
     is_exact = timeline.trace.matching("^gloo:(send|recv)")[causes]
@@ -299,7 +301,8 @@ def _find_blocking(
     resumed = np.append(busy.start, last_end_in_gap[-1])[gap]
 
     is_blocking = end - began > MIN_BLOCKED_NS
-    # If work resumes much later than its release, it was waiting for something else.
+    # If work resumes much later than its release, it was waiting for something else. After a long
+    # wait, up to half its length is tolerated: the transfer then still explains most of the gap.
     is_prompt = resumed - released < np.maximum(MAX_RESUME_NS, (released - began) // 2)
     if are_kernels:
         # A GPU also idles beside NCCL's kernels if its host is slow (param_dlrm8), so one of three

@@ -14,6 +14,9 @@ four steps, each of which is a section of :class:`Estimation`:
 For example, a throughput of 8.0 ± 0.12 misses a target of 1 % by a factor of 1.5. Half-widths fall
 with the square root of the sample size, so the sample grows by a little more than 1.5² = 2.25.
 
+The *exposure* of a sample is the simulated time over which it averages. ``stopping`` defines the
+severities of problems and the *effort*.
+
 The loop itself is :func:`~spn.simulation.estimators.batch_means.collect`. It also ends at a limit
 on time or firings, and the result then says whether the estimates have converged.
 """

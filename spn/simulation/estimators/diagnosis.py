@@ -46,7 +46,8 @@ def check_episodes(
         yield Problem(Severity.UNSAMPLED, unreliable, measures)
     elif is_time_average:
         # This heuristic falls from 1 at MAX_SKEWNESS to 0 for a single episode, which says nothing
-        # about the size of others. The divisor `excess` ends the widening just below the target.
+        # about the size of others. The divisor `excess` ends the widening just below the target,
+        # because this doubt is too weak to make a run fail that has reached its precision.
         reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
         interval = assessment.intervals[name]
         half_width = interval.half_width / min(1.0, max(reliability, excess))

@@ -3,6 +3,14 @@
 Convergence problems come first, because a run that has missed a rare failure has a narrow interval
 around a wrong value. Without problems, the usual sequential rule applies: continue until each
 half-width meets its target. The functions here only read the assessment of the latest sample.
+
+A problem has one of four severities. A MINOR one only widens the intervals, an INCONCLUSIVE one also
+prolongs a short run, an UNSAMPLED one forces the run to continue, and an UNRESOLVABLE one would outlast
+its limits. ``assessment.blocked(severity)`` gives the measures with a problem at least that severe.
+
+The *effort* is the number of firings so far. Below MIN_EFFORT (a million), a run is short enough to
+follow up any doubt. Beyond LONG_RUN (four million), it is no longer extended as a precaution. MARGIN
+adds 10 % to a planned sample, so that it does not just miss its target.
 """
 
 from __future__ import annotations
@@ -59,7 +67,8 @@ def decide_on_problems(assessment: Assessment, sample: Outcome) -> Decision | No
         growth = max(p.growth for p in problems if p.measures & resolvable)
         # A fixed number of replications cannot grow, and should not fail for a weak doubt. The
         # result accounts for the severe problems separately.
-        meets_target = not (assessment.has_own_rule or sample.batches) and assessment.worst() <= 1
+        is_plain_replications = not (assessment.has_own_rule or sample.batches)
+        meets_target = is_plain_replications and assessment.worst() <= 1
         return Decision([MARGIN * max(1.0, growth)], meets_target)
 
     if hopeless:

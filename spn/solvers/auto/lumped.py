@@ -5,10 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
+from spn.core import budget
 from spn.core.errors import LimitExceededError, NotApplicableError, SemanticsError
 from spn.core.model import Model
-from spn.core.net.model import Net
+from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
+from spn.lang.elaborate import fold_unnamed_replicas
 from spn.solvers.auto import truncation
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import CTMCSolver
@@ -16,6 +18,16 @@ from spn.structural.replicas.lumping import lump_replicas
 from spn.structural.token_delay import expand_mean_delays
 
 MAX_RETRY_STATES = 20_000  # A judgement: better names in an error are not worth a long wait.
+
+
+def find_folded_net(model: Model) -> Net | None:
+    """Return the folded net by which a model's chain can be lumped, if there is one."""
+    if model.net.folded or model.instantiate is None or model.has_edited_net:
+        return model.net.folded
+    if any(t.distribution.phase_type() is None for t in timed_transitions(model.net)):
+        return None  # The net is no Markov chain, so the search would be in vain.
+    with budget.uncounted():
+        return fold_unnamed_replicas(model.instantiate())
 
 
 def solve(

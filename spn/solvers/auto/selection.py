@@ -19,7 +19,7 @@ measure does not stop the others. Properties are checked at the end, on the orig
 
 A *general* delay is one that is not phase-type. The *folded* form of a net has one representative
 for each class of equal replicas, such as workers (:mod:`spn.core.net.folding`). The functions here
-pass it along as `folded`, because a reduced net no longer carries it and ``ctmc`` needs it to lump
+pass it along as `folded`, because a net loses it with its counters, and ``ctmc`` needs it to lump
 its chain. Choices depend on counted *work* (:mod:`spn.core.budget`) and never on the clock, so a
 busy machine selects the same method as an idle one.
 """
@@ -126,7 +126,8 @@ def solve(
         Time limit for the whole call. Under "auto"
         exact methods get a counted amount of work in proportion to it, so the method does not
         depend on the load of the machine. Properties are checked last and are undecided if time runs
-        out. By default exact methods have no limit, simulation has 60 s and properties have 30 s.
+        out. By default exact methods have no limit, simulation has 60 s and properties have
+        a counted amount of work: that of about 30 s, or less if the model also has measures.
     **options
         Fields of the solver class, which override those of an instance. "auto" accepts the options
         of :class:`~spn.solvers.CTMCSolver` and :class:`~spn.solvers.Simulation`.
@@ -274,6 +275,7 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
             return with_notes(result, folded_model, options)
 
     reduced.net.unfold()
+    folded = None if solver_type is Simulation else lumped.find_folded_net(reduced)
 
     # 2. By Little's law, a mean token delay becomes a population divided by a throughput.
     reduced = expand_mean_delays(reduced)
@@ -283,7 +285,7 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
 
     # 4. Places that only count firings are removed, and their growth follows from throughputs.
     def solve_part(part: Model, part_options: Options) -> Result:
-        result = _choose_and_solve(part, solver_type, part_options, reduced.net.folded)
+        result = _choose_and_solve(part, solver_type, part_options, folded)
         return with_notes(result, part, part_options)
 
     result = counters.solve_reduced(reduced, options, solve_part)
@@ -300,6 +302,7 @@ def without_replicas(model: Model) -> Model:
 
 def _rule_out_exact(folded: Model) -> list[Diagnostic]:
     """Return why it is pointless to write out all replicas for the exact methods."""
+    # Of the conditions in `joint.check_independence`, this one can be read off a folded net.
     if reasons := joint.check_correlation(folded.net):
         return reasons
     if count_nodes(folded.net)[1] <= MANY_TRANSITIONS:
@@ -341,7 +344,7 @@ def solve_exactly(
     Expectations and independent components enter here, so the reductions that an exact method needs
     are applied again. Raises AnalysisError if simulation is no alternative either.
     """
-    folded = folded or model.net.folded
+    folded = folded or lumped.find_folded_net(model)
     model = without_replicas(model)
     model.net.unfold()
     model = counters.drop_unmeasured(expand_mean_delays(model))

@@ -18,6 +18,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.solvers import simulation
 from spn.solvers.auto import components, truncation
 from spn.solvers.auto.counters import drop_unmeasured, solve_reduced
+from spn.solvers.auto.lumped import find_folded_net
 from spn.solvers.auto.methods import METHODS, load_method
 from spn.solvers.auto.selection import (
     exact_candidates,
@@ -276,7 +277,7 @@ def verify(
 
 def _solve_without_counters(solver: Solver, model: Model) -> Result:
     return solve_reduced(
-        model, {}, lambda reduced, _: run_requested(solver, reduced, model.net.folded)
+        model, {}, lambda reduced, _: run_requested(solver, reduced, find_folded_net(model))
     )
 
 

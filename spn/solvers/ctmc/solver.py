@@ -1,4 +1,10 @@
-"""The CTMC method: phase expansion, state-space generation and reward evaluation."""
+"""The CTMC method: phase expansion, state-space generation and reward evaluation.
+
+If all delays are exponential, the marking is a continuous-time Markov chain (CTMC). A *phase-type*
+delay, such as an Erlang one, is first expanded into exponential phases. ``chain.state_space`` builds
+the chain, and :mod:`spn.solvers.markov` computes its long-run probabilities. A *reward* gives each
+state a number, such as its tokens in a place, and a measure is a function of mean rewards.
+"""
 
 from __future__ import annotations
 

@@ -15,7 +15,8 @@ Terms:
 - A *claim* is the kind of a property, such as ``always`` or ``progress``.
 - The *untimed net* lets any running clock expire next, so it has every run of the timed net, and
   perhaps more. What holds in all its markings holds for any delays, but its counterexamples count
-  only if the delays allow them. ``Verdict.untimed`` is the verdict on that net.
+  only if the delays allow them. ``Verdict.untimed`` is the verdict on that net. For ``progress``
+  and ``survives``, it says instead whether the claim holds for any delays.
 - A *folded* net has one copy of identical components, the *replicas*. *Unfolding* writes all out.
 - A *size* gives a value to each parameter that a proof is to cover.
 - *Work* is counted by :mod:`spn.core.budget`, about a million units per second. A stage ends when
@@ -172,6 +173,9 @@ class ProofSearch(Exploration):
     ----------
     domain : list of Node
         The conditions under which the values are valid. It is complete once `provers` has been read.
+    checker, failure, is_finished
+        Inherited: the untimed graph once it is complete, the error that ended its exploration, and
+        whether it has been checked for the current properties.
     """
 
     def __init__(
@@ -602,6 +606,8 @@ class ProofSearch(Exploration):
         For example, a timeout of 5 s never fires against work that takes ``uniform(1 s, 2 s)``.
         Removing it keeps all timed runs, and rids the untimed net of false counterexamples.
         """
+        # Races are compared by the ranges of independent delays. Delays that come from one draw,
+        # as the layers of a step do, are left out.
         if self.checker is None or correlated_rows(self.net):
             return
         losers = dict(find_losers(self.net, self.checker.graph))
@@ -610,6 +616,7 @@ class ProofSearch(Exploration):
         net = disable_transitions(self.net, (transition_index(self.net)[name] for name in losers))
         races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        # This is another net, so techniques that the caller has ruled out may succeed on it.
         for i, verdict in zip(properties, search.decide(list(properties.values())), strict=True):
             if verdict.holds is not None:
                 yield i, replace(verdict, reason=f"{verdict.reason}; {races}", untimed=None)

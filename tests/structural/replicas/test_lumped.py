@@ -380,3 +380,24 @@ def test_many_replicas_stay_exact_after_other_reductions(more: str):
     result = solve(parse(source + more, params={"n": 30}))
     assert result.method != "simulate"
     assert result["x"] == pytest.approx(solve_model(source, "auto", n=30)["x"], rel=1e-9)
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        "measure both = P(#up[1] + #up[2] == 0)",
+        "measure first = E(time until #up[1] + #up[n] == 0)",
+        "timed shock : up[1] -> down[1] ~ exp(rate = 0.7)  measure own = E(#up[1] + 2 * #up[3])",
+        "timed swap : up[n], down[2] -> down[n], up[2] ~ erlang(2, mean = 1) when working > 2",
+        "timed spread[i in 1..n] : up[i] -> down[i] ~ exp(rate = 1) when #fixing[1] > 0",
+        "timed shock : up[*] -> down[*] ~ exp(rate = 1 + #up[2]) resets fix[2]",
+        "timed wear[i in 1..n] : up[i] -> down[i] ~ exp(rate = if(i > 2, 1, 2) + #up[n])",
+        "property exclusive : always #fixing[1] + #fixing[2] <= 1",
+    ],
+)
+def test_replicas_that_a_file_does_not_name_are_lumped(more: str):
+    source = MACHINES.format("exp(rate = 0.3)") + "measure x = E(working) " + more
+    lumped = solve_model(source, "auto", n=5)
+    whole = solve_model(source, "off", n=5)
+    assert lumped.details["states"] < whole.details["states"]
+    assert_same(lumped, whole)
