@@ -278,7 +278,7 @@ def count_observed_steps(job: Profile) -> int:
 
 
 def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
-    """Return a row of the profiled `times` for each timed step and worker, varying as timed.
+    """Resample the rows of the profiled `times`, so that their totals vary as the timed steps do.
 
     Scheduled work and slow drift are taken to be common to all workers. What remains is the slowest
     of the job's n workers, so one worker's quantile q is the quantile q^n of the timed steps.

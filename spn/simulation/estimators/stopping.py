@@ -8,7 +8,8 @@ A problem has one of four severities. A MINOR one only widens the intervals, an 
 prolongs a short run, an UNSAMPLED one forces the run to continue, and an UNRESOLVABLE one would outlast
 its limits. ``assessment.blocked(severity)`` gives the measures with a problem at least that severe.
 
-The *effort* is the number of firings so far. Below MIN_EFFORT (a million), a run is short enough to
+The *effort* is the number of firings so far, plus ten for each replication.
+Below MIN_EFFORT (a million), a run is short enough to
 follow up any doubt. Beyond LONG_RUN (four million), it is no longer extended as a precaution. MARGIN
 adds 10 % to a planned sample, so that it does not just miss its target.
 """
