@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import pickle
 import signal
 import sys
 import threading
@@ -43,7 +44,15 @@ class LocalPool(ThreadPoolExecutor):
         """Schedule a call in a worker process, first forking any missing workers."""
         while len(self._processes) < self._size:  # Forking late lets workers inherit more imports.
             self._idle.put(self._fork())
-        return super().submit(self._call, (fn, args, kwargs))
+        # The caller goes on to fill the cached properties of the arguments, so another thread could
+        # not pickle them safely.
+        try:
+            task = pickle.dumps((fn, args, kwargs))
+        except Exception as error:  # Only this task fails, not the pool.
+            failed: Future[Any] = Future()
+            failed.set_exception(error)
+            return failed
+        return super().submit(self._call, task)
 
     def _fork(self) -> Connection:
         context = multiprocessing.get_context("fork")
@@ -56,10 +65,10 @@ class LocalPool(ThreadPoolExecutor):
             theirs.close()
         return ours
 
-    def _call(self, task: object) -> Any:
+    def _call(self, task: bytes) -> Any:
         connection = self._idle.get()
         try:
-            connection.send(task)
+            connection.send_bytes(task)
             reply = connection.recv()
         except (EOFError, OSError):
             connection = self._fork()
