@@ -17,7 +17,7 @@ from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
-from spn.core.net.model import Net, Timed, Transition, timed_transitions
+from spn.core.net.model import Net, Timed, Transition, count_nodes, timed_transitions
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
@@ -126,7 +126,8 @@ def sensitivity(
                 ranked |= _rank_factors(replace(origin, measures=names), base, method, context)
     bottlenecks = {}
     model = origin.load()
-    candidates = "transitions and links" if model.net.links else "transitions"
+    _, _, n_links = count_nodes(model.net)
+    candidates = "transitions and links" if n_links else "transitions"
     for name in base.measures:
         speeds = [r for r in ranked[name] if r.result and r.result.details["kind"] == "speed"]
         # At a kink, a speed without a derivative may matter most.

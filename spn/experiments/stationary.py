@@ -102,6 +102,7 @@ def stationary(
     require(top is None or (isinstance(top, int) and top >= 1), "top", "a positive integer", top)
     resolve_method(method, options)
     check_targets({**options, "precision": precision})
+    model.net.unfold()
     solved = _solve_chain(model, top, method, options)
     rows, result, is_complete = solved or _solve_indicators(model, top, method, precision, options)
     markings = {

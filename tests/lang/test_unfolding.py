@@ -89,6 +89,7 @@ def test_commands_unfold_explicitly(every_net_is_huge, capsys, command, file, pl
 OPTIONS = {"seed": 1, "precision": 0.3, "n_jobs": 1}
 FUNCTIONS = {
     "stationary": spn.stationary,
+    "simulated markings": lambda model: spn.stationary(model, method="simulate", **OPTIONS),
     "states": spn.states,
     "states of a net": lambda model: spn.states(model.net),
     "structure of a net": lambda model: spn.structure(model.net),

@@ -98,7 +98,7 @@ def _facts(symbol: Symbol, model: Model) -> list[str]:
         case "timed transition" | "immediate transition":
             return _transition(symbol.name, model)
         case "link":
-            links = [x for x in model.net.links if _matches_name(x.name, symbol.name)]
+            links = [x for x in model.net.unfold().links if _matches_name(x.name, symbol.name)]
             return [
                 f"capacity: {decimal(x.capacity)}{'' if model.unitless else ' bytes/s'}"
                 for x in links[:1]
@@ -112,7 +112,7 @@ def _matches_name(flat: str, name: str) -> bool:
 
 
 def _place(name: str, model: Model) -> list[str]:
-    places = [p for p in model.net.places if _matches_name(p.name, name)]
+    places = [p for p in model.net.unfold().places if _matches_name(p.name, name)]
     if not places:
         return []
     if len(places) > 1:
@@ -158,7 +158,7 @@ def _invariants(place: Place, model: Model) -> list[str]:
 
 def _transition(name: str, model: Model) -> list[str]:
     transitions: list[Transition] = [
-        t for t in model.net.transitions if _matches_name(t.name, name)
+        t for t in model.net.unfold().transitions if _matches_name(t.name, name)
     ]
     if not transitions:
         return []
