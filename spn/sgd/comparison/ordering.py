@@ -144,6 +144,8 @@ def _dominates(first: Model, second: Model, measure: str) -> bool:
     other = get_folded(second) or second
     # Nets whose replicas differ can be matched only after unfolding.
     if one.net.folding != other.net.folding and not (is_large(first.net) or is_large(second.net)):
+        first.net.unfold()
+        second.net.unfold()
         one = first
         other = second
     budget.spend(50 * len(one.net.transitions))
