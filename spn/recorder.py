@@ -186,7 +186,8 @@ class Weights:
             engines = [e for e in objects["deepspeed.DeepSpeedEngine"] if e.optimizer]
             candidates = {p for engine in engines for p in engine.parameters()} or self.all
             if originals := {p for p in candidates if p.requires_grad}:
-                self.masters, self.trained = optimized, originals
+                self.masters = optimized
+                self.trained = originals
         self.sharded = {p for module in objects["torch.FSDPModule"] for p in module.parameters()}
         self.lengths = {}
         for wrapper in objects["torch.FullyShardedDataParallel"]:
@@ -328,10 +329,12 @@ class SampleCounter:
 
     def end_step(self) -> tuple[int, int]:
         """Return the samples and tokens since the last call; 0 stands for unknown."""
-        batches, self.batches = self.batches, []
+        batches = self.batches
+        self.batches = []
         counted = [batch for batch in batches if id(batch[0]) in self.previous]
         self.previous = {id(dataset) for dataset, _, _ in batches}
-        self.awaits_input, self.has_updated = True, False
+        self.awaits_input = True
+        self.has_updated = False
         # The length of a stream may be that of one rank's part.
         if counted and not isinstance(counted[0][0], self.torch.utils.data.IterableDataset):
             with suppress(Exception):
@@ -713,7 +716,8 @@ class Recorder:
             # A change to all modules would make torch.compile start again.
             is_compiled = torch._dynamo.utils.counters.get("stats")
             self.watched = torch._dynamo.OptimizedModule if is_compiled else torch.nn.Module
-            self.counter.inputs, self.counter.entry = [], None
+            self.counter.inputs = []
+            self.counter.entry = None
             self.module_hooks.enter_context(
                 watch_calls(self.watched, "__call__", self.counter.note_call)
             )
@@ -755,7 +759,8 @@ class Recorder:
         self.module_hooks.enter_context(watch_calls(self.torch.nn.Module, "train", observe))
 
     def _stop_profiler(self) -> None:
-        profiler, self.profiler = self.profiler, None
+        profiler = self.profiler
+        self.profiler = None
         if profiler is None:
             return
         self.module_hooks.close()

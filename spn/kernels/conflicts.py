@@ -174,9 +174,10 @@ def resolve_conflict(sim: pointer[Simulation], sets: p_int, n_sets: Index, ranke
         k = random_index(choice_stream(sim, first), count)
         return by_rank[find_candidate(sim, sets, n_sets, k, address(rest))]
     list_candidates(sim, sets, n_sets, ranked, count)
-    for k in range(count if sim.state.n_undefined else 0):
-        if sim.transitions[sim.choices[k].transition].undefined:
-            return -1
+    if sim.state.n_undefined:
+        for k in range(count):
+            if sim.transitions[sim.choices[k].transition].undefined:
+                return -1
     count = weigh_choices(address(sim.context), sim.choices, count)
     return -1 if count < 0 else choose_by_weight(sim, sim.choices, count)
 

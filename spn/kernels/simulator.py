@@ -261,7 +261,9 @@ def replay(tables: NetTables, fired: Int64Vector, markings: Int64Matrix) -> None
     arena = Arena()
     context = new_context(arena, address(tables.net))
     places = tables.net.size.places
-    for i in range(len(fired) if places else 0):
+    if not places:
+        return
+    for i in range(len(fired)):
         context.marking = address(markings[i + 1, 0])
         memcpy(context.marking, address(markings[i, 0]), places * sizeof(int64_t))
         move_tokens(address(context), tables.net.transitions + fired[i])

@@ -85,7 +85,9 @@ class Splitter:
             raise MemoryError
 
     def __dealloc__(self) -> None:
-        for i in range(self.top if self.splits != NULL else 0):
+        if self.splits == NULL:
+            return
+        for i in range(self.top):
             free(self.splits[i].state.data)
         free(self.splits)
 

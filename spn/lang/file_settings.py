@@ -117,7 +117,8 @@ def adapt_settings(
 def _scale_defaults(file: ast.File, factors: Mapping[str, str]) -> dict[str, FileSetting]:
     """Multiply the defaults of the named parameters, if they are plain integers.
 
-    Any other default is the author's own formula, which may already allow for the factor.
+    With 4 passes, the default of ``param batch : count = 32`` becomes 128. A formula is left as it
+    is, because nothing shows whether ``512 div workers`` counts the samples of a pass or of a step.
     """
     scaled = {}
     for statement in file.statements:

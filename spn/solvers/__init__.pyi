@@ -1,4 +1,3 @@
-from .auto.selection import may_solve as may_solve
 from .auto.selection import solve as solve
 from .base import Solver as Solver
 from .ctmc.solver import CTMCSolver as CTMCSolver

@@ -7,13 +7,14 @@ from itertools import pairwise
 import numpy as np
 
 from spn import kernels
-from spn.core.arrays import Flags, Ints
-from spn.statespace.space import Halves, Whole
+from spn.core.arrays import Flags, Int32s, Ints
 
-SWEEPS = 30
+# Passes over the arcs before the general algorithm takes over. The value is a judgement, which
+# affects only the running time.
+MAX_SWEEPS = 30
 
 
-def strong_components(indptr: Whole, columns: Whole) -> tuple[int, Ints]:
+def strong_components(indptr: Ints, columns: Ints) -> tuple[int, Ints]:
     """Return the number of strongly connected components and the label of each vertex."""
     graph = np.ascontiguousarray(indptr, np.int64), np.ascontiguousarray(columns, np.int32)
     if len(indptr) > 1 and _sweeps_connect(*graph):
@@ -22,15 +23,19 @@ def strong_components(indptr: Whole, columns: Whole) -> tuple[int, Ints]:
     return kernels.label_components(*graph, labels), labels
 
 
-def _sweeps_connect(indptr: Ints, columns: Halves) -> bool:
-    """Try to prove strong connectivity by sweeps, which is fast in breadth-first order."""
+def _sweeps_connect(indptr: Ints, columns: Int32s) -> bool:
+    """Try to prove strong connectivity by sweeps, which is fast in breadth-first order.
+
+    One sweep shows that vertex 0 reaches all others. Further sweeps, in alternating directions, mark
+    the vertices that lead back to it. A result of False proves nothing.
+    """
     marked = np.zeros(len(indptr) - 1, dtype=np.uint8)
     marked[0] = 1
     kernels.sweep_reachable(indptr, columns, marked)
     if not marked.all():
         return False
     marked[1:] = 0
-    for sweep in range(SWEEPS):
+    for sweep in range(MAX_SWEEPS):
         before = np.count_nonzero(marked)
         kernels.sweep_reaching(indptr, columns, marked, sweep % 2)
         if np.count_nonzero(marked) in (before, len(marked)):
@@ -38,7 +43,7 @@ def _sweeps_connect(indptr: Ints, columns: Halves) -> bool:
     return bool(marked.all())
 
 
-def reaching(sources: Whole, targets: Whole, goal: Flags, through: Flags) -> Flags:
+def reaching(sources: Ints, targets: Ints, goal: Flags, through: Flags) -> Flags:
     """Return a mask of the vertices in ``goal`` or with a path to it within ``through``."""
     indptr = np.concatenate([[0], np.cumsum(np.bincount(targets, minlength=len(goal)))])
     predecessors = np.empty(len(sources), np.int32)
@@ -59,7 +64,7 @@ def members(count: int, label: Ints) -> list[Ints]:
     return [order[a:b] for a, b in pairwise(ends.tolist())]
 
 
-def closed(count: int, label: Ints, sources: Whole, targets: Whole) -> list[bool]:
+def closed(count: int, label: Ints, sources: Ints, targets: Ints) -> list[bool]:
     """Return, for each component, whether it is terminal (has no outgoing arc)."""
     leaving = label[sources] != label[targets]
     escapes = np.bincount(label[sources[leaving]], minlength=count) > 0

@@ -11,9 +11,6 @@ from numpy.typing import NDArray
 from spn.core.arrays import Ints
 from spn.core.immutable import immutable
 
-Halves = NDArray[np.int32]
-Whole = Ints | Halves
-
 WORD = 64
 MAX_FIELD_BITS = 63  # bits of a field: the largest int64
 ROWS = 100_000  # unpacked at a time

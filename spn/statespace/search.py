@@ -26,7 +26,7 @@ from spn.core.net.model import Marking, initial_marking, timed_transitions
 from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields
-from spn.statespace.space import TINY_SPEED, Limits, Whole
+from spn.statespace.space import TINY_SPEED, Limits
 from spn.statespace.unboundedness import LONGEST, fullest, path_to
 
 GROWTH = 8  # factor by which arrays grow; what is reserved but not touched takes no memory
@@ -88,7 +88,7 @@ class Search:
         """A view of the packed markings discovered so far."""
         return Markings(self.arrays["markings"][: self.count], self.fields)
 
-    def indptr(self) -> Whole:
+    def indptr(self) -> Ints:
         """Return the position of each state's first arc, shape (states + 1,)."""
         indptr: Any = np.zeros(self.count + 1, np.int32 if self.arcs <= MAX_STATES else np.int64)
         np.cumsum(self.arrays["row_lengths"][: self.count], out=indptr[1:])

@@ -15,18 +15,16 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net.model import Net
-from spn.statespace.packing import Halves, Markings, Whole
+from spn.statespace.packing import Markings
 
 __all__ = [
     "Flags",
     "Floats",
     "Graph",
-    "Halves",
     "Ints",
     "Limits",
     "Rates",
     "StateSpace",
-    "Whole",
     "available_memory",
     "compressed",
 ]
@@ -66,8 +64,8 @@ class Rates:
     computed by subtraction. Large chains use 32-bit indices, or 12 bytes per rate.
     """
 
-    indptr: Whole
-    columns: Whole
+    indptr: Ints
+    columns: Ints
     values: Floats
 
     @property
@@ -101,11 +99,11 @@ class Graph:
 
     markings: Markings
     vanishing: Flags
-    parent: Whole
-    via: Whole
-    source: Whole
-    target: Whole
-    transition: Whole
+    parent: Ints
+    via: Ints
+    source: Ints
+    target: Ints
+    transition: Ints
     weight: Floats
 
 
@@ -149,7 +147,7 @@ class StateSpace:
         return len(self.markings)
 
 
-def compressed(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
+def compressed(n: int, rows: Ints, columns: Ints, values: Floats) -> Rates:
     """Build rates from triplets, summing duplicates and dropping zeros and the diagonal."""
     keep = (rows != columns) & (values > 0)
     if len(rows) > LARGE:
@@ -163,7 +161,7 @@ def compressed(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
     return Rates(indptr=indptr.astype(np.int64), columns=target.astype(np.int64), values=total)
 
 
-def _compressed_large(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
+def _compressed_large(n: int, rows: Ints, columns: Ints, values: Floats) -> Rates:
     """Build rates in linear time with SciPy."""
     from scipy.sparse import coo_array
 

@@ -26,7 +26,6 @@ from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Transition
 from spn.core.net.semantics import Rules
-from spn.statespace.packing import Whole
 
 PLENTY = 10**12  # tokens that no ordinary input arc of a real net exhausts
 LONGEST = 2_000  # length of the path suffix that is searched for growth
@@ -117,7 +116,7 @@ def _earliest(r: Rules, path: Path) -> Growth:
     return next(g for g in candidates if g is not None)
 
 
-def path_to(state: int, parent: Whole) -> list[int]:
+def path_to(state: int, parent: Ints) -> list[int]:
     """Return the states on the shortest path from the initial state, inclusive."""
     path = [state]
     while parent[path[-1]] >= 0:

@@ -26,7 +26,7 @@ from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
-from spn.statespace.space import Graph, Whole, compressed
+from spn.statespace.space import Graph, compressed
 from spn.statespace.unboundedness import path_to, sequence
 
 ENTRY = 32  # bytes per passage entry, including spare capacity
@@ -47,12 +47,12 @@ class Passages:
     probabilities: Floats
     rewards: Floats
 
-    def spread(self, states: Whole) -> tuple[Ints, Ints]:
+    def spread(self, states: Ints) -> tuple[Ints, Ints]:
         """Return (position in ``states``, entry index) for all their passage entries."""
         return ranges(self.first[states], self.count[states])
 
 
-def ranges(first: Whole, count: Whole) -> tuple[Ints, Ints]:
+def ranges(first: Ints, count: Ints) -> tuple[Ints, Ints]:
     """Concatenate ``range(first[i], first[i] + count[i])``; return each i and value."""
     count = count.astype(np.int64, copy=False)
     position = np.repeat(np.arange(len(first)), count)

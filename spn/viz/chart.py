@@ -191,7 +191,8 @@ def subsample_indices(count: int, limit: int) -> Sequence[int]:
 
 def _count_digits(values: tuple[float, ...]) -> int:
     """Return 5, or more if the ends of a curve, such as 99.9991 and 99.9998, would look alike."""
-    first, last = values[0], values[-1]
+    first = values[0]
+    last = values[-1]
     if math.isclose(first, last, rel_tol=1e-3) and not math.isclose(first, last, rel_tol=1e-9):
         return 3 + math.ceil(math.log10(abs(first / (last - first))))
     return 5

@@ -192,7 +192,8 @@ def _choose_patterns(series: Sequence[Series]) -> list[int]:
         if s.kind == "cumulative":  # These overlap on their way to 1, so colour is not enough.
             pattern += i % len(DASHES)
         elif s.kind == "ideal" and s.colour is None:
-            pattern, colour = 1, -1
+            pattern = 1
+            colour = -1
         elif s.kind == "ideal" or (s.kind == "curve" and i):
             pattern += 1
         while (s.kind, colour, pattern) in taken:

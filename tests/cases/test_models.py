@@ -15,7 +15,7 @@ from spn.core.measure import Expectation, Measure
 from spn.core.model import Model
 from spn.core.net.model import Memory, Net, Timed, Transition
 from spn.io.loading import load
-from spn.solvers import may_solve, solve
+from spn.solvers import CTMCSolver, solve
 from tests.marks import slow
 from tests.models.shipped import FLAT
 
@@ -72,7 +72,7 @@ def holds(e: Expectation, gap: float, right: float, slack: float) -> bool:
 @pytest.mark.parametrize("path", [*SMALL, *slow(f for f in FILES if f not in SMALL)], ids=name)
 def test_expectations_hold_exactly(path: Path) -> None:
     for model in settings(path):
-        if may_solve(model):  # not a Markov chain: left to the simulator
+        if CTMCSolver().check(model):  # not a Markov chain: left to the simulator
             continue
         result = solve(sides(model), method="ctmc")
         assert result.converged

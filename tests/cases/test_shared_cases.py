@@ -22,7 +22,7 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Net, timed_transitions
 from spn.simulation import simulate
-from spn.solvers import may_solve, solve
+from spn.solvers import CTMCSolver, solve
 from tests.cases.net_json import expression, load
 from tests.marks import slow
 
@@ -57,7 +57,7 @@ def model(folder: Path) -> tuple[Model, dict[str, float], dict[str, Any]]:
     )
 
 
-MARKOV = [f for f in CASES if not may_solve(model(f)[0])]
+MARKOV = [f for f in CASES if not CTMCSolver().check(model(f)[0])]
 LONG_RUN = [f for f in CASES if f.name != "kanban4" and model(f)[1]]
 
 

@@ -96,7 +96,7 @@ FUNCTIONS = {
     "draw a net": lambda model: spn.draw(model.net),
     "path": lambda model: spn.path(model, horizon=5),
     "solver": spn.solvers.CTMCSolver().solve,
-    "check": spn.solvers.may_solve,
+    "check": spn.solvers.CTMCSolver().check,
     "transient": lambda model: spn.transient(model, 1),
     "default measures": lambda model: spn.solve(replace(model, measures=(), properties=())),
     "added measure": lambda model: spn.solve(

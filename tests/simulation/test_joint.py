@@ -28,8 +28,7 @@ from spn.simulation import simulate
 from spn.simulation.common_random_numbers import choice_words, synchronised_trajectory
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
-from spn.solvers import solve
-from spn.solvers.auto.selection import may_solve
+from spn.solvers import CTMCSolver, solve
 from spn.structural.analysis import bounds
 from tests.simulation.nets import gives, takes
 
@@ -189,7 +188,7 @@ def test_exact_methods_reject_rows_by_name(method: str) -> None:
 
 def test_auto_simulates_and_bounds_take_no_mean() -> None:
     model = parse(STEP + BARRIER)
-    assert may_solve(model)
+    assert CTMCSolver().check(model)
     assert solve(model, seed=1, precision=0.05).method == "simulate"
     assert {(b.lower, b.upper) for b in bounds(model)} == {(0.0, math.inf)}
 

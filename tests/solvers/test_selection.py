@@ -22,7 +22,7 @@ from spn.core.net.model import Net
 from spn.core.provenance import canonical, digest
 from spn.core.result import Result
 from spn.io.loading import load, parse
-from spn.solvers import may_solve, simulation, solve
+from spn.solvers import CTMCSolver, simulation, solve
 from spn.solvers.auto.methods import METHODS, load_method
 from spn.solvers.auto.options import SIMULATION_OPTIONS
 from tests.solvers.nets import E, X, model
@@ -131,10 +131,10 @@ def test_all_errors_are_reported_together():
     )
     b.timed("sent", "a", "a", distribution=Erlang(k=2, rate=1.0), over="nic", latency=0.1)
     m = model(b, x=X("odd"))
-    assert [d.code for d in may_solve(m)] == ["E0610", "E0610", "E0611", "E0612", "E0614"]
+    assert [d.code for d in CTMCSolver().check(m)] == ["E0610", "E0610", "E0611", "E0612", "E0614"]
     with pytest.raises(AnalysisError) as caught:
         solve(m, method="ctmc")
-    assert caught.value.diagnostics == tuple(may_solve(m))
+    assert caught.value.diagnostics == tuple(CTMCSolver().check(m))
 
 
 def test_an_unbounded_net_with_phases_is_reported_in_the_terms_of_the_model():

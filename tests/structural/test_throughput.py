@@ -14,7 +14,7 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Net, timed_transitions
 from spn.io.loading import load, parse
-from spn.solvers import may_solve, solve
+from spn.solvers import CTMCSolver, solve
 from spn.structural import lp
 from spn.structural.algebra import StepBudget
 from spn.structural.analysis import bounds
@@ -35,7 +35,7 @@ def exact(model: Model) -> tuple[dict[str, float], dict[str, float]] | None:
         Measure(name=f"m {p.name}", body=Average(tokens(p.name))) for p in model.net.places
     )
     requested = replace(model, measures=rates + means, properties=(), sweeps=(), expectations=())
-    if may_solve(requested):
+    if CTMCSolver().check(requested):
         return None
     try:
         result = solve(requested, method="ctmc")

@@ -99,7 +99,8 @@ def _add_type(control: Control, parameter: Parameter, model: Model) -> Control:
     if literal_unit and literal_unit[0]:
         unit, size = literal_unit
     value = float(parameter.value / size)
-    low, high = parameter.low, parameter.high
+    low = parameter.low
+    high = parameter.high
     if low is None and parameter.kind in ("count", "probability"):
         low = Fraction(0)
     if high is None and parameter.kind == "probability":

@@ -385,7 +385,8 @@ class SymbolicEvaluator(Lowering):
     def attempt(self, node: ast.Expr, frame: Frame) -> Value:
         """Evaluate a constant that the net may never need."""
         errors = len(self.report.errors)
-        may_split, self._may_split = self._may_split, False
+        may_split = self._may_split
+        self._may_split = False
         try:
             return self.evaluate(node, frame)
         except (

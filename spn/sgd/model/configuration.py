@@ -659,7 +659,7 @@ def _list_omissions(
     job = inputs.job
     declared = model.parameters
     slowest = float(workload.slowdown.max()) if workload and workers > 1 else 1.0
-    # A difference within twice the precision of a simulation would not show in the result.
+    # The threshold is a judgement. It decides only whether the user is warned.
     if slowest > 1 + 2 * NEGLIGIBLE and "slowdown" not in declared:
         yield f"a rank that is {slowest - 1:.0%} slower than the average"
     is_relevant = {

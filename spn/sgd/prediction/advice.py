@@ -39,8 +39,8 @@ from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_qua
 
 Simulate = Callable[[Sequence[TrainingPlan]], list[Result | None]]  # None if invalid
 
-# These limits are judgements. Two runs of one job differ by about MIN_GAIN, so a user could not
-# confirm a smaller gain.
+# These limits are judgements. MIN_GAIN is close to the difference between two runs of one job
+# (`empirical.RUN_ERROR`), so a user could hardly confirm a smaller gain.
 MIN_GAIN = 0.02
 MAX_CHANGES = {"fault": 3, "setting": 3, "optimisation": 2}
 SMALL_DEVICE = 16e9  # bytes of memory that advice relies on if the device is unknown

@@ -233,7 +233,8 @@ def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
 
 def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> Model:
     """Return the model with these measures and without the counters that they do not read."""
-    model, net = replace(model, measures=tuple(measures)), model.net
+    model = replace(model, measures=tuple(measures))
+    net = model.net
     dropped = counters and counters - {
         place for m in model.measures for place in _places_read(m.body)
     }

@@ -205,11 +205,6 @@ def add_properties(result: Result | None, model: Model, options: Options) -> Res
     return replace(result, properties=check_briefly(model, limits))
 
 
-def may_solve(model: Model) -> list[Diagnostic]:
-    """Return the reasons why a model cannot be solved as a CTMC, or an empty list."""
-    return CTMCSolver().check(model)
-
-
 def resolve_method(method: str | Solver, options: Options) -> type[Solver] | None:
     """Return the solver class, or None for ``auto``, and reject options that it lacks."""
     solver_type: type[Solver] | None

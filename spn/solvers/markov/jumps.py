@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import numpy as np
-from numpy.typing import NDArray
 
 from spn import kernels
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Int32s, Ints
 from spn.core.immutable import immutable
 from spn.statespace.space import Rates
-
-Int32s = NDArray[np.int32]
 
 
 @immutable()

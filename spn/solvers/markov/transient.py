@@ -23,9 +23,8 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Int32s, Ints
 from spn.core.immutable import immutable
-from spn.solvers.markov.jumps import Int32s
 from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
 from spn.solvers.markov.reduction import EliminationPlan
 from spn.statespace.space import Rates

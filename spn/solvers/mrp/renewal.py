@@ -26,11 +26,10 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats, Int32s, Ints
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
-from spn.solvers.markov.jumps import Int32s
 from spn.solvers.mrp.jump_counts import JumpCounts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work

@@ -606,8 +606,8 @@ class ProofSearch(Exploration):
         For example, a timeout of 5 s never fires against work that takes ``uniform(1 s, 2 s)``.
         Removing it keeps all timed runs, and rids the untimed net of false counterexamples.
         """
-        # Races are compared by the ranges of independent delays. Delays that come from one draw,
-        # as the layers of a step do, are left out.
+        # Starting a clock can draw a new row of a joint distribution. So even a transition that
+        # never fires can change the delays of others, and must not be removed.
         if self.checker is None or correlated_rows(self.net):
             return
         losers = dict(find_losers(self.net, self.checker.graph))
@@ -616,7 +616,7 @@ class ProofSearch(Exploration):
         net = disable_transitions(self.net, (transition_index(self.net)[name] for name in losers))
         races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
-        # This is another net, so techniques that the caller has ruled out may succeed on it.
+        # This search uses all techniques. Only the work allowed for this stage limits it.
         for i, verdict in zip(properties, search.decide(list(properties.values())), strict=True):
             if verdict.holds is not None:
                 yield i, replace(verdict, reason=f"{verdict.reason}; {races}", untimed=None)

@@ -40,7 +40,8 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         what: max((v for (w, _), v in values.items() if w == what), default=0.0)
         for what in ("tokens", "throughput")
     }
-    rate, rate_size = ("" if model.unitless else "/s"), 1.0
+    rate = "" if model.unitless else "/s"
+    rate_size = 1.0
     if not model.unitless and maxima["throughput"] < MIN_RATE:
         unit, rate_size = common_unit([maxima["throughput"]], RATE)
         rate = with_unit("", unit)
