@@ -109,4 +109,5 @@ def test_gradients_that_are_reduced_to_their_owner_count_once(tmp_path):
         predict(files, workers=2, bandwidth=1e6, params={"size": size})["step_time"][0]
         for size in (40e6, 10e6)
     )
-    assert quarter == pytest.approx(full / 4, rel=0.02)
+    # Only the computation does not shrink, and part of it overlaps the transfers.
+    assert 0 <= quarter - full / 4 <= 0.75 * step_time(1)

@@ -25,4 +25,5 @@ def test_two_branches(position, threads, seconds):
 def test_effect_of_the_order_in_a_recorded_job(traced):
     """Sending the slow branch first gains 19 %. docs/validation.md has the errors."""
     slow, wide = (branch_series(traced, sent).score(workers=[1]) for sent in ("slow", "wide"))
+    # The bound is only a regression guard on this recording.
     assert slow.value / wide.value == pytest.approx(slow.measured / wide.measured, rel=0.05)

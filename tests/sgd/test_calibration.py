@@ -19,6 +19,7 @@ from spn.sgd.prediction.calibrate import read_settings
 from spn.sgd.prediction.measured import read_runs
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 from tests.sgd.test_stragglers import write_trace
+from tests.tolerances import CALIBRATION_GUARD
 
 ROOT = Path(__file__).parents[2]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
@@ -125,7 +126,9 @@ def test_passes_add_up_to_the_mean_and_variance_of_a_step(tmp_path):
     model = spn.load("intro/ring.spn", params=read_settings(tmp_path / "p.spn"))
     values = {p.name: float(p.value) for p in model.parameters}
     assert values["compute"] == pytest.approx(times.mean(), 1e-3)
-    assert values["spread"] == pytest.approx(times.std() / times.mean(), 0.12)
+    assert values["spread"] == pytest.approx(
+        times.std(ddof=1) / times.mean(), rel=CALIBRATION_GUARD
+    )
 
 
 def test_accumulation_of_a_log_is_unknown(table):
@@ -291,7 +294,7 @@ def test_given_distributions_set_the_local_time(step):
     table = spn.predict(workers=2, bandwidth="1 GB/s", params=params, seed=1, n_jobs=1)
     assert table["efficiency"][0] == pytest.approx(80 / 180, rel=0.01)
     expected = {"compute": 0.08, "waiting": 0, "network": 0.1}
-    assert table.breakdowns[0].parts == pytest.approx(expected, abs=1e-3)
+    assert table.breakdowns[0].parts == pytest.approx(expected, abs=1e-6)
     assert "default is used" not in " ".join(table.notes)
 
 
@@ -328,7 +331,7 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
     assert ("W0806" in str(table)) != periodic
     assert table.rows[0].measures["step_time"].low < 0.3 + 2.07 * 0.01 + 3 * 0.02
     expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
-    assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.05)
+    assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=CALIBRATION_GUARD)
     assert np.isnan(table.breakdowns[0].median) == periodic
     assert (spn.calibrate(tmp_path / "a.csv").parameters["spread"] < 0.05) == periodic
 
@@ -401,7 +404,7 @@ def test_table_of_ranks_has_the_cost_of_its_own_barriers(tmp_path, slow_rank, sl
     (tmp_path / "a.csv").write_text("rank,step,compute_ms\n" + rows)
     table = spn.predict(tmp_path / "a.csv", workers=4, params={"size": 1}, **QUICK)
     expected = times.max(axis=1).mean() / 1000
-    assert table["step_time"][0] == pytest.approx(expected, rel=0.02)
+    assert table["step_time"][0] == pytest.approx(expected, rel=CALIBRATION_GUARD)
 
 
 def add_before(events, name, **fields):

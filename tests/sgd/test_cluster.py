@@ -21,7 +21,14 @@ def test_a_preset_reproduces_its_times(file):
     levels = [fields["node"], fields["network"]]
     measured = [float(level["all_reduce"]["32MiB"].split()[0]) / 1e6 for level in levels]
     predicted = time_all_reduce(2**25, [level["devices"] for level in levels], cluster=file.stem)
-    assert predicted == pytest.approx(measured, rel=0.03)
+    for level, actual, expected in zip(levels, predicted, measured, strict=True):
+        if "bandwidth" in level:
+            # A regression guard on a known bias of up to 2.1 %: the start-up times belong to the
+            # bandwidth of the curve, which the stated one replaces.
+            assert actual == pytest.approx(expected, rel=0.03)
+        else:
+            # The start-up time of each of a few rounds is rounded to a nanosecond.
+            assert actual == pytest.approx(expected, abs=1e-8)
 
 
 def test_a_file_of_rates(tmp_path):
@@ -115,6 +122,7 @@ def test_a_micro_batch_keeps_its_length_on_all_stages():
     folder = DATA / "traces/unequal_lengths"
     workers, seconds = np.loadtxt(f"{folder}.csv", delimiter=",", skiprows=1).T
     prediction = predict(folder, workers=workers.astype(int), params={"stages": 2})
+    # A regression guard on the errors under "Pipelines from one replica" in docs/validation.md.
     assert prediction["step_time"] == pytest.approx(seconds, rel=0.05)
 
 

@@ -57,6 +57,8 @@ def test_ten_steps_give_the_wait_for_the_slowest_of_64(family):
     population = draw(size=(5000, 64))
     tables = [sample_steps(10 + draw(size=(10, 1))) for _ in range(400)]
     wait = np.mean([expected_wait(table[:, 0], 64) for table in tables])
+    # A regression guard on a known bias. Ten steps do not show the shape of the tail, and the
+    # ratios are 1.07, 0.82 and 1.43.
     assert 0.7 < wait / (population.max(axis=1).mean() - population.mean()) < 1.5
 
 

@@ -11,6 +11,7 @@ from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.measured import read_runs
 from spn.traces.fitting.files import fit_file
 from tests.sgd.synthetic import step_time, write_job
+from tests.tolerances import CALIBRATION_GUARD
 
 OPTIONS = {"seed": 1, "n_jobs": 1}
 
@@ -46,7 +47,7 @@ def test_update_follows_the_recorded_collectives(tmp_path):
         for params in ({}, {"update": "110 ms"})
     )
     assert before > step_time(2, buckets=4, passes=2)
-    assert after - before == pytest.approx(0.1, rel=0.02)
+    assert after - before == pytest.approx(0.1)
 
 
 def test_size_is_fitted_without_a_recorded_value(tmp_path, log):
@@ -55,7 +56,7 @@ def test_size_is_fitted_without_a_recorded_value(tmp_path, log):
     prediction = spn.predict(
         log, workers=4, params=params, measured=tmp_path / "runs.csv", explain=False, **OPTIONS
     )
-    assert prediction["step_time"][0] == pytest.approx(0.2 + 1.5 * 0.1, rel=0.03)
+    assert prediction["step_time"][0] == pytest.approx(0.2 + 1.5 * 0.1, rel=CALIBRATION_GUARD)
 
 
 def test_measured_ring_stays_flat(tmp_path, log):
@@ -66,7 +67,7 @@ def test_measured_ring_stays_flat(tmp_path, log):
     )
     assert prediction["step_time"][0] == pytest.approx(1.2, rel=0.01)
     (gain,) = (c.gain for c in prediction.changes if "bandwidth" in c.description)
-    assert gain == pytest.approx(1.2 / 0.7 - 1, rel=0.02)
+    assert gain == pytest.approx(1.2 / 0.7 - 1)
 
 
 def test_nodes_of_a_model_are_reported(tmp_path, log):

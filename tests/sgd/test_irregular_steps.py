@@ -7,6 +7,8 @@ import numpy as np
 import pytest
 
 import spn
+from tests.oracles.maxima import resampled_maximum
+from tests.tolerances import CALIBRATION_GUARD
 
 BLOCK, HEAD, OTHER_HEAD = [3_000_000, 1_000_000], [30_000], [10_000]  # elements of 4 bytes
 MODEL = 6 * BLOCK + HEAD
@@ -66,12 +68,11 @@ def test_accumulation_is_the_mean_number_of_passes(tmp_path):
 def test_barrier_waits_for_steps_with_more_work(tmp_path, varies):
     counts = np.random.default_rng(1).binomial(4, 0.5, 100) + 2
     steps = [[n * BLOCK + HEAD] if varies == "layers" else n * [BLOCK + HEAD] for n in counts]
-    durations = np.sort(write_trace(tmp_path / "trace.json", steps))
-    slowest = durations @ np.diff(np.linspace(0, 1, len(durations) + 1) ** 8)
+    slowest = resampled_maximum(write_trace(tmp_path / "trace.json", steps), 8)
     prediction = spn.predict(
         tmp_path / "trace.json", workers=8, bandwidth="100 TB/s", warmup=0, seed=1, explain=False
     )
-    assert 8 / prediction["steps"][0] == pytest.approx(slowest, rel=0.05)
+    assert 8 / prediction["steps"][0] == pytest.approx(slowest, rel=CALIBRATION_GUARD)
 
 
 @pytest.mark.parametrize("detail", ["fine", "coarse"])
@@ -88,7 +89,11 @@ def test_every_bucket_pays_the_latency(tmp_path, detail):
         seed=1,
         explain=False,
     )
-    assert prediction["step_time"][0] == pytest.approx(0.102 + 100 * 0.014 + 0.001, rel=0.02)
+    # The net merges the tensors into fewer layers. That delays the first transfer by at most one
+    # layer of the backward pass, which takes 0.2 s in all.
+    layers = next(a.value for a in prediction.assumptions if a.name == "layers")
+    exact = 0.102 + 100 * 0.014 + 0.001
+    assert exact <= prediction["step_time"][0] <= exact + 0.2 / layers
 
 
 @pytest.mark.parametrize("labels", [(0, 1, 2, 3), (1, 2, 3, 4), (101, 102, 201, 202)])

@@ -84,6 +84,7 @@ def test_pipeline_of_named_passes(tmp_path, suffix):
 def test_processes_of_a_plain_trace_are_ranks():
     prediction = spn.predict(RECORDED / "allreduce-n4.json.gz", workers=4, **QUICK)
     assert (prediction.job.workers, prediction.job.size) == (4, 2e6)
+    # The bound is only a regression guard on this recording.
     assert prediction["step_time"] == pytest.approx([0.51], rel=0.05)
 
 

@@ -5,6 +5,7 @@ import pytest
 
 import spn
 from tests.sgd.synthetic import step_time, write_job
+from tests.tolerances import CALIBRATION_GUARD
 from tests.validation.recordings import DATA, RANK_ZERO
 
 JOB = {"compute": 0.3, "size": 1e9, "bandwidth": 10e9, "spread": 0, "update": 0, "layers": 1}
@@ -51,7 +52,9 @@ def test_a_run_corrects_the_rate_but_not_its_own_error():
 
 def test_a_run_within_a_node_says_nothing_about_the_network():
     prediction = predict({4: time_step(4, 20e9)}, per_node=4)
-    assert get_input(prediction, "local_bandwidth").value == pytest.approx(20e9, rel=0.02)
+    assert get_input(prediction, "local_bandwidth").value == pytest.approx(
+        20e9, rel=CALIBRATION_GUARD
+    )
     assert get_input(prediction, "bandwidth").origin == "given"
     assert "2 nodes" in prediction.next_measurement
 
@@ -87,6 +90,7 @@ def test_a_saturated_server_is_found():
     runs = {1: 0.35, 2: 0.35, 16: 0.8}
     params = {"size": "1 kB", "sharing": "ideal"}
     options = {"mechanism": "async-ps", "workers": 32, "params": params}
+    # A regression guard: the error of the fit adds to that of the simulation.
     assert spn.predict(measured=runs, **options, **QUICK)["steps"][0] == pytest.approx(20, rel=0.03)
     del runs[16]
     steps = spn.predict(measured=runs, **options, **QUICK).rows[0].measures["steps"]
@@ -128,6 +132,7 @@ def test_small_buckets_on_a_slow_link(traces, options):
     """Neither the traced times nor the recorded buckets may change. Six workers made 12.99 steps/s."""
     files = sorted((DATA / "traces/torch_gloo").glob(traces))
     prediction = spn.predict(files, workers=6, **options, **QUICK)
+    # The bound is only a regression guard on this recording.
     assert prediction["steps"][0] == pytest.approx(12.99, rel=0.05)
 
 
@@ -143,7 +148,8 @@ def test_runs_far_from_saturation_do_not_determine_the_update():
     """An update of 30 ms would hardly show with 2 workers, but allows only 33 steps/s in all."""
     options = {"mechanism": "async-ps", "params": {"size": "2 MB"}, "measured": {1: 0.22, 2: 0.22}}
     steps = spn.predict(workers=16, **options, **QUICK).rows[0].measures["steps"]
-    assert steps.value == pytest.approx(16 / 0.22, rel=0.05)
+    # A regression guard: the error of the fit adds to that of the simulation.
+    assert steps.value == pytest.approx(16 / 0.22, rel=0.02)
     assert steps.low < 0.7 * steps.value
 
 
@@ -174,6 +180,8 @@ def test_without_runs_the_scaling_loss_only_widens_the_interval():
 def test_runs_show_a_scaling_loss(given):
     runs = {2: 1.1, 4: 1.2, 8: 1.3}
     table = spn.predict(params=LOCAL | given, measured=runs, workers=64, **QUICK)
+    # A regression guard on a known bias. With a given computation, the priors attribute 18 ms to
+    # the update and fit a loss of 0.089 instead of 0.1, so the step is 2.4 % too short.
     assert table["step_time"][0] == pytest.approx(1.6, rel=0.03)
 
 
@@ -191,7 +199,7 @@ def test_part_of_a_pass_does_not_shrink(batch, measured, given):
     """A pass takes 40 ms, and 2 ms for each sample."""
     runs = pd.DataFrame({"workers": 1, "batch": b, "step_ms": 40 + 2 * b} for b in measured)
     table = spn.predict(params=LOCAL | given | {"batch": batch}, measured=runs, workers=1, **QUICK)
-    assert table["step_time"][0] == pytest.approx(0.04 + 0.002 * batch, rel=0.05)
+    assert table["step_time"][0] == pytest.approx(0.04 + 0.002 * batch, rel=CALIBRATION_GUARD)
     assert "W0809" not in str(table)
     assert not any(run.is_comparable for run, _ in table.runs)
 
@@ -243,6 +251,8 @@ def test_a_measured_setup_with_many_passes_has_a_narrow_interval():
 def test_a_run_is_reproduced_when_transfers_take_about_as_long_as_computation(seconds):
     options = {"mechanism": "fsdp", "params": {"size": 2.36e9, "per_node": 4}, "workers": 8}
     table = spn.predict(measured={4: 0.683, 8: seconds}, **options, **QUICK)
+    # A regression guard: the fit weighs the runs against the priors, and so matches neither
+    # exactly.
     assert table["step_time"][0] == pytest.approx(seconds, rel=0.03)
 
 
@@ -273,4 +283,5 @@ def test_a_server_on_each_node():
 @pytest.mark.parametrize("name", RANK_ZERO)
 def test_rank_zero_alone(name, bandwidth):
     errors = [abs(s.score(bandwidth=bandwidth, n_jobs=1).error).mean() for s in RANK_ZERO[name]]
+    # A regression guard on the errors under "From rank 0 alone" in docs/validation.md.
     assert sum(errors) / len(errors) < 0.07

@@ -110,7 +110,8 @@ def test_change_of_level_names_the_warmup(tmp_path, is_table):
     assert "--warmup 40" in warnings
     steady = spn.calibrate(path, warmup=40)
     assert "changes" not in str(steady.warnings)
-    assert steady.parameters["compute"] == pytest.approx(2, rel=0.02)
+    # The log rounds each time to four decimals.
+    assert steady.parameters["compute"] == pytest.approx(times[40:].mean(), abs=5e-5)
 
 
 def test_noise_is_no_change_of_level():

@@ -1,4 +1,7 @@
-"""Peaks of memory and their verdicts, against published formulas and measurements."""
+"""Peaks of memory and their verdicts, against published formulas and measurements.
+
+The bounds of 10 % around measured peaks are regression guards. See "Memory" in docs/validation.md.
+"""
 
 import json
 

@@ -15,7 +15,9 @@ from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.model import check_overrides
 from spn.io.loading import format_model, unroll_model
 from spn.sgd.prediction.calibrate import read_settings
-from spn.traces.fitting.maxima import estimate_maximum
+from spn.traces.fitting.maxima import MAX_DIFFERENCE, estimate_maximum
+from tests.oracles.maxima import resampled_maximum
+from tests.tolerances import CALIBRATION_GUARD, SIMULATION_TOLERANCE
 
 TIMES = np.random.default_rng(0).lognormal(-1.5, 0.3, 40).round(5)  # support 10 workers
 JOB = {"size": "1 MB", "bandwidth": "10 Gbit/s"}
@@ -108,8 +110,8 @@ def test_maximum_of_the_update_is_kept(
     prediction = spn.predict(
         path, workers=32, params=JOB | {"size": "1 kB"}, **QUICK | {"precision": 0.01}
     )
-    expected = estimate_maximum(np.sort(updates + passes.sum(axis=0)), 32)[0] / 1000
-    assert prediction["step_time"][0] == pytest.approx(expected, rel=0.03)
+    expected = resampled_maximum(updates + passes.sum(axis=0), 32) / 1000
+    assert prediction["step_time"][0] == pytest.approx(expected, rel=CALIBRATION_GUARD)
 
 
 def test_expectation_with_more_workers(table: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -143,7 +145,7 @@ def test_diagnosis_follows_the_step_of_an_own_mechanism(tmp_path: Path) -> None:
     assert prediction["efficiency"][0] == pytest.approx(0.25, rel=0.01)
     (breakdown,) = prediction.breakdowns
     assert breakdown.parts == pytest.approx(
-        {"compute": 0.05, "waiting": 0, "network": 0.15}, abs=0.002
+        {"compute": 0.05, "waiting": 0, "network": 0.15}, abs=1e-6
     )
     assert breakdown.bottleneck == "network"
 
@@ -194,8 +196,13 @@ def test_calibrated_values_that_a_model_does_not_get(
 def test_heavy_tail_keeps_the_expected_maximum() -> None:
     for seed in range(3):
         times = np.sort(0.1 * (1 + np.random.default_rng(seed).pareto(1.3, 500)))
-        fitted = expected_maximum([(spn.fit(times, samples=0).distribution, 125)])[0]
-        assert fitted > 0.74 * estimate_maximum(times, 125)[0]
+        fit = spn.fit(times, samples=0)
+        fitted = expected_maximum([(fit.distribution, 125)])[0]
+        if fit.family == "empirical":
+            # Drawing with replacement gives 9 to 10 % less here than the unbiased estimate.
+            assert fitted == pytest.approx(resampled_maximum(times, 125))
+        else:
+            assert fitted == pytest.approx(estimate_maximum(times, 125)[0], rel=MAX_DIFFERENCE)
 
 
 def test_files_that_differ(table: str) -> None:
@@ -236,11 +243,14 @@ def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  dist step = exp(mean = compute)')
     trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
     source, detail = (table, "coarse") if params else (trace, "fine")
-    options = {"workers": 4, "params": JOB | params, "detail": detail, **QUICK}
+    options = {"workers": 4, "params": JOB | params, "detail": detail, **QUICK, "precision": 0.01}
     prediction = spn.predict(source, mechanism=mechanism, **options)
     prediction.focus.export("job.spn")
     result = spn.simulate(spn.load("job.spn"), seed=1, precise_for=["steps"])
-    assert result["steps"] == pytest.approx(prediction["steps"][0], rel=0.1)
+    # Both sides may have sampling error.
+    assert result["steps"] == pytest.approx(
+        prediction["steps"][0], rel=np.sqrt(2) * SIMULATION_TOLERANCE
+    )
 
 
 @pytest.mark.heavy
@@ -311,13 +321,12 @@ def test_local_sgd_waits_for_runs_of_slow_steps(table: str) -> None:
     period = 32
     times = 0.2 * np.exp(0.2 * np.convolve(rng.normal(size=3000), np.ones(4), "valid"))
     np.savetxt(table, times, header="step_time_s", comments="")
-    slowest = rng.choice(np.convolve(times, np.ones(period), "valid"), (20_000, 16)).max(axis=1)
+    slowest = resampled_maximum(np.convolve(times, np.ones(period), "valid"), 16)
     prediction = spn.predict(
         table, mechanism="local-sgd", workers=16, params=JOB | {"period": period}, **QUICK
     )
     steps = prediction.rows[0].measures["steps"].value
-    # Twice the simulation's target of 1 % has a false-alarm probability of 1e-4.
-    assert steps == pytest.approx(16 * period / slowest.mean(), rel=0.02)
+    assert steps == pytest.approx(16 * period / slowest, rel=CALIBRATION_GUARD)
 
 
 @pytest.mark.parametrize("shared", [0.015, 0.4])
@@ -328,6 +337,7 @@ def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: flo
     Path(table).write_text("\n".join(["step,rank,compute_s", *rows, ""]))
     (breakdown,) = spn.predict(table, workers=4, params=JOB, **QUICK | {"explain": True}).breakdowns
     expected = np.nan if shared > 0.1 else np.quantile(times.max(axis=1), 0.99)
+    # A regression guard, since 60 steps give only a rough reference for this percentile.
     assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)
 
 

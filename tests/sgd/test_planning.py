@@ -10,6 +10,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.errors import SpnError
+from tests.tolerances import CALIBRATION_GUARD
 
 TRACES = Path(__file__).parents[1] / "data" / "traces"
 # With n workers at 10 Gbit/s, a step takes 0.5 s + 0.8 s (n - 1) / n.
@@ -75,6 +76,7 @@ def test_a_link_below_its_nominal_rate_comes_first():
     traces = sorted(TRACES.glob("torch_gloo/ddp_b25_w2_*"))
     first = predict({}, *traces, workers=2, explain=True).changes[0]
     assert first.kind == "fault"
+    # The bound is only a regression guard on this recording.
     assert first.gain == pytest.approx(450.4 / 234.2 - 1, abs=0.15)  # measured with 2 and 1 ranks
 
 
@@ -272,8 +274,10 @@ def test_a_plan_reads_measured_runs_as_a_prediction_does():
         predict({}, recording, workers=2, measured=run).to_dict(),
         plan({"samples": 1000}, recording, deadline=1e6, workers=2, measured=run),
     )
-    rates = [a["value"] for x in results for a in x["assumptions"] if a["name"] == "bandwidth"]
-    assert rates[1] == pytest.approx(rates[0], rel=0.02)
+    predicted, planned = ({a["name"]: a["value"] for a in x["assumptions"]} for x in results)
+    assert predicted["scaling_loss"] > 0  # This input explains the slow run.
+    for name in ("bandwidth", "scaling_loss"):
+        assert planned[name] == pytest.approx(predicted[name])
 
     with pytest.raises(SpnError, match="reconciled with the trace at accumulation=16"):
         plan({"samples": 1000, "global_batch": 256}, recording, deadline=1e6, measured=run)
@@ -285,7 +289,7 @@ def test_a_recorded_run_keeps_its_passes_beside_a_global_batch():
     alone, fitted = (
         predict({"global_batch": 64}, recording, workers=1, measured=x) for x in (None, recording)
     )
-    assert fitted["step_time"] == pytest.approx(alone["step_time"], rel=0.05)
+    assert fitted["step_time"] == pytest.approx(alone["step_time"], rel=CALIBRATION_GUARD)
 
 
 def test_a_plan_fits_an_unknown_bandwidth_as_a_prediction_does():

@@ -7,6 +7,7 @@ import pytest
 
 import spn
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
+from tests.tolerances import CALIBRATION_GUARD
 
 DATA = Path(__file__).parents[1] / "data"
 
@@ -70,12 +71,13 @@ def test_explanation(tmp_path):
     prediction = predict(write_job(tmp_path, gap=50), explain=True, **options)
     (breakdown,) = prediction.breakdowns
     parts = {"compute": 0.13, "host and input": 0.05, "waiting": 0, "network": 0.16}
-    assert breakdown.parts == pytest.approx(parts, abs=0.003)
+    # Nothing is random. The closed forms omit only the 10 us in which the host launches a kernel.
+    assert breakdown.parts == pytest.approx(parts, abs=2e-5)
     assert (breakdown.median, breakdown.p99) == pytest.approx((0.34, 0.34), rel=0.01)
     assert breakdown.bottleneck == "network"
     gains = {change.description: change.gain for change in prediction.changes}
-    assert gains["double the bandwidth to 4 Gbit/s"] == pytest.approx(340 / 260 - 1, abs=0.02)
-    assert gains["use buckets of 8 MiB"] == pytest.approx(340 / 280 - 1, abs=0.02)
+    assert gains["double the bandwidth to 4 Gbit/s"] == pytest.approx(340 / 260 - 1, abs=1e-4)
+    assert gains["use buckets of 8 MiB"] == pytest.approx(340 / 280 - 1, abs=1e-4)
     # The host might load data during the all-reduce.
     assert prediction.rows[0].measures["steps"].high > 2 / 0.29
 
@@ -83,7 +85,8 @@ def test_explanation(tmp_path):
 def test_a_failed_replay_warns_and_widens_the_interval(tmp_path):
     """Every third all-reduce stalls, which the constant transfer times of the model cannot show."""
     prediction = predict(write_job(tmp_path, 2, stall=60, steps=60), workers=2)
-    assert prediction.replay.error == pytest.approx(290 / 310 - 1, abs=0.01)
+    # The closed form omits only the 10 us in which the host launches a kernel.
+    assert prediction.replay.error == pytest.approx(290 / 310 - 1, abs=1e-4)
     assert "FAILED" in prediction.to_dict()["warnings"][0]
     assert prediction.rows[0].measures["steps"].low < 0.9 * prediction["steps"][0]
 
@@ -118,8 +121,11 @@ def test_invalid_requests(tmp_path, recorded, options, code):
 def test_bandwidth_is_fitted_to_one_run(tmp_path):
     (runs := tmp_path / "runs.csv").write_text(f"workers,step_time\n2,{step_time(2)}\n")
     prediction = predict(write_job(tmp_path), workers=16, measured=runs, params={"bucket": "1 GB"})
-    assert inputs_of(prediction)["bandwidth"] == (pytest.approx(BANDWIDTH, rel=0.02), "fitted")
-    assert prediction["step_time"][0] == pytest.approx(step_time(16), rel=0.02)
+    assert inputs_of(prediction)["bandwidth"] == (
+        pytest.approx(BANDWIDTH, rel=CALIBRATION_GUARD),
+        "fitted",
+    )
+    assert prediction["step_time"][0] == pytest.approx(step_time(16), rel=CALIBRATION_GUARD)
 
 
 def test_an_unidentified_parameter_names_the_missing_run(tmp_path):
@@ -148,6 +154,7 @@ def test_new_buckets_in_a_recorded_schedule():
     """ZeRO-1 uses the buckets of DDP, where this change saved a measured 142 ms."""
     files = sorted((DATA / "traces/torch_gloo").glob("zero1_w2*"))
     before, after = (predict(files, workers=2, params=p) for p in ({}, {"bucket": "256 KiB"}))
+    # The bound is only a regression guard on this recording.
     assert before["step_time"][0] - after["step_time"][0] == pytest.approx(0.142, abs=0.02)
 
 

@@ -157,7 +157,7 @@ def test_width_of_the_interval(mechanism, contention):
     assert math.log(steps.value / steps.low) == pytest.approx(1.645 * deviation, rel=0.01)
     to_capacity = 1.645 * math.hypot(0.025, drift) - math.log(load) if contention else math.inf
     upwards = min(1.645 * deviation, to_capacity)
-    assert math.log(steps.high / steps.value) == pytest.approx(upwards, abs=0.002)
+    assert math.log(steps.high / steps.value) == pytest.approx(upwards, abs=1e-6)
 
 
 def test_runs_of_a_mechanism_are_runs_of_its_copy(tmp_path):

@@ -1,4 +1,7 @@
-"""Real architectures on parameter servers. examples/papers/README.md describes the recordings."""
+"""Real architectures on parameter servers. examples/papers/README.md describes the recordings.
+
+Bounds around the measured speed of a recording are only regression guards.
+"""
 
 from functools import cache
 from pathlib import Path
@@ -63,7 +66,7 @@ def test_an_unprofiled_step_time_shortens_the_graph():
     traced = read(job)
     faster = spn.read_profile(TRACES / f"{job}.tar.gz", step_time=traced.step_time - 0.1)
     saved = (traced.graph.times - faster.graph.times).sum(axis=1).mean()
-    assert saved == pytest.approx(0.1, rel=0.05)
+    assert saved == pytest.approx(0.1)
 
 
 @pytest.mark.slow
@@ -112,6 +115,8 @@ def test_a_run_with_two_workers_settles_the_pattern(measured, tmp_path):
     fitted = after.rows[0].measures["steps"]
     assert fitted.low < measured < fitted.high
     assert abs(fitted.value - measured) < abs(steps.value - measured) / 2
+    # A regression guard. The faster run is so far from the prior that half the distance is 18 %.
+    assert fitted.value == pytest.approx(measured, rel=0.12)
     assert "take turns" not in str(after)
     runs.write_text(f"workers,steps_per_s,bandwidth\n2,{measured / 2},12MB/s")
     elsewhere = predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=runs)
@@ -153,6 +158,8 @@ def test_sparse_and_frozen_parameters(job, measured):
     file = DATA / f"traces/tf1_variants/{job}-300mbit.tar.gz"
     assert predict(file, 1)["steps"][0] == pytest.approx(measured, rel=0.1)
     model = spn.load("sgd/async_ps.spn", params=spn.calibrate(file).settings(), workers=1)
+    # A calibration omits the overlap of transfers with computation. The fine-tuning job is 8 % too
+    # slow here.
     assert spn.solve(model, seed=1)["steps"] == pytest.approx(measured, rel=0.1)
 
 

@@ -63,6 +63,7 @@ def test_a_given_precision_restores_the_full_estimator():
     """Short runs discard their first fifth. The full estimator finds that no warm-up is needed."""
     text = WORK + "\ntimed race : idle -> idle ~ exp(mean = 1 s) servers 1"
     short = predict(text).rows[0].result.details
+    # A regression guard, since the four runs differ in their simulated time.
     assert short["warm_up"] == pytest.approx(short["simulated_time"] / 4 / 5, rel=0.05)
     assert predict(text, precision=0.01).rows[0].result.details["warm_up"] == 0
 
