@@ -81,7 +81,7 @@ def test_a_trace_lists_the_phases_of_its_steps_first(spn: Run) -> None:
     assert done.out.index("per training step:") < done.out.index("operations by total time:")
     phases = {p["name"]: p for p in json.loads(spn("fit", "trace.json.gz", "--json").out)["phases"]}
     assert phases["compute"]["mean"] == pytest.approx(
-        np.mean([400 + 10 * i for i in range(phases["compute"]["count"])]) * 1e-6, rel=0.05
+        np.mean([400 + 10 * i for i in range(phases["compute"]["count"])]) * 1e-6
     )
 
 
@@ -177,7 +177,9 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
     """
     Path("train.spn").write_text(CALIBRATED)
     _trace(Path("trace.json.gz"))
-    compute = (5905 / 6 - 300) * 1e-6  # the mean step without its all-reduce, so with host gaps
+    compute = (
+        1000 - 300
+    ) * 1e-6  # the period of the steps without the all-reduce, so with host gaps
     done = spn(
         "simulate",
         "train.spn",
@@ -194,7 +196,8 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
     assert done.code == 0
     assert "dist step = " in done.err
     steps = json.loads(done.out)["measures"]["steps"]["value"]
-    assert steps == pytest.approx(1 / (compute + 1e-3), rel=0.03)
+    # Both times are constant, so there is no sampling error.
+    assert steps == pytest.approx(1 / (compute + 1e-3))
 
 
 def test_missing_trace_is_reported(spn: Run) -> None:

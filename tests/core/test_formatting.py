@@ -82,6 +82,7 @@ def test_rounding_moves_an_estimate_by_less_than_a_tenth_of_its_half_width(
 ) -> None:
     displayed, half = estimate(value, half_width)
     assert abs(float(displayed) - value) <= 0.1 * half_width
+    # Rounding to two digits changes a number by at most 0.5 in 10.
     assert float(half) == pytest.approx(half_width, rel=0.051)
 
 

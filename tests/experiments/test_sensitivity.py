@@ -6,6 +6,7 @@ import pytest
 
 import spn
 from tests.experiments.queues import queue, source, throughput
+from tests.tolerances import assert_within_sampling_error
 
 
 def derivative(table, parameter):
@@ -101,7 +102,8 @@ def test_simulated_derivative_near_the_end_of_a_range():
         immediate keep : b -> a weight hit  immediate miss : b -> c weight 1 - hit
         timed disk : c -> a ~ lognormal(mean = 20 ms, cv = 0.3)  measure rate = throughput(look)""")
     table = spn.sensitivity(model, horizon=60, seed=1, n_jobs=1)
-    assert table.select(parameter="hit")["elasticity"] == pytest.approx([14], rel=0.05)
+    (row,) = table.select(parameter="hit").rows
+    assert_within_sampling_error(row.measures["elasticity"], 14, at_most=0.05)
 
 
 def test_links_switches_and_skipped_parameters():

@@ -9,6 +9,7 @@ from spn.core.errors import DataError, ModelError
 from spn.core.net.model import INFINITE, Immediate, Timed
 from spn.io.loading import parse
 from spn.solvers import solve
+from tests.tolerances import assert_within_sampling_error
 
 EXP = '<subParameter classPath="jmt.engine.random.Exponential" name="Exponential"/>{}'
 
@@ -247,9 +248,8 @@ def test_an_open_net() -> None:
     model = parse(text)
     assert [t.name for t in model.net.transitions] == ["in", "t"]
     # load 0.5: 1 customer
-    assert solve(model, method="simulate", seed=3, precision=0.05)["Q C"] == pytest.approx(
-        1.0, rel=0.2
-    )
+    result = solve(model, method="simulate", seed=3, precision=0.05)
+    assert_within_sampling_error(result.measures["Q C"], 1.0, at_most=0.2)
 
 
 @pytest.mark.parametrize(

@@ -40,8 +40,10 @@ measure used = utilisation(line)
 """
 
 
-def observe(model: Model, seed: int, horizon: float, **options) -> dict[str, list[float]]:
-    solver = PairedSimulation(seed=seed, horizon=horizon, warmup=5.0, **options)
+def observe(
+    model: Model, seed: int, horizon: float, warmup: float = 5.0, **options
+) -> dict[str, list[float]]:
+    solver = PairedSimulation(seed=seed, horizon=horizon, warmup=warmup, **options)
     return solver.solve(model).details["observations"]
 
 
@@ -82,7 +84,7 @@ def test_streams_are_reproducible_and_differ_between_replications() -> None:
 
 def test_models_with_equal_names_get_equal_works() -> None:
     """Of a distribution twice as long the works are twice as long: half as many of them in the same
-    time, about.
+    time.
     """
     fast, slow = (
         spn.parse(
@@ -91,9 +93,8 @@ def test_models_with_equal_names_get_equal_works() -> None:
         )
         for m in (1, 2)
     )
-    a, b = observe(fast, 4, 500.0), observe(slow, 4, 1000.0)
-    # the same works, but for the warm-up
-    assert a["r"][0] * 495 == pytest.approx(b["r"][0] * 995, abs=8)
+    a, b = observe(fast, 4, 500.0), observe(slow, 4, 1000.0, warmup=10.0)
+    assert a["r"][0] == pytest.approx(2 * b["r"][0])
 
 
 def test_replications_do_not_depend_on_threads_or_stages() -> None:

@@ -33,6 +33,7 @@ from spn.simulation import remote, streams
 from spn.simulation.control import Control
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from tests.marks import slow
+from tests.tolerances import assert_within_sampling_error
 
 ROOT = Path(__file__).parents[2]
 
@@ -366,7 +367,8 @@ def test_interruption_keeps_completed_units(threads: Executor) -> None:
         progress=interrupt,
     )
     assert result.details["interrupted"] and not result.converged
-    assert result.measures["mean"].value == pytest.approx(2.97, rel=0.2)
+    mean = 0.8 / 0.2 - 11 * 0.8**11 / (1 - 0.8**11)  # M/M/1/10 at a load of 0.8
+    assert_within_sampling_error(result.measures["mean"], mean, at_most=0.1)
 
 
 @pytest.mark.heavy

@@ -262,8 +262,10 @@ def test_classes_are_mixed_with_their_probabilities() -> None:
         assert v.half_width is not None
         assert abs(v.value - expected) <= v.half_width
     kinds = {c.kind: c for c in result.classes}
-    assert kinds["dead"].probability == pytest.approx(0.75, abs=0.1)
-    assert kinds["recurrent"].measures["x"] == pytest.approx(2.0, rel=0.05)
+    assert kinds["dead"].probability == pytest.approx(0.75)
+    # The probabilities are exact, so the interval above also bounds the rate of the ring.
+    assert kinds["recurrent"].measures["x"] == pytest.approx(4 * result["x"])
+    assert result.measures["x"].half_width <= 0.05 * 0.5
     assert kinds["dead"].measures == {"x": 0.0, "d": 8.0}
 
 

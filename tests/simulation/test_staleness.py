@@ -117,6 +117,7 @@ def compare_with_counters(seed):
     for name in ("mean", "square", "fresh", "discards", "steps"):
         counted = result[f"counted_{name}"]
         assert result[f"stamped_{name}"] == pytest.approx(counted, rel=0.005, abs=0.005), name
+    # A regression guard, since the effect of those gradients depends on the mechanism.
     assert result["staleness"] == pytest.approx(result["counted_mean"], rel=0.02, abs=0.01)
 
 

@@ -26,6 +26,7 @@ from spn.simulation.estimators.intervals import (
 from spn.simulation.estimators.magnitude import magnitude
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
+from tests.tolerances import SIMULATION_TOLERANCE, assert_within_sampling_error
 
 RENEWAL = """
     units none
@@ -108,7 +109,7 @@ def test_a_rare_event_keeps_its_relative_precision() -> None:
     result = simulate(model, seed=1, precision=0.02)
     for v in result.measures.values():
         assert v.half_width is not None and v.half_width <= 0.02 * v.value
-        assert v.value == pytest.approx(0.001 / 1.001, rel=0.05)
+        assert_within_sampling_error(v, 0.001 / 1.001, at_most=0.05)
 
 
 def test_staleness_of_a_single_worker_is_0_at_once() -> None:
@@ -145,7 +146,8 @@ def test_unobserved_event_is_not_reported_impossible() -> None:
     batches = result.details["batches"]
     grouped = batches - batches % GROUPS
     exposure = result.details["simulated_time"] * grouped / batches
-    # at 95 % the four streams weigh more than the rule of three
+    # At 95 % the four streams weigh more than the rule of three.
+    # The tolerance is a regression guard: `exposure` assumes batches of equal duration.
     assert never.half_width == pytest.approx(4 / exposure, rel=0.1)
     assert share.value == pytest.approx(1.0) and share.half_width == 0.0  # no marking has more
     assert math.isnan(twice.value)
@@ -199,7 +201,7 @@ def test_a_rare_event_is_not_taken_for_impossible() -> None:
         "measure m = throughput(v)"
     )
     result = simulate(model, seed=1)
-    assert result["m"] == pytest.approx(1 / 2001, rel=0.02)
+    assert result["m"] == pytest.approx(1 / 2001, rel=SIMULATION_TOLERANCE)
 
 
 @pytest.mark.heavy
@@ -290,7 +292,7 @@ def test_exact_probabilities_leave_only_the_long_runs_to_estimate() -> None:
     assert result.converged
     assert "exact absorption probabilities" in result.reason
     assert result.measures["left"].half_width == 0.0 and result["left"] == pytest.approx(1.5)
-    assert result["rate"] == pytest.approx(0.5 / 3, rel=0.02)
+    assert result["rate"] == pytest.approx(0.5 / 3, rel=SIMULATION_TOLERANCE)
     assert result.details["firings"] < 1e6
     assert [(c.kind, c.probability) for c in result.classes] == [
         ("dead", pytest.approx(0.5)),
@@ -339,7 +341,7 @@ def test_a_class_of_tiny_probability_has_its_exact_weight() -> None:
     )
     result = simulate(spn.parse(text), seed=1)
     assert result.converged
-    assert result["rare"] == pytest.approx(0.5e-7, rel=0.03)
+    assert result["rare"] == pytest.approx(0.5e-7, rel=SIMULATION_TOLERANCE)
 
 
 def test_an_absorbing_marking_needs_no_run() -> None:

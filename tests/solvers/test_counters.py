@@ -48,14 +48,10 @@ def test_transient_measures_and_properties_see_the_counter() -> None:
 
 
 def test_counter_that_stops_has_a_finite_mean() -> None:
-    """The number of cycles is geometric with mean 1. False alarm (5 standard errors): below
-    1e-5.
-    """
-    result = spn.solve(
-        spn.parse(CYCLE + "timed quit : idle -> ~ exp(mean = 1 s)"), seed=1, precision=0.02
-    )
+    """The number of cycles is geometric with mean 1."""
+    result = spn.solve(spn.parse(CYCLE + "timed quit : idle -> ~ exp(mean = 1 s)"))
     assert result["rate"] == 0
-    assert result["count"] == pytest.approx(3, rel=0.05)
+    assert result["count"] == pytest.approx(3)
 
 
 def test_net_that_is_only_a_counter() -> None:

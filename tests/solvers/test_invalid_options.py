@@ -9,6 +9,7 @@ import pytest
 
 import spn
 from spn.core.errors import AnalysisError
+from tests.tolerances import SIMULATION_TOLERANCE
 
 SAMPLING: list[dict[str, Any]] = [
     {"seed": -1},
@@ -69,12 +70,14 @@ def test_arithmetic_without_a_value_is_nan(method: str) -> None:
         measure ratio = E(#a) / throughput(p)
         measure never = ln(throughput(x))
     """)
-    result = spn.solve(model, method=method)
-    assert result["ratio"] == pytest.approx(0.5, rel=0.05)
+    options = {"seed": 1} if method == "simulate" else {}
+    tolerance = SIMULATION_TOLERANCE if method == "simulate" else 1e-9
+    result = spn.solve(model, method=method, **options)
+    assert result["ratio"] == pytest.approx(0.5, rel=tolerance)
     assert math.isnan(result["never"])
     assert any(note.startswith("never: undefined") for note in result.notes)
     inside = {c.kind: c.measures["ratio"] for c in result.classes}
-    assert math.isnan(inside["dead"]) and inside["recurrent"] == pytest.approx(0.5, rel=0.05)
+    assert math.isnan(inside["dead"]) and inside["recurrent"] == pytest.approx(0.5, rel=tolerance)
 
 
 @pytest.mark.parametrize("options", [{"seed": "a"}, {"n_jobs": 1.5}, {"precision": "1%"}], ids=str)

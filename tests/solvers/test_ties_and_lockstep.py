@@ -3,6 +3,7 @@
 import pytest
 
 import spn
+from tests.tolerances import SIMULATION_TOLERANCE
 
 BARRIER = """place go = 1, load, work, loaded, done
     timed start : go -> load, 2*work ~ exp(mean = 20 ms)
@@ -30,7 +31,7 @@ def test_automatic_method_avoids_one_that_misses_ties(text, method, expected):
     model = spn.parse(text)
     with pytest.raises(spn.AnalysisError):
         spn.solve(model, method)
-    assert spn.solve(model, seed=1)["m"] == pytest.approx(expected, rel=0.02)
+    assert spn.solve(model, seed=1)["m"] == pytest.approx(expected, rel=SIMULATION_TOLERANCE)
 
 
 @pytest.mark.parametrize("share", [1, 3])

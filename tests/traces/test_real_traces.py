@@ -339,6 +339,7 @@ def test_truncated_steps_are_dropped() -> None:
     assert step_table.compute.mean() / step_table.step.mean() < 0.2  # the job waits for its link
     rate = phases(trace, step_table)
     large = rate.bytes > 4
+    # A regression guard: the link was shaped to 25 MB/s, of which headers take a part.
     assert (rate.bytes[large].sum() / rate.length_ns[large].sum()) * 1e9 == pytest.approx(
         25e6, rel=0.05
     )

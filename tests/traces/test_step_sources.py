@@ -107,7 +107,15 @@ MEANS: dict[str, tuple[str, Line, int, str]] = {
 def test_mean_is_read_with_a_warning(tmp_path: Path, name: str) -> None:
     header, line, every, warning = MEANS[name]
     seconds, warnings = read_steps(write(tmp_path, line, header, every))
-    assert seconds.mean() == pytest.approx(TIMES.mean(), rel=0.02)
+    if name == "running mean":
+        expected = np.mean(END / np.arange(1, N + 1))
+    elif name == "coarse clock":
+        expected = np.diff(END // 3 * 3).mean()
+    elif len(seconds) < N // every:  # The first line of a clock only starts the first interval.
+        expected = TIMES[every:].mean()
+    else:
+        expected = TIMES.mean()
+    assert seconds.mean() == pytest.approx(expected, abs=5e-4)  # The lines have three decimals.
     assert warning in warnings
 
 
@@ -192,7 +200,8 @@ def test_total_that_restarts_often(tmp_path: Path, period: int) -> None:
         return f"step {i} time {TIMES[(i - 1) // period * period : i].sum():.3f} s"
 
     seconds, warnings = read_steps(write(tmp_path, line))
-    assert seconds.mean() == pytest.approx(TIMES.mean(), rel=0.02)
+    # The first line after each restart has no predecessor to subtract.
+    assert seconds == pytest.approx(TIMES[np.arange(N) % period > 0])
     assert "running total" in warnings
 
 

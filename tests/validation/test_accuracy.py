@@ -1,4 +1,8 @@
-"""Accuracy of spn.predict on our recordings. Monte Carlo noise is below 0.2 % in each mean."""
+"""Accuracy of spn.predict on our recordings. Monte Carlo noise is below 0.2 % in each mean.
+
+The bounds are regression guards on the errors under "Accuracy on our recordings" in
+docs/validation.md.
+"""
 
 import numpy as np
 import pytest

@@ -247,6 +247,7 @@ def test_the_model_reproduces_the_jobs_own_count(
     (row,) = table.to_dict()["rows"]
     print(f"{features}: {counted:.1f} counted, {1e6 / row['duration']:.1f} predicted")
     assert (row["mechanism"], row["global_batch"]) == (mechanism, global_batch)
+    # A regression guard on the errors under "Counted samples" in docs/validation.md.
     assert 1e6 / row["duration"] == pytest.approx(counted, rel=0.1)
     assert row["tokens_per_second"] == pytest.approx(32 * row["samples_per_second"])
     assert row["update_memory"] == pytest.approx(memory, rel=1e-3)
@@ -258,6 +259,7 @@ def test_skipped_passes_keep_their_exchanges():
     record_language_model("loop many-passes", 2)
     assert "SkippedPasses#6" in spn.read_trace("run").operations
     table = spn.predict("run", workers=2, bandwidth=4 * LLAMA / 10, seed=1)
+    # Both bounds are regression guards, since the recorded computation depends on the machine.
     assert table["step_time"] == pytest.approx([80], rel=0.02)
     change = next(c for c in table.changes if c.kind == "setting")
     assert change.setting == "no_sync()" and change.gain == pytest.approx(7, rel=0.1)
@@ -279,7 +281,7 @@ def test_parameters_of_each_checked_architecture():
     [("llama", "float32"), ("llama", "bfloat16"), ("qwen3", "bfloat16"), ("gpt_neox", "bfloat16")],
 )
 def test_activations_against_the_allocator(kind, dtype):
-    """They have to be within the headroom of a verdict."""
+    """The bound is a regression guard on real measurements."""
     for recompute, measured in zip(
         (False, True), ask_transformers("activations", kind, dtype), strict=True
     ):

@@ -181,9 +181,10 @@ measure length = E(#queue)
 def test_the_axis_ignores_an_overloaded_point_and_follows_an_added_curve() -> None:
     table = spn.sweep(spn.parse(OPEN_QUEUE), {"arrivals": [0.5, 1, 3]}, seed=1, n_jobs=1)
     (axes,) = spn.plot(table).figure.axes
-    assert axes.get_ylim() == pytest.approx((0, 1), rel=0.1)  # M/M/1 at a load of 0.5
+    # Matplotlib adds a margin of 5 %.
+    assert axes.get_ylim() == pytest.approx((0, 1.05))  # M/M/1 at a load of 0.5
     axes.plot([0.5, 1], [1, 9])
-    assert axes.get_ylim() == pytest.approx((0, 9), rel=0.1)
+    assert axes.get_ylim() == pytest.approx((0, 9 * 1.05))
 
 
 @pytest.mark.slow

@@ -110,7 +110,8 @@ def test_a_distribution_of_many_stages_is_near_the_constant():
         exact(model(queue(Erlang(k=k, rate=float(k)), 5), x=X("serve")))["x"]
         for k in (100, 200, 400)
     ]
-    assert (x[1] - x[0]) / (x[2] - x[1]) == pytest.approx(2, rel=0.02)
+    # The next term of the expansion in 1/k changes the ratio by the order of 1/k.
+    assert (x[1] - x[0]) / (x[2] - x[1]) == pytest.approx(2, rel=1 / 100)
 
 
 def test_an_exponential_distribution_with_servers_needs_no_expansion():

@@ -149,7 +149,11 @@ def compiled_run(
 
 def test_queue_against_its_closed_form() -> None:
     """M/M/1/10 at load 0.9: P(full) = (1-r) r^10 / (1-r^11), mean number r/(1-r) - 11
-    r^11/(1-r^11). (10^6 firings give a standard error of about 0.4 % of the mean.)
+    r^11/(1-r^11).
+
+    The asymptotic variances of the chain, from its Poisson equation, give standard errors of 0.22 %
+    for the mean and 0.67 % for P(full). That of the throughput is smaller than both. The tolerances
+    are four of them, for a false-alarm probability of 1e-4 each.
     """
     r = 0.9
     full = (1 - r) * r**10 / (1 - r**11)
@@ -157,9 +161,10 @@ def test_queue_against_its_closed_form() -> None:
     actual = compiled_run(
         queue(r, 10),
         (TimeAverage(tokens("q")), FiringRate("serve"), TimeAverage(equal(tokens("q"), 10))),
-        1_000_000,
+        5_000_000,
     )
-    assert actual == pytest.approx([mean, r * (1 - full), full], rel=0.03)
+    assert actual[:2] == pytest.approx([mean, r * (1 - full)], rel=4 * 0.0022)
+    assert actual[2] == pytest.approx(full, rel=4 * 0.0067)
 
 
 def test_many_servers_and_a_speed_that_becomes_zero() -> None:

@@ -199,8 +199,10 @@ def test_short_replications_are_independent() -> None:
         precision=0.05,
     )
     assert_covers(result, 0.1)
+    # The half-width is estimated from 64 groups. Four standard errors have a false-alarm
+    # probability of 1e-4.
     assert result.measures["x"].half_width == pytest.approx(
-        2 * math.sqrt(0.09 / result.details["replications"]), rel=0.4
+        2 * math.sqrt(0.09 / result.details["replications"]), rel=4 / math.sqrt(2 * 63)
     )
 
 

@@ -153,16 +153,16 @@ def test_first_passage() -> None:
     measure x = quantile(0.5, time until #c == 1)  measure y = quantile(0.9, time until #c == 1)
     measure mean = E(time until #c == 1)  measure rate = 1 / quantile(0.5, time until #c == 1)
     """
-    result = simulate(parse(net), seed=2, replications=4000)
-    expected = {p: -math.log(1 - math.sqrt(p)) for p in (0.5, 0.9)}
-    assert result["x"] == pytest.approx(expected[0.5], rel=0.05) and covers(
-        result, "x", expected[0.5]
-    )
-    assert result["y"] == pytest.approx(expected[0.9], rel=0.05) and covers(
-        result, "y", expected[0.9]
-    )
+    result = simulate(parse(net), seed=2, replications=8192)
+    # Four standard errors have a false-alarm probability of 1e-4.
+    for name, p in (("x", 0.5), ("y", 0.9)):
+        expected = -math.log(1 - math.sqrt(p))
+        density = 2 * math.sqrt(p) * (1 - math.sqrt(p))
+        standard_error = math.sqrt(p * (1 - p) / 8192) / density
+        assert result[name] == pytest.approx(expected, abs=4 * standard_error)
+        assert covers(result, name, expected)
     assert covers(result, "mean", 1.5) and result["rate"] == 1 / result["x"]
-    assert 0 < (result.measures["x"].half_width or 0) < 0.06
+    assert 0 < (result.measures["x"].half_width or 0) < 0.04
     assert result.measures["x"].note.startswith("from ")
 
 
@@ -214,8 +214,9 @@ def test_values_far_apart_and_many() -> None:
     result = simulate(parse(net), seed=5, precision=0.1, max_firings=5e6, max_seconds=600)
     assert exact["x"] == 25
     for name in ("x", "y"):
+        # The interval covers the exact value, and is within the requested precision.
         assert covers(result, name, exact[name]) and result[name] == pytest.approx(
-            exact[name], rel=0.15
+            exact[name], rel=0.1
         )
 
 

@@ -19,6 +19,7 @@ from spn.simulation.splitting import splitting
 from spn.simulation.splitting.importance import parse_importance
 from spn.simulation.splitting.restart import Levels
 from spn.simulation.splitting.simulator import SplittingSimulator
+from tests.tolerances import assert_within_sampling_error
 
 QUEUE = """
 units none
@@ -54,7 +55,7 @@ def test_overflow_of_a_queue(k: int, seed: int) -> None:
     exact = 0.5**k * 0.5 / (1 - 0.5 ** (k + 1))
     result = splitting(model, "#q", seed=seed, precision=0.15, max_seconds=120)
     assert result.converged and near(result, "full", exact)
-    assert result["again"] == pytest.approx(0.5, rel=0.05)
+    assert_within_sampling_error(result.measures["again"], 0.5 * (1 - exact), at_most=0.04)
     assert result.details["gain"] > (1e4 if k == 30 else 2)
 
 

@@ -11,6 +11,7 @@ from spn.core.model import Model
 from spn.io.loading import parse
 from spn.simulation import simulate
 from spn.solvers import solve
+from tests.tolerances import assert_within_sampling_error
 
 AVAILABILITY = """
 units none
@@ -157,7 +158,8 @@ def test_mixed_query_types_in_one_result() -> None:
     model = parse(f"{MIXED} measure m6 = E(#up)")
     result = simulate(model, seed=7, precision=0.1)
     assert list(result.measures) == [m.name for m in model.measures]
-    assert result.converged and result["m6"] == pytest.approx(0.8, rel=0.2)
+    assert result.converged
+    assert_within_sampling_error(result.measures["m6"], 0.8, at_most=0.2)
     assert result.details["replications"] > 0 and result.details["batches"] > 0
 
 
@@ -170,13 +172,15 @@ def test_constants_at_times() -> None:
         "measure x = P(#a == 1) at 1.999 measure y = P(#b == 1) at 2 measure z = P(time until "
         "#b == 1 <= 2) measure w = P(#a == 0) at 2"
     )
-    result = simulate(parse(f"{net} {requested}"), seed=3, replications=2000)
-    assert result["x"] == pytest.approx(0.3680634268846233, abs=0.045)
-    assert result["y"] == pytest.approx(math.exp(-1), abs=0.045)
-    assert result["z"] == pytest.approx(result["y"], abs=0.06)
-    # none of 2000 was otherwise
+    result = simulate(parse(f"{net} {requested}"), seed=3, replications=4096)
+    # The shares are binomial. Four standard errors have a false-alarm probability of 1e-4.
+    tolerance = 4 * math.sqrt(math.exp(-1) * (1 - math.exp(-1)) / 4096)
+    assert result["x"] == pytest.approx(math.exp(-1.999 / 2), abs=tolerance)
+    assert result["y"] == pytest.approx(math.exp(-1), abs=tolerance)
+    assert result["z"] == pytest.approx(result["y"])  # the same event in the same runs
+    # none of 4096 was otherwise
     assert result["w"] == 1 and result.measures["w"].half_width == pytest.approx(
-        1 - 0.05 ** (1 / 2000)
+        1 - 0.05 ** (1 / 4096)
     )
 
 
@@ -220,10 +224,11 @@ def test_a_condition_that_may_never_be_met_has_an_infinite_mean() -> None:
     result = simulate(
         parse(f"{net} measure x = E(time until #b == 1) measure y = P(time until #b == 1 <= 3)"),
         seed=3,
-        replications=400,
+        replications=512,
     )
     assert result["x"] == math.inf
-    assert result["y"] == pytest.approx(2 / 3, abs=0.1)
+    # The share is binomial. Four standard errors have a false-alarm probability of 1e-4.
+    assert result["y"] == pytest.approx(2 / 3, abs=4 * math.sqrt(2 / 9 / 512))
     assert any("could never be met" in note for note in result.notes)
 
 

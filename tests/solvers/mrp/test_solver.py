@@ -677,9 +677,11 @@ def test_a_renewal_process_of_two_constants_over_time() -> None:
         return actual[0], 1 - pb
 
     coarse, fine = renewal(200), renewal(400)
-    expected = [f + (f - c) / 3 for c, f in zip(coarse, fine, strict=True)]
-    assert result["y"] == pytest.approx(expected[0], abs=2e-4)
-    assert result["x"] == pytest.approx(expected[1], abs=2e-3)
+    # The jumps of r make the error of the steps first order. Richardson's extrapolation removes
+    # that term, and leaves one of the order of h^2.
+    expected = [2 * f - c for c, f in zip(coarse, fine, strict=True)]
+    assert result["y"] == pytest.approx(expected[0], abs=1 / 400**2)
+    assert result["x"] == pytest.approx(expected[1], abs=1 / 400**2)
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ from decimal import Decimal, localcontext
 
 import numpy as np
 import pytest
+import scipy.integrate
 import scipy.stats
 from scipy.integrate import quad
 
@@ -208,7 +209,8 @@ def test_the_distribution_is_recovered(name: str, distribution: Distribution, n:
     """
     x = draws(distribution, n, RNG(5))
     fitted = fit(x, name, samples=0).distribution
-    assert fitted.mean() == pytest.approx(x.mean(), rel=0.02)
+    # A regression guard: for some families, maximum likelihood keeps the mean only approximately.
+    assert fitted.mean() == pytest.approx(x.mean(), abs=0.01 * x.std())
     assert (
         abs(fitted.mean() - distribution.mean())
         < 4 * math.sqrt(distribution.variance() / n)
@@ -344,9 +346,12 @@ def test_moments_are_those_of_the_durations(name: str) -> None:
     if name not in ("exp", "erlang"):
         assert distribution.cv() == pytest.approx(x.std() / x.mean(), rel=1e-7)
     if name in ("triangular", "shifted_gamma", "shifted_lognormal", "shifted_weibull"):
-        p = (np.arange(400_000) + 0.5) / 400_000
-        z = (distribution.quantile(p) - x.mean()) / x.std()
-        assert float((z**3).mean()) == pytest.approx(scipy.stats.skew(x), abs=0.02)
+
+        def cube(p: float) -> float:
+            return float((distribution.quantile(p) - x.mean()) / x.std()) ** 3
+
+        skewness, _ = scipy.integrate.quad(cube, 0, 1, epsabs=1e-6)
+        assert skewness == pytest.approx(scipy.stats.skew(x), abs=1e-5)
 
 
 def test_infeasible_moments_are_rejected() -> None:
@@ -363,7 +368,9 @@ def test_infeasible_moments_are_rejected() -> None:
 
 def test_hyperexponential_recovers_and_needs_no_third_party() -> None:
     distribution = HyperExponential(probs=(0.9, 0.1), rates=(2.0, 0.2))
-    x = draws(distribution, 20_000, RNG(11))
+    x = draws(distribution, 32_000, RNG(11))
     fitted = fit(x, "hyperexp", samples=0).distribution
     assert isinstance(fitted, HyperExponential)
-    assert fitted.rates == (pytest.approx(2, rel=0.05), pytest.approx(0.2, rel=0.1))
+    # The Fisher information of the mixture gives standard errors of 0.75 % and 2.4 %. Four standard
+    # errors have a false-alarm probability of 1e-4.
+    assert fitted.rates == (pytest.approx(2, rel=4 * 0.0075), pytest.approx(0.2, rel=4 * 0.024))

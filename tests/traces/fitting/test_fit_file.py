@@ -40,7 +40,10 @@ def test_phases_of_the_steps(tmp_path: Path) -> None:
     path = training(tmp_path)
     compute, step, update = (fit_file(path, name) for name in ("compute", "step", "update"))
     assert compute.n == 40
-    assert compute.mean == pytest.approx(60e-6, rel=0.1)
+    written = np.random.default_rng(1).gamma(50, 1.2, 40) * 1e-6
+    assert compute.mean == pytest.approx(
+        written.mean(), abs=1e-9
+    )  # Edges are rounded to nanoseconds.
     assert compute.source == "compute per step in trace.json"
     assert step.mean == pytest.approx(compute.mean + 25e-6, rel=1e-3)
     assert update.family == "det"  # all equal but for the rounding of the edges
@@ -131,7 +134,8 @@ def test_the_shipped_trace() -> None:
     for name in ("compute", "update", "local", "step"):
         fitted = fit_file(EXAMPLE, name, "gamma")
         assert fitted.n == len(step_table)
-        assert fitted.distribution.mean() == pytest.approx(fitted.mean, rel=0.05)
+        # The maximum-likelihood gamma distribution has the mean of its sample.
+        assert fitted.distribution.mean() == pytest.approx(fitted.mean)
     assert EXAMPLE.stat().st_size < 300_000
 
 

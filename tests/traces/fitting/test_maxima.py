@@ -1,4 +1,7 @@
-"""Automatically chosen distributions keep the mean and the expected maxima of the sample."""
+"""Automatically chosen distributions keep the mean and the expected maxima of the sample.
+
+The tolerances of 10 % are the largest difference that the choice accepts (MAX_DIFFERENCE).
+"""
 
 from itertools import combinations
 from pathlib import Path

@@ -412,6 +412,7 @@ def test_a_coarse_clock_hides_no_distribution(mean: float):
     durations = np.ceil(np.random.default_rng(0).exponential(mean, 2000)) * 1e-6
     fit_result = fit(durations, samples=0)
     assert fit_result.distribution.mean() == pytest.approx(durations.mean(), rel=0.01)
+    # A regression guard, since a fitted family need not keep the variance.
     assert fit_result.distribution.cv() == pytest.approx(
         durations.std() / durations.mean(), rel=0.05
     )

@@ -33,6 +33,8 @@ from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import assess, grid_of, round_to_grid, statistics, steps_of
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.smooth import smooth
+from tests.oracles.maxima import resampled_maximum
+from tests.tolerances import CALIBRATION_GUARD
 
 RNG = np.random.default_rng
 
@@ -115,8 +117,13 @@ def test_dependence_is_reported_with_its_effect() -> None:
     x = _autoregression(4000, 0.7, 5)
     dependence = independence(x)
     assert dependence is not None
-    assert dependence.correlations[0] == pytest.approx(0.69, abs=0.05)
-    assert dependence.effective / 4000 == pytest.approx(0.176, rel=0.2)
+    # Spearman's coefficient at lag k leaves k ranks out of each variance. One rank holds at most 3
+    # / n of the variance.
+    lagged = [scipy.stats.spearmanr(x[k:], x[:-k])[0] for k in range(1, 11)]
+    assert dependence.correlations[0] == pytest.approx(lagged[0], abs=3 / 4000)
+    assert 4000 / dependence.effective == pytest.approx(
+        1 + 2 * sum(lagged), abs=2 * sum(range(1, 11)) * 3 / 4000
+    )
     assert dependence.p_value < 1e-10
     warning = next(w for w in fit(x, "lognormal", samples=0).warnings if "correlated" in w)
     assert "standard errors are 2." in warning
@@ -183,7 +190,9 @@ def test_no_censoring_is_the_plain_likelihood() -> None:
         fit(x, "gamma", censored=cut).distribution,
         fit(x, "gamma", samples=0).distribution,
     )
-    assert almost.mean() == pytest.approx(plain.mean(), rel=0.02)
+    # The censored duration gains its mean residual life, which is below the mean for a shape over
+    # 1.
+    assert 0 < almost.mean() - plain.mean() < almost.mean() / 300
     assert fit(x, "gamma", censored=np.zeros(300, dtype=bool), samples=0).distribution == plain
     assert censored_likelihood(almost, x, cut) >= censored_likelihood(plain, x, cut)
 
@@ -313,7 +322,11 @@ def test_invalid_bootstrap_is_rejected() -> None:
 def test_zeros_are_resampled() -> None:
     x = RNG(0).permutation(np.concatenate((np.zeros(30), RNG(19).gamma(4, 0.25, 70))))
     drawn = bootstrap(fit(x, "gamma", samples=0), x, 40)
-    assert drawn.values()["parts[0][0]"].std() == pytest.approx(math.sqrt(0.3 * 0.7 / 100), rel=0.5)
+    # The deviation is estimated from 40 replicates. Four standard errors have a false-alarm
+    # probability of 1e-4.
+    assert drawn.values()["parts[0][0]"].std() == pytest.approx(
+        math.sqrt(0.3 * 0.7 / 100), rel=4 / math.sqrt(2 * 39)
+    )
 
 
 # --- hopeless input -------------------------------------------------------------------------------
@@ -414,8 +427,12 @@ def test_one_censored_duration_keeps_the_stragglers() -> None:
     x = rng.lognormal(np.log(0.2), 0.2, 100) * np.where(np.arange(100) % 20, 1, 2.5)
     fitted = fit(x, censored=np.arange(100) == 99)
     assert x.mean() <= fitted.distribution.mean() <= 1.01 * x.mean()
-    recorded = rng.choice(x, (20_000, 16)).max(axis=1).mean()
-    assert expected_maximum([(fitted.distribution, 16)])[0] == pytest.approx(recorded, rel=0.02)
+    recorded = resampled_maximum(x, 16)
+    assert (
+        recorded
+        <= expected_maximum([(fitted.distribution, 16)])[0]
+        <= (1 + CALIBRATION_GUARD) * recorded
+    )
 
 
 @pytest.mark.parametrize(("workers", "is_extrapolated"), [(2, False), (8, True)])

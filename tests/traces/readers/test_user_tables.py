@@ -214,7 +214,7 @@ def test_short_transfer_is_not_lost_in_sampling_error(tmp_path: Path, seed: int)
         write(tmp_path, WARM), workers=8, bandwidth="100 Gbit/s", params={"size": "1 MB"},
         warmup=0, seed=seed,
     )  # fmt: skip
-    assert result.breakdowns[0].parts["network"] == pytest.approx(0.14e-3, rel=0.02)
+    assert result.breakdowns[0].parts["network"] == pytest.approx(0.14e-3, abs=1e-8)
 
 
 TICKS = np.array([100, 200, 600], dtype="timedelta64[ms]")
