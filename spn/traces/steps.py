@@ -355,18 +355,15 @@ def _measure_step(view: _View, start: int, duration: int, on_device: bool) -> tu
     return (*times, _bytes(view), first, last)
 
 
-def transferred_bytes(trace: Trace, among: Flags | None = None) -> tuple[int, int]:
+def transferred_bytes(trace: Trace) -> tuple[int, int]:
     """Return the bytes transferred (-1 if unknown) and the number of records without a size."""
-    chosen = np.flatnonzero(
-        trace.kind == Kind.COMMUNICATION
-        if among is None
-        else (trace.kind == Kind.COMMUNICATION) & among
-    )
+    chosen = np.flatnonzero(trace.kind == Kind.COMMUNICATION)
     view = _view(trace, chosen)
     sized = _sized_transfers(view)
-    return _bytes(view), int(
-        (view.size[view.layer == view.layer[sized][0]] < 0).sum()
-    ) if sized.any() else len(chosen)
+    if not sized.any():
+        return _bytes(view), len(chosen)
+    sizes = view.size[view.layer == view.layer[sized][0]]
+    return _bytes(view), int((sizes < 0).sum())
 
 
 def _sized_transfers(view: _View) -> Flags:

@@ -177,9 +177,8 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
     """
     Path("train.spn").write_text(CALIBRATED)
     _trace(Path("trace.json.gz"))
-    compute = (
-        1000 - 300
-    ) * 1e-6  # the period of the steps without the all-reduce, so with host gaps
+    # This is the period of the steps without the all-reduce, so it includes host gaps.
+    compute = (1000 - 300) * 1e-6
     done = spn(
         "simulate",
         "train.spn",

@@ -85,6 +85,7 @@ def test_simulated_crossing():
         **PAIRED,
     )
     (crossing,) = table.details["crossings"]
+    # The exact crossing is at 0.7. The outer limits are regression guards on the interval's width.
     assert 0.4 < crossing["low"] < 0.7 < crossing["high"] < 1
 
 

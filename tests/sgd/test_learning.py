@@ -45,6 +45,7 @@ def test_a_run_corrects_the_rate_but_not_its_own_error():
     prediction = predict({2: time_step(2)}, mechanism=own, size=2e9)
     assert prediction["step_time"][0] == pytest.approx(time_step(16), rel=0.01)
     rate = get_input(prediction, "bandwidth")
+    # The true rate is 2e9. The outer limits are regression guards on the interval's width.
     assert rate.origin == "fitted" and 1.5e9 < rate.low < 2e9 < rate.high < 2.5e9
     ((_, held_out),) = prediction.runs
     assert held_out == pytest.approx(2 / time_step(2, 10e9))

@@ -49,6 +49,7 @@ def test_a_profile_reads_as_the_program_measured_itself(tmp_path: Path) -> None:
     measured = np.array(truth["step_ns"])[step_table.number - first]
     # The profiler's marks and the program's clock are read a few calls apart: a small part of a
     # step, whatever the machine does.
+    # A regression guard, since the profiler and the loop read their clocks at different points.
     assert np.median(np.abs(step_table.step - measured) / measured) < 0.05
     assert (step_table.bytes == truth["gradient_bytes"]).all()
     assert set(np.unique(trace.rank).tolist()) <= {0, -1}

@@ -158,12 +158,10 @@ class Distribution(ABC):
 ZERO = Fraction(0)
 
 
-def phases_in_series(
-    rates: Sequence[float], onward: Sequence[float], alpha: tuple[float, ...] = ()
-) -> PhaseType:
+def phases_in_series(rates: Sequence[float], onward: Sequence[float]) -> PhaseType:
     """Return phases that end at ``rates``, of which ``onward`` leads to the next phase.
 
-    Without the initial probabilities ``alpha``, the delay starts in the first phase.
+    The delay starts in the first phase.
     """
     n = len(rates)
     rows = [[0.0] * n for _ in rates]
@@ -171,7 +169,7 @@ def phases_in_series(
         row[i] = -rates[i]
         if i + 1 < n:
             row[i + 1] = onward[i]
-    return PhaseType(alpha=alpha or (1.0,) + (0.0,) * (n - 1), generator=tuple(map(tuple, rows)))
+    return PhaseType(alpha=(1.0,) + (0.0,) * (n - 1), generator=tuple(map(tuple, rows)))
 
 
 class FitLike(Hashable, Protocol):

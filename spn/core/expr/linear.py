@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator
 from fractions import Fraction
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, Unary, UnaryOp
 
 Linear = tuple[dict[str, Fraction], Fraction]  # coefficients of places, constant
-_SIGNS = {BinaryOp.GE: 1, BinaryOp.GT: 1, BinaryOp.LE: -1, BinaryOp.LT: -1}
 
 
 def linear_form(node: Node) -> Linear | None:
@@ -47,19 +44,3 @@ def add_forms(x: Linear | None, y: Linear | None) -> Linear | None:
         return None
     terms = {p: x[0].get(p, Fraction(0)) + y[0].get(p, Fraction(0)) for p in {**x[0], **y[0]}}
     return terms, x[1] + y[1]
-
-
-def find_inequalities(guard: Node) -> Iterator[tuple[tuple[tuple[str, int], ...], int]]:
-    """Yield the sums of tokens, with coprime weights, and the least values that a guard requires."""
-    if isinstance(guard, Binary) and guard.op is BinaryOp.AND:
-        yield from (*find_inequalities(guard.left), *find_inequalities(guard.right))
-    elif isinstance(guard, Binary) and guard.op in _SIGNS:
-        weights, offset = linear_form(_SIGNS[guard.op] * (guard.left - guard.right)) or ({}, 0)
-        if weights := {place: weight for place, weight in weights.items() if weight}:
-            scale = Fraction(
-                math.lcm(*(w.denominator for w in weights.values())),
-                math.gcd(*(w.numerator for w in weights.values())),
-            )
-            is_strict = guard.op in (BinaryOp.GT, BinaryOp.LT)
-            least = math.floor(-offset * scale) + 1 if is_strict else math.ceil(-offset * scale)
-            yield tuple(sorted((p, int(w * scale)) for p, w in weights.items())), least

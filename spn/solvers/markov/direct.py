@@ -35,16 +35,16 @@ def flow_matrix(rates: Rates, pinned: int) -> Any:
     return csc_array((values, (rows, columns)), shape=(n, n))
 
 
-def solve_lu(rates: Rates, pinned: int = 0) -> Solution:
+def solve_lu(rates: Rates) -> Solution:
     """Compute the stationary distribution by sparse LU with iterative refinement.
 
-    If the pinned state has little flow, the system is solved again with the busiest state pinned.
+    State 0 is pinned. If it has little flow, the system is solved again with the busiest one pinned.
     The error estimate is the last correction. Raises MemoryError if the factors are too large and
     RuntimeError if they are singular.
     """
-    flow, error = _solve(rates, pinned)
+    flow, error = _solve(rates, 0)
     best = int(np.argmax(flow))
-    if flow[best] > 1e4 * flow[pinned]:
+    if flow[best] > 1e4 * flow[0]:
         flow, error = _solve(rates, best)
     pi = np.maximum(flow, 0.0) / rates.exits()
     return Solution(pi / pi.sum(), error)

@@ -93,14 +93,14 @@ def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -
 
 
 def refine_with_fallback(
-    sys: System, right: Floats, x: Floats, tolerance: float, centre: Floats | None = None
+    sys: System, right: Floats, x: Floats, tolerance: float
 ) -> tuple[Floats, float, int]:
     """Call :func:`refine` with relaxed pivots, then with plain ones if that fails."""
-    relaxed, error, products = refine(sys, right, x, tolerance, centre)
+    relaxed, error, products = refine(sys, right, x, tolerance)
     if error <= tolerance:
         return relaxed, error, products
     plain = System(sys.jumps, sys.pivots / RELAXATION, sys.split)
-    other, other_error, more = refine(plain, right, x, tolerance, centre)
+    other, other_error, more = refine(plain, right, x, tolerance)
     return (
         (relaxed, error, products + more)
         if error < other_error
@@ -108,13 +108,10 @@ def refine_with_fallback(
     )
 
 
-def refine(
-    sys: System, right: Floats, x: Floats, tolerance: float, centre: Floats | None = None
-) -> tuple[Floats, float, int]:
+def refine(sys: System, right: Floats, x: Floats, tolerance: float) -> tuple[Floats, float, int]:
     """Solve A x = `right` iteratively. Return x, its relative L1 error and the product count.
 
-    `right` must lie in the range of A. For the transposed system, whose null vector is constant, x
-    is kept at mean 0 under the weights `centre` to avoid a loss of precision.
+    `right` must lie in the range of A.
     """
     rng = np.random.default_rng(SEED)
     operator = kernels.Preconditioned(*sys.jumps.rows, sys.split, sys.pivots)
@@ -141,8 +138,6 @@ def refine(
         products += stage_products
         operator.upper_solve(y)
         updated = x + y
-        if centre is not None:
-            updated -= float(centre @ updated)
         change = float(np.abs(updated - x).sum())
         residual, size = operator.lower_residual(right, updated, r)
         after = residual / size if size > 0 else math.nan

@@ -444,13 +444,13 @@ def _find_reason_to_eliminate(
     return "", 0.0
 
 
-def narrow_band(rates: Rates, levels: int, work: float = BAND_WORK) -> bool:
-    """Return whether banded elimination takes at most `work` operations after reordering.
+def narrow_band(rates: Rates, levels: int) -> bool:
+    """Return whether banded elimination takes at most BAND_WORK operations after reordering.
 
     The bandwidth is at least n / (2 `levels`), which rules out most chains cheaply.
     """
     n = rates.n
-    if n * (n / (2.0 * levels)) ** 2 > work:
+    if n * (n / (2.0 * levels)) ** 2 > BAND_WORK:
         return False
     from scipy.sparse import csr_array
     from scipy.sparse.csgraph import reverse_cuthill_mckee
@@ -459,7 +459,7 @@ def narrow_band(rates: Rates, levels: int, work: float = BAND_WORK) -> bool:
     order = np.empty(n, dtype=np.int64)
     order[reverse_cuthill_mckee(graph + graph.T, symmetric_mode=True)] = np.arange(n)
     band = int(np.abs(order[rates.sources()] - order[rates.columns]).max(initial=0))
-    return n * float(band) ** 2 <= work
+    return n * float(band) ** 2 <= BAND_WORK
 
 
 def fits_in_memory(rates: Rates, per_rate: int, vectors: int = 4) -> bool:

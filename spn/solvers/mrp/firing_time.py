@@ -29,8 +29,8 @@ class FiringTime:
         (value, probability) pairs.
     edges, rough : tuple of Fraction
         Other non-smooth points of the CDF, and those among them with a fractional power.
-    end, bulk : float
-        The effective end of the support, and the start of the tail.
+    end : float
+        The effective end of the support.
     step : float
         A panel length that resolves the CDF.
     """
@@ -41,7 +41,6 @@ class FiringTime:
     rough: tuple[Fraction, ...]
     end: float
     step: float
-    bulk: float
 
     def smooth(self, x: Floats) -> Floats:
         """Return the continuous part of the CDF."""
@@ -70,11 +69,9 @@ def firing_time(distribution: Distribution, factor: Fraction) -> FiringTime:
     runner = Runner(distribution=distribution, factor=float(factor))
     atoms = _atoms(distribution, factor)
     edges = _edges(runner)
-    step, end, bulk = _extent(runner)
+    step, end = _extent(runner)
     end = max([end, *(float(x) for x, _ in atoms)])
-    firing = FiringTime(
-        runner=runner, atoms=atoms, edges=edges, rough=(), end=end, step=step, bulk=bulk
-    )
+    firing = FiringTime(runner=runner, atoms=atoms, edges=edges, rough=(), end=end, step=step)
     return replace(firing, rough=tuple(x for x in edges if _is_rough(firing, float(x))))
 
 
@@ -102,21 +99,18 @@ def _edges(runner: Runner) -> tuple[Fraction, ...]:
     )
 
 
-def _extent(runner: Runner) -> tuple[float, float, float]:
-    """Return the panel length, the effective end of the support and the 0.99 quantile."""
+def _extent(runner: Runner) -> tuple[float, float]:
+    """Return the panel length and the effective end of the support."""
     step = math.inf
     end = 0.0
-    bulk = 0.0
+    levels = np.array([0.01, 0.1, 0.5, 0.9, 1 - 1e-15])
     for leaf in runner.smooth():
         scale = runner.factor * float(leaf.scale)
         shift = runner.factor * float(leaf.shift)
-        q = leaf.distribution.quantile(np.array([0.01, 0.1, 0.5, 0.9, 0.99, 1 - 1e-15]))
-        end = max(end, shift + scale * float(q[5]) * 1.05)
-        bulk = max(bulk, shift + scale * float(q[4]))
-        step = min(
-            step, scale * float(min(0.4 * (q[3] - q[1]), 0.8 * (q[2] - q[1]), 0.7 * (q[2] - q[0])))
-        )
-    return step, end, bulk
+        q01, q10, q50, q90, longest = leaf.distribution.quantile(levels).tolist()
+        end = max(end, shift + scale * longest * 1.05)
+        step = min(step, scale * min(0.4 * (q90 - q10), 0.8 * (q50 - q10), 0.7 * (q50 - q01)))
+    return step, end
 
 
 def _is_rough(firing: FiringTime, edge: float) -> bool:

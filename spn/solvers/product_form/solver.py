@@ -234,9 +234,8 @@ class _MergedChains:
             held.setdefault(s.station, []).append(self.demand(s))
         return delay, [math.fsum(held.get(q, ())) for q in self.queues]
 
-    def convolution(self, tokens: int | None = None) -> Convolution:
-        """Compute the normalising constants. `tokens` overrides a single chain's population."""
-        populations = self.populations if tokens is None else [tokens]
+    def convolution(self) -> Convolution:
+        """Compute the normalising constants."""
         demands = np.array(self.demands).reshape(len(self.members), len(self.queues))
         queues = [
             Queue(
@@ -245,7 +244,7 @@ class _MergedChains:
             )
             for k, i in enumerate(self.queues)
         ]
-        return Convolution(populations, np.array(self.delays), queues)
+        return Convolution(self.populations, np.array(self.delays), queues)
 
 
 def _visits(chain: Chain) -> dict[str, float]:

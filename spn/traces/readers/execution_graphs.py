@@ -27,7 +27,6 @@ from spn.traces.records import NO_TIME, Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
 
 # NodeType
-_COMPUTE = 4
 _SEND = 5
 _RECV = 6
 _KINDS = {

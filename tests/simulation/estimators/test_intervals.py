@@ -98,9 +98,12 @@ def test_regroup_leaves_out_the_first_rows() -> None:
 def test_warm_up_cuts_a_transient_and_nothing_else() -> None:
     rng = np.random.default_rng(4)
     flat = rng.normal(10, 1, size=(200, 1))
-    assert warm_up(flat) < 60
+    # A cut needs a difference of four standard errors, a false-alarm probability below 1e-2.
+    assert warm_up(flat) == 0
     start = flat + 50 * np.exp(-np.arange(200) / 5)[:, None]
-    assert 10 <= warm_up(start) <= 80
+    # The transient is ten standard errors of the mean of rows 10 to 14, and under a tenth of one
+    # from row 35 on.
+    assert 15 <= warm_up(start) <= 35
     assert warm_up(np.full((50, 2), 7.0)) == 0
 
 

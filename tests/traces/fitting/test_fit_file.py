@@ -41,9 +41,8 @@ def test_phases_of_the_steps(tmp_path: Path) -> None:
     compute, step, update = (fit_file(path, name) for name in ("compute", "step", "update"))
     assert compute.n == 40
     written = np.random.default_rng(1).gamma(50, 1.2, 40) * 1e-6
-    assert compute.mean == pytest.approx(
-        written.mean(), abs=1e-9
-    )  # Edges are rounded to nanoseconds.
+    # The trace is rounded to nanoseconds.
+    assert compute.mean == pytest.approx(written.mean(), abs=1e-9)
     assert compute.source == "compute per step in trace.json"
     assert step.mean == pytest.approx(compute.mean + 25e-6, rel=1e-3)
     assert update.family == "det"  # all equal but for the rounding of the edges
