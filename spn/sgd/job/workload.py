@@ -498,8 +498,8 @@ def _build_from_messages(
     """
     steps, messages = _match_messages(job.steps)
     is_pull = np.array([t.pattern is Collective.RECV for t in messages[0]])
-    # Unknown sizes are -1, and so become equal weights.
-    sizes = np.array([abs(t.size) for t in messages[0]], dtype=float)
+    # Messages without a size get equal weights.
+    sizes = np.array([max(t.size, 1) for t in messages[0]], dtype=float)
     events = np.array([[t.local_time for t in row] for row in messages])  # (steps, messages)
     arrivals = np.array([[t.end for t in row] for row in messages])[:, is_pull]  # (steps, pulls)
     settings: dict[str, float | str] = {}
@@ -532,10 +532,6 @@ def _build_from_messages(
     reads = np.insert(reads, padding, 0)
     writes = np.insert(writes, padding, 0)
     writes[layers] += writes[:layers].sum()
-    if not reads.any():
-        reads[0] = 1
-    if not writes.any():
-        writes[-1] = 1
     return Workload(
         names=[f"operation {k + 1}" for k in range(2 * layers)],
         times=np.insert(sample_steps(times), padding, 0, axis=1),

@@ -38,7 +38,6 @@ MAX_MARK_GAP = 0.25  # share of a step; a longer gap between unrelated marks is 
 # Operators that a forward pass has at least for each gradient. Most parameters have one of their
 # own.
 MIN_FORWARD_OPERATORS = 0.25
-MIN_FORWARD_SHARE = 0.25  # operators of any forward pass, relative to the longest in its step
 
 _BACKWARD = r"^autograd::engine|Backward\d*$|^backward$"
 
@@ -71,8 +70,8 @@ def find_landmarks(timeline: Timeline) -> Landmarks:
     calls = updates[trace.matching(r"^Optimizer\.step")[updates]]
     if (host & trace.matching("^autograd::engine")).any():
         # The engine's records enclose all operators of a backward pass, so any other one separates
-        # two passes. A pipeline's stage may have only a message or a range "Backward N" there.
-        separators = trace.matching("^aten::|^Backward ")
+        # two passes. A pipeline's stage may have only a message there (torch_gloo/1f1b).
+        separators = trace.matching("^aten::")
     else:
         # PyTorch 1.8 has no such records, but backward() begins by creating a gradient of ones.
         separators = trace.matching("^aten::ones_like")
@@ -136,7 +135,7 @@ def _join_until_update(
         # DeepSpeed can call its optimizer several times in a step, and spn 0.3 marked each call. An
         # update without gradients of its own continues the one before.
         continuing = with_update - with_gradients
-        step_ends = [i for i in step_ends if i + 1 not in continuing and i >= min(with_gradients)]
+        step_ends = [i for i in step_ends if i + 1 not in continuing]
     if not step_ends:
         return windows
     steps = [windows[previous + 1 : last + 1] for previous, last in pairwise([-1, *step_ends])]
@@ -183,10 +182,9 @@ def split_passes(timeline: Timeline, landmarks: Landmarks, gradients: Ints) -> l
 
     # With LayerDrop, each pass skips other layers (tests/sgd/test_irregular_steps.py). Split where
     # there are enough operators for a forward pass, provided that the parts share most tensors.
-    starts = np.flatnonzero(operators > MIN_FORWARD_SHARE * operators.max(initial=0)) + 1
-    parts = np.split(gradients, starts)
+    parts = np.split(gradients, sorted(breaks))
     repeated = count - len(merge_gradients(sizes[part] for part in parts))
-    has_forward_passes = operators[starts - 1].sum() >= MIN_FORWARD_OPERATORS * repeated
+    has_forward_passes = operators.sum() >= MIN_FORWARD_OPERATORS * repeated
     shares_tensors = repeated >= min(map(len, parts)) / 2
     return parts if has_forward_passes and shares_tensors else [gradients]
 

@@ -115,12 +115,10 @@ def build_timeline(trace: Trace, records: Flags, servers: Flags, launched: Ints)
     launched = _complete_launches(trace, launched, device)
     start = trace.start_ns
     # In the Nsight report nsys-unet-4gpu-nobroadcast, kernels seem to start before their launch.
-    # Delay the device's clock by the least amount that restores causality. Offsets below
-    # a millisecond hardly change a step, and are left alone.
+    # Delay the device's clock by the least amount that restores causality.
     has_launch = device & (launched != NO_TIME)
     clock_offset = (launched[has_launch] - start[has_launch]).max(initial=0)
-    if clock_offset > MIN_SILENCE_NS:
-        start = np.where(device, start + clock_offset, start)
+    start = np.where(device, start + clock_offset, start)
     return Timeline(
         trace=trace,
         host=records & ~device,
@@ -311,8 +309,8 @@ def _find_blocking(
         by_start = np.sort(work.records)
         next_kernel = np.searchsorted(timeline.start[by_start], resumed)
         is_queued = np.append(timeline.launched[by_start], NO_TIME)[next_kernel] < released
-        # 2. The host was itself waiting for the device, or for a copy from it (deepspeed-zero1).
-        host_waits = timeline.host & ((trace.kind == Kind.WAIT) | trace.matching("Memcpy"))
+        # 2. The host was itself waiting for the device (8 of 46 ms in deepspeed-zero1).
+        host_waits = timeline.host & (trace.kind == Kind.WAIT)
         is_host_waiting = covers(timeline.union(host_waits), released - MIN_BLOCKED_NS)
         # 3. The host made no call, so its wait has no record (tests/data/field/sharded-exchange).
         calls_before, calls_after = np.searchsorted(
