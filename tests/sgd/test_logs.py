@@ -5,7 +5,6 @@ import pytest
 
 import spn
 from spn.sgd.job.slow_steps import find_level_change
-from spn.sgd.reading.read import detect_job
 from spn.traces.summary import summary
 from tests.sgd.test_predict import inputs_of, predict
 
@@ -39,7 +38,7 @@ def write_log(tmp_path, times=(0.5,) * 8, prefixes=("",), header=""):
     ],
 )
 def test_workers_of_a_log(tmp_path, header, prefixes, workers):
-    job = detect_job(spn.read_trace(write_log(tmp_path, prefixes=prefixes, header=header)))
+    job = spn.read_profile(spn.read_trace(write_log(tmp_path, prefixes=prefixes, header=header)))
     assert job.logged_workers == workers
     assert ("already contain communication" in str(job.warnings)) == (workers > 1)
 
@@ -48,7 +47,7 @@ def test_workers_of_a_log(tmp_path, header, prefixes, workers):
 def test_workers_of_a_table(tmp_path, operation, workers):
     rows = "".join(f"{operation},{i % 2},500\n" for i in range(12))
     (path := tmp_path / "steps.csv").write_text(f"op,rank,duration_ms\n{rows}")
-    assert detect_job(spn.read_trace(path)).logged_workers == workers
+    assert spn.read_profile(spn.read_trace(path)).logged_workers == workers
 
 
 @pytest.mark.parametrize("column", ["world_size", "num_gpus"])
@@ -66,8 +65,8 @@ def test_slow_steps_that_recur_are_kept(tmp_path, is_table):
         rows = "".join(f"{i % 10},{t}\n" for i, t in enumerate(times))
         (path := tmp_path / "steps.csv").write_text(f"step,duration_s\n{rows}")
     trace = spn.read_trace(path)
-    assert detect_job(trace).step_time == pytest.approx(np.mean(times[1:]))
-    assert "skipped 1 slow step" in str(detect_job(trace).warnings)
+    assert spn.read_profile(trace).step_time == pytest.approx(np.mean(times[1:]))
+    assert "skipped 1 slow step" in str(spn.read_profile(trace).warnings)
     assert summary(trace)["steps"]["count"] == 39
 
 

@@ -16,7 +16,6 @@ import pytest
 
 import spn
 from spn.sgd.job.slow_steps import is_smoothed
-from spn.sgd.reading.read import detect_job
 from spn.traces.fitting import fit_file
 from spn.traces.statistics import is_running_total
 from spn.traces.summary import summary
@@ -41,7 +40,7 @@ def stamp(seconds: float, pattern: str = "%Y-%m-%d %H:%M:%S.%f") -> str:
 
 
 def read_steps(path: Path, **options: Any) -> tuple[Any, str]:
-    job = detect_job(spn.read_trace(path, **options))
+    job = spn.read_profile(spn.read_trace(path, **options))
     return np.array([step.duration for step in job.steps]), "\n".join(job.warnings)
 
 
@@ -245,7 +244,7 @@ def test_phases_are_added_up(
     assert read_steps(path)[0] == pytest.approx(TIMES, rel=1e-4)
     assert summary(spn.read_trace(path))["steps"]["count"] == N
     if update:
-        updates = [step.update for step in detect_job(spn.read_trace(path)).steps]
+        updates = [step.update for step in spn.read_profile(spn.read_trace(path)).steps]
         assert updates == pytest.approx(update * TIMES, rel=0.01)
 
 
@@ -282,7 +281,7 @@ def test_slowest_rank_of_a_log(tmp_path: Path, prefix: str) -> None:
 
     path = write(tmp_path, line)
     assert read_steps(path)[0] == pytest.approx(3 * TIMES)
-    assert detect_job(spn.read_trace(path)).logged_workers == 3
+    assert spn.read_profile(spn.read_trace(path)).logged_workers == 3
 
 
 @pytest.mark.parametrize(
@@ -300,12 +299,12 @@ def test_first_steps_logged_more_often(tmp_path: Path, line: str) -> None:
 @pytest.mark.parametrize(("header", "workers"), [("LoRA with rank=16", 1), ("Using 8 GPUs", 8)])
 def test_workers_in_a_preamble(tmp_path: Path, header: str, workers: int) -> None:
     path = write(tmp_path, lambda i, t, _: f"step {i} took {t} s", header)
-    assert detect_job(spn.read_trace(path)).logged_workers == workers
+    assert spn.read_profile(spn.read_trace(path)).logged_workers == workers
 
 
 def test_ranks_with_names(tmp_path: Path) -> None:
     path = write(tmp_path, lambda i, t, _: f"{i},n01,{t}\n{i},n02,{t}", "step,node,time_s")
-    assert detect_job(spn.read_trace(path)).logged_workers == 2
+    assert spn.read_profile(spn.read_trace(path)).logged_workers == 2
 
 
 @pytest.mark.parametrize("column", ["gpu", "device", "rank_id"])

@@ -26,8 +26,8 @@ from spn.core.immutable import immutable
 from spn.sgd.caveat import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
-from spn.sgd.job.schedule import Schedule, is_gradient
-from spn.sgd.job.steps import MeasuredStep
+from spn.sgd.job.schedule import Schedule, list_reductions
+from spn.sgd.job.steps import MeasuredStep, count_bytes
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.traces.records import Problem
 
@@ -388,15 +388,10 @@ def reduces_every_pass(schedule: Schedule) -> bool:
     reduced before the last backward pass. The test requires a third, which leaves a margin.
     """
     step = schedule.cycles[0][0]
-    early = [t for t in step.transfers if is_gradient(t, step) and t.issued < step.backward[-1]]
-    return bool(early) and 3 * sum(max(t.size, 0) for t in early) >= count_reduced_bytes(schedule)
+    early = [t for t in list_reductions(step) if t.issued < step.backward[-1]]
+    return bool(early) and 3 * count_bytes(early) >= count_reduced_bytes(schedule)
 
 
 def count_reduced_bytes(schedule: Schedule) -> float:
     """Return the bytes of gradients in the step that reduces most."""
-    return float(
-        max(
-            sum(max(t.size, 0) for t in s.transfers if is_gradient(t, s))
-            for s in schedule.cycles[0]
-        )
-    )
+    return float(max(count_bytes(list_reductions(step)) for step in schedule.cycles[0]))

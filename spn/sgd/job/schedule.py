@@ -105,6 +105,11 @@ def is_gradient(transfer: Transfer, step: MeasuredStep) -> bool:
     return reduces and not in_forward and not 0 <= transfer.size <= MAX_SCALAR_BYTES
 
 
+def list_reductions(step: MeasuredStep) -> list[Transfer]:
+    """Return the transfers of a step that reduce gradients or average parameters."""
+    return [t for t in step.transfers if is_gradient(t, step)]
+
+
 def find_schedule(steps: Sequence[MeasuredStep], world: int) -> Schedule:
     """Find the cycle of collectives that most steps follow."""
     period, cycles = _find_cycles(steps)
@@ -143,15 +148,11 @@ def _name_pattern(transfer: Transfer) -> str:
     return _PATTERNS.get(transfer.pattern, "all_reduce")
 
 
-def _list_patterns(step: MeasuredStep) -> tuple[Collective, ...]:
-    return tuple(t.pattern for t in step.transfers)
-
-
 def _find_cycles(steps: Sequence[MeasuredStep]) -> tuple[int, list[tuple[MeasuredStep, ...]]]:
     """Return the period in steps, and all occurrences of the most common cycle."""
     runs = [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]
-    signatures = [_list_patterns(step) for step in runs[0]]
-    reducing = [any(is_gradient(t, step) for t in step.transfers) for step in runs[0]]
+    signatures = [[t.pattern for t in step.transfers] for step in runs[0]]
+    reducing = [bool(list_reductions(step)) for step in runs[0]]
     # A period must repeat to be believed, unless it explains steps without any gradient exchange.
     longest = len(signatures) if any(reducing) and not all(reducing) else (len(signatures) + 1) // 2
     period = next((p for p in range(1, longest + 1) if signatures[p:] == signatures[:-p]), 1)
@@ -174,7 +175,7 @@ def _is_blocking(transfer: Transfer, step: MeasuredStep, world: int) -> bool:
     """
     if not is_gradient(transfer, step):
         return transfer.blocked > 0 or world == 1
-    last_issue = max(t.issued for t in step.transfers if is_gradient(t, step))
+    last_issue = max(t.issued for t in list_reductions(step))
     if transfer.finished > step.optimizer[0]:
         return transfer.blocked > 0
     waited_long = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)

@@ -174,6 +174,11 @@ class MeasuredStep:
         return [t for t in self.transfers if t.pattern is Collective.SEND]
 
 
+def count_bytes(transfers: Iterable[Transfer]) -> int:
+    """Return the total size of the transfers whose size is known."""
+    return sum(max(t.size, 0) for t in transfers)
+
+
 def describe_transfer(
     trace: Trace, record: int, zero: int, issued: float, finished: float
 ) -> Transfer:

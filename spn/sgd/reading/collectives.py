@@ -25,7 +25,7 @@ import numpy as np
 from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
-from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, is_gradient
+from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, list_reductions
 from spn.sgd.job.steps import NS
 from spn.sgd.mechanism import ZERO_STAGES
 from spn.sgd.reading.groups import Groups, ask_for_layout
@@ -106,8 +106,8 @@ def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterato
             "the trace does not record the group of its all-to-alls, so they are taken to span all "
             "workers: if experts are divided among fewer, give --layout expert=N"
         )
-    averages = sum(any(is_gradient(t, s) for t in s.transfers) for s in job.runs[0])
-    if mechanism == "local-sgd" and averages < 2:
+    averages = [step for step in job.runs[0] if list_reductions(step)]
+    if mechanism == "local-sgd" and len(averages) < 2:
         yield (
             f"one average was recorded, so the period is at least {schedule.period}: set it "
             "with -p period=N"
@@ -127,7 +127,7 @@ def _find_layout(job: Profile, groups: Groups) -> Layout:
         raise ask_for_layout(UNKNOWN_WORLD, "data=8")
     # Hybrid sharding reduces within a group, and then each part across the groups.
     layout = groups.complete()
-    reductions = [t for t in step.transfers if is_gradient(t, step)]
+    reductions = list_reductions(step)
     shards = {t.group for t in reductions if t.pattern is Collective.REDUCE_SCATTER} - {-1}
     if not shards and any(t.pattern is Collective.ALL_GATHER for t in step.transfers):
         # gloo carries out a reduce-scatter as an all-reduce, so only the sizes reveal the shards.
@@ -187,8 +187,8 @@ def _name_collective_mechanism(schedule: Schedule) -> str:
     """
     cycle = schedule.cycles[0]
     gradient = schedule.is_gradient
-    reducing = [any(is_gradient(t, step) for t in step.transfers) for step in cycle]
-    if sum(reducing) == 1 < len(cycle):
+    reducing = [step for step in cycle if list_reductions(step)]
+    if len(reducing) == 1 < len(cycle):
         return "local-sgd"
     # A broadcast before the gradients is of buffers, such as the statistics of batch norms.
     is_early = np.arange(len(gradient)) < gradient.argmax()

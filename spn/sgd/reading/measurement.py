@@ -90,7 +90,7 @@ class _LocalClock(NamedTuple):
         return np.asarray((times - self.zero - length_before(self.blocked, times)) * NS)
 
 
-def measure_steps(trace: Trace, marks: Steps, mark: str | None = None) -> list[MeasuredStep]:
+def measure_steps(trace: Trace, marks: Steps, mark: str | None) -> list[MeasuredStep]:
     """Measure the complete steps of every worker in a trace.
 
     Parameters
@@ -99,7 +99,7 @@ def measure_steps(trace: Trace, marks: Steps, mark: str | None = None) -> list[M
         Records of one job.
     marks : Steps
         The result of ``spn.traces.steps(trace, mark)``.
-    mark : str, optional
+    mark : str or None
         Operation that starts each step.
 
     Returns

@@ -22,8 +22,15 @@ from spn.core.arrays import Floats, Ints
 from spn.core.errors import DataError, make_error
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.profile import Profile, select_typical
-from spn.sgd.job.schedule import is_gradient
-from spn.sgd.job.steps import NS, POINT_TO_POINT, MeasuredStep, Transfer, describe_transfer
+from spn.sgd.job.schedule import list_reductions
+from spn.sgd.job.steps import (
+    NS,
+    POINT_TO_POINT,
+    MeasuredStep,
+    Transfer,
+    count_bytes,
+    describe_transfer,
+)
 from spn.sgd.reading.groups import Groups
 from spn.traces.intervals import Intervals, length_before, union, without
 from spn.traces.records import Collective, Kind, Layer, Trace
@@ -108,7 +115,7 @@ def _assign_stages(job: Profile, groups: Groups) -> tuple[list[int], int]:
         return [position["pipeline"] for position in positions], groups.degrees["pipeline"]
     orders = [[t.pattern for t in s.transfers if t.pattern in POINT_TO_POINT] for s in samples]
     workers = (groups.world or len(samples)) // groups.degrees.get("tensor", 1)
-    exchanges = [t.group for t in samples[0].transfers if is_gradient(t, samples[0])]
+    exchanges = [t.group for t in list_reductions(samples[0])]
     # Count the replicas by the workers that send and receive in the same order as the first, or by
     # the size of the group that exchanges gradients.
     replicas = groups.degrees.get("data") or max([orders.count(orders[0]), *exchanges[:1]])
@@ -143,7 +150,7 @@ def _time_forward_passes(step: MeasuredStep) -> Floats:
 
 def _count_gradient_bytes(step: MeasuredStep) -> int:
     """Return the bytes of gradients that a stage would exchange with its replicas."""
-    reduced = sum(max(t.size, 0) for t in step.transfers if is_gradient(t, step))
+    reduced = count_bytes(list_reductions(step))
     sizes = step.gradient_sizes.clip(0).tolist()
     if step.stage and (inputs := {t.size for t in step.receives}.intersection(sizes)):
         sizes.remove(max(inputs))  # the gradient of the stage's input

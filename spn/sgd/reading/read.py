@@ -187,7 +187,7 @@ def _analyse(
 ) -> Profile:
     """Build the profile of parsed records. ``Profile.with_size`` repeats this with a `size`."""
     size = size or recording.sizes.get("trainable_bytes")
-    job = apply_recording(detect_job(trace, mark, warmup, size, stated, recording), trace)
+    job = apply_recording(_detect_job(trace, mark, warmup, size, stated, recording), trace)
     job = divide_among_devices(job)
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
     return replace(job, notes=(*warnings, *job.notes))
@@ -198,21 +198,20 @@ def list_paths(files: Files) -> list[Path]:
     return list_files(map(Path, [files] if isinstance(files, str | os.PathLike) else files))
 
 
-def detect_job(
+def _detect_job(
     trace: Trace,
-    mark: str | None = None,
-    warmup: int | None = None,
-    size: float | None = None,
-    stated: Mapping[str, int] | None = None,
-    recording: Recording | None = None,
+    mark: str | None,
+    warmup: int | None,
+    size: float | None,
+    stated: Mapping[str, int],
+    recording: Recording,
 ) -> Profile:
     """Analyse the records of one job, given the degrees of its layout that the user has `stated`."""
     if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
         message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
         raise make_error(DataError, "E0840", message, help="give one file for each rank")
     check_same_columns(trace)
-    recording = recording or Recording()
-    groups = read_groups(trace, stated or {})
+    groups = read_groups(trace, stated)
     job, groups = _read_steps(trace, groups, mark, warmup, has_times=bool(recording.facts))
     job = replace(job, steps=select_steps(job.steps, recording), recording=recording)
     if not job.steps:

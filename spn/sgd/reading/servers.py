@@ -28,7 +28,7 @@ from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES
-from spn.sgd.job.steps import NS, MeasuredStep, Transfer, count_pauses_as_blocked
+from spn.sgd.job.steps import NS, MeasuredStep, Transfer, count_bytes, count_pauses_as_blocked
 from spn.sgd.reading.checks import NO_OPTIMIZER
 from spn.sgd.reading.graphs import read_operation_graph
 from spn.traces.intervals import union
@@ -59,7 +59,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
     workers = max(world - server_ranks, len(job.runs))
     round_trips = int(np.median([_count_round_trips(step) for step in job.steps]))
     steps = [_drop_empty_messages(step) for step in job.steps]
-    job = _count_bytes(replace(job, steps=steps, layout=Layout(data=workers)))
+    job = _add_sizes(replace(job, steps=steps, layout=Layout(data=workers)))
     size = job.size or given_size
     if not size:
         message = (
@@ -123,9 +123,9 @@ def _drop_empty_messages(step: MeasuredStep) -> MeasuredStep:
     return replace(step, transfers=with_data)
 
 
-def _count_bytes(job: Profile) -> Profile:
+def _add_sizes(job: Profile) -> Profile:
     """Add the bytes that a step pulls and pushes, and their placement on the servers."""
-    pulled = float(np.median([sum(max(t.size, 0) for t in s.receives) for s in job.steps]))
+    pulled = float(np.median([count_bytes(s.receives) for s in job.steps]))
     gradients = _add_by_server([step.sends for step in job.steps])
     servers = _add_by_server([step.receives for step in job.steps]) or gradients
     pushed = sum(gradients.values())

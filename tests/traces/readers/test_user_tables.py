@@ -14,7 +14,6 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.reading.read import detect_job
 from spn.traces import read_rows
 from spn.traces.fitting import bootstrap, durations
 
@@ -274,7 +273,7 @@ def test_column_per_phase(
     trace = spn.read_trace(
         write(tmp_path, rows(header, lambda i: f"{MS[i]},{2 * S[i]},{others(i)}"))
     )
-    assert 1000 * detect_job(trace).step_time == pytest.approx(3 * MS.mean() + extra_ms)
+    assert 1000 * spn.read_profile(trace).step_time == pytest.approx(3 * MS.mean() + extra_ms)
 
 
 @pytest.mark.parametrize("other", ["layer", "epoch", "batch", "compute_ms", "attention_ms"])
@@ -288,7 +287,7 @@ def test_columns_that_may_not_add_up_to_steps(tmp_path: Path, other: str) -> Non
 )
 def test_opt_is_the_optimizer_only_on_its_own(tmp_path: Path, name: str, update: float) -> None:
     text = rows("step,op,duration_ms", lambda i: f"{i},{name},5\n{i},backward,{MS[i]}")
-    job = detect_job(spn.read_trace(write(tmp_path, text)))
+    job = spn.read_profile(spn.read_trace(write(tmp_path, text)))
     assert job.steps[0].update == pytest.approx(update)
 
 
