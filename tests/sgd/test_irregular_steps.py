@@ -1,6 +1,7 @@
 """Jobs whose passes or steps compute different gradients, as with LayerDrop or several heads."""
 
 import json
+from itertools import groupby
 from pathlib import Path
 
 import numpy as np
@@ -55,6 +56,24 @@ def test_each_tensor_counts_once(tmp_path, steps, passes, tensors):
     assert calibration.parameters["accumulation"] == passes
     assert calibration.parameters["size"] == 4 * sum(tensors)
     assert any("different gradients" in warning for warning in calibration.warnings)
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [[MODEL, 6 * BLOCK + OTHER_HEAD], [HEAD, 6 * BLOCK]],
+    ids=["actor and critic", "detached activation"],
+)
+def test_two_calls_of_backward_in_one_pass(tmp_path, parts):
+    path = tmp_path / "trace.json"
+    write_trace(path, [parts] * 4)
+    trace = json.loads(path.read_text())
+    # Leave a single operator before each call.
+    trace["traceEvents"] = [
+        next(events) for _, events in groupby(trace["traceEvents"], lambda event: event["name"])
+    ]
+    path.write_text(json.dumps(trace))
+    job = spn.read_profile(path)
+    assert (job.settings["accumulation"], job.size) == (1, 4 * sum(map(sum, parts)))
 
 
 def test_accumulation_is_the_mean_number_of_passes(tmp_path):
