@@ -385,7 +385,8 @@ def reduces_every_pass(schedule: Schedule) -> bool:
     """Return whether a job that accumulates gradients already reduces them in its first pass.
 
     DistributedDataParallel does so without ``no_sync()``. At least half of the bytes are then
-    reduced before the last backward pass. The test requires a third, which leaves a margin.
+    reduced before the last backward pass. The test requires a third, which leaves a margin
+    but excludes the small reductions of SyncBatchNorm.
     """
     step = schedule.cycles[0][0]
     early = [t for t in list_reductions(step) if t.issued < step.backward[-1]]

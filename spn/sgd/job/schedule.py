@@ -37,6 +37,7 @@ REDUCTIONS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER, Collective.REDUC
 # Messages up to this size are losses, norms or counters. This and the next value are judgements.
 MAX_SCALAR_BYTES = 256
 # Work that stops for less than this share of a reduction only competes with it for the device.
+# Otherwise, two of the three deferred reductions of param_dlrm8 would seem to block.
 MIN_BLOCKED_SHARE = 0.25
 # The quantiles that lie one standard deviation from the mean of a normal distribution.
 ONE_SIGMA_LEVELS = (0.16, 0.84)
@@ -97,8 +98,8 @@ class Schedule:
 def is_gradient(transfer: Transfer, step: MeasuredStep) -> bool:
     """Return whether a transfer reduces gradients or averages parameters.
 
-    Reductions in the forward pass carry activations or batch statistics instead. A transfer of
-    unknown kind or size is assumed to carry gradients.
+    Reductions in the forward pass carry activations or batch statistics instead (118 MB in
+    hta_ddp16_compile). A transfer of unknown kind or size is assumed to carry gradients.
     """
     in_forward = step.gradient_times.size and transfer.issued < step.backward[0]
     reduces = transfer.pattern in REDUCTIONS or transfer.pattern is Collective.NONE
@@ -127,6 +128,7 @@ def find_schedule(steps: Sequence[MeasuredStep], world: int) -> Schedule:
         early_votes.append([t.finished <= step.optimizer[0] for t, step in pairs])
     blocks = np.mean(blocking_votes, axis=0) >= 0.5
     ends_before_update = np.mean(early_votes, axis=0) >= 0.5
+    # Reductions that last into the update, as in nanogpt_hook, are not awaited together.
     deferred = gradient & ~blocks & ends_before_update
     times = np.array([_time_issue_and_wait(cycle, blocks, deferred) for cycle in cycles])
     return Schedule(
@@ -153,7 +155,8 @@ def _find_cycles(steps: Sequence[MeasuredStep]) -> tuple[int, list[tuple[Measure
     runs = [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]
     signatures = [[t.pattern for t in step.transfers] for step in runs[0]]
     reducing = [bool(list_reductions(step)) for step in runs[0]]
-    # A period must repeat to be believed, unless it explains steps without any gradient exchange.
+    # A period must repeat to be believed, since one step may reduce a loss for logging. The
+    # exception is a short trace of local SGD, in which the other steps exchange no gradients.
     longest = len(signatures) if any(reducing) and not all(reducing) else (len(signatures) + 1) // 2
     period = next((p for p in range(1, longest + 1) if signatures[p:] == signatures[:-p]), 1)
     windows = [tuple(run[i : i + period]) for run in runs for i in range(len(run) - period + 1)]
@@ -163,7 +166,8 @@ def _find_cycles(steps: Sequence[MeasuredStep]) -> tuple[int, list[tuple[Measure
         for window in windows
     ]
     counts = Counter(keys)
-    # Among rotations of a cycle, prefer the one that ends with the exchange.
+    # Among rotations of a cycle, prefer the one that ends with the exchange. With the other
+    # rotation, nanogpt_prefetch would be read as FSDP.
     typical = max(counts, key=lambda key: (counts[key], len(key[-1])))
     return period, [window for window, key in zip(windows, keys, strict=True) if key == typical]
 
@@ -262,7 +266,9 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats
     traced_ranks = max(map(len, spans_by_cycle.values()))
     bursts = []
     for spans in spans_by_cycle.values():
-        if len(spans) == traced_ranks:  # Otherwise the rank that waited least may be missing.
+        # In an incomplete cycle, the rank that waited least may be missing. Such cycles would lower
+        # the bandwidth of nanogpt-8-ranks from 268 to 79 GB/s.
+        if len(spans) == traced_ranks:
             bursts += _find_bursts(np.array(spans))
     # The root of a broadcast can return before its bytes have arrived.
     is_mutual = ~np.isin(schedule.patterns, ("broadcast", "tree_broadcast"))
@@ -304,6 +310,7 @@ def _estimate_overheads(
     overheads: Floats = np.maximum(np.median(by_cycle, axis=0), 0.0)
     if includes_waiting and overheads.any():
         # A rank that leaves one collective early waits longer in the next, so keep a cycle's total.
+        # For rank 0 of torch_gloo/zero1, that is 9 ms, while the medians add up to 34 ms.
         overheads *= max(0.0, np.median(by_cycle.sum(axis=1))) / overheads.sum()
     return overheads
 

@@ -79,6 +79,8 @@ def find_slow_steps(totals: Floats) -> Flags:
     median_limit = median + 6 * np.median(abs(totals - median))
     # This limit is 4.8 standard deviations above their mean, and also works if most steps are slow.
     quantile_limit = fast + 10 * (q15 - q05)
+    # Only the first limit finds all stalls of hta_2gpu_compile_sgd, and only the second those of
+    # gfn_gnn.
     limit = min(median_limit, quantile_limit)
     return np.asarray(totals > max(limit, MIN_LEVEL_RATIO * fast))
 
@@ -127,6 +129,8 @@ def find_extra_work(steps: Sequence[MeasuredStep]) -> Ints:
     gaps = np.diff(extra)
     # The gaps between random steps have a standard deviation near their mean.
     is_random = len(gaps) > 1 and gaps.std() > gaps.mean() / 2
+    # Work in most steps is not additional. Leaving it out would remove all variation from
+    # nsys-unet-1gpu.
     if is_random or 2 * len(extra) > len(np.unique(numbers)):
         return extra[:0]
     return extra

@@ -35,6 +35,7 @@ from spn.traces.records import Collective, Trace
 NS = 1e-9  # seconds in a nanosecond, the resolution of a trace; also the floor of divisors
 # A transfer that starts this soon after another is taken to have queued behind it. The value is a
 # judgement: it must exceed the gap between queued kernels, but not the time to compute a bucket.
+# With 0, the bandwidth of ddp-amp would triple.
 MAX_BURST_GAP_NS = 100_000
 POINT_TO_POINT = (Collective.SEND, Collective.RECV)
 

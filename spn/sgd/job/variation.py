@@ -63,7 +63,8 @@ from spn.traces.fitting.independence import independence
 # independent variation, and so understates the cost of a barrier.
 SIGNIFICANCE = 0.01
 WARM_UP_SIGNIFICANCE = 0.05  # level of the test that waits for the loader have ended
-MIN_LOADER_WAIT = 0.05  # share of a step; even a batch that is ready takes some time to fetch
+# Share of a step. Even a batch that is ready takes some time to fetch (kineto_resnet50_w4).
+MIN_LOADER_WAIT = 0.05
 # A rank is a straggler in a step if it lags behind the fastest by this multiple of the median lag.
 STRAGGLER_LAG = 5
 NEGLIGIBLE_CV = 1e-4  # A smaller coefficient of variation is treated as rounding.
@@ -76,7 +77,9 @@ MIN_ROWS = 512
 MAX_ROWS = 20_000
 MIN_WINDOWS = 8  # disjoint runs of consecutive steps needed to estimate their distribution
 TAIL_STEPS = 5  # slowest steps that give the scale of the tail; more would describe the bulk
-DOMINANT_VARIANCE = 0.9  # If one operation has this share, recombining operations adds nothing.
+# If one operation has this share, recombining operations adds no slower steps. For ddp-amp, it
+# would give a wait of 2 ms for the slowest of 64 workers, and the exponential tail gives 7 ms.
+DOMINANT_VARIANCE = 0.9
 
 BARRIER_SIZES = (2, 8, 32, 128)  # numbers of workers for whose expected maxima a mixture is fitted
 MAX_MISFIT = 0.01  # error of those maxima, relative to the mean
@@ -122,7 +125,8 @@ def find_loader(job: Profile) -> Loader | None:
     if longest_gap > max(2 * np.median(batches), len(run) / 4):
         # The loader kept up for a long stretch, so its buffer may have filled and its rate is
         # unknown. The p-value is the probability that waits at random steps would all have come
-        # this early. "Long" is a judgement: a wait was skipped, for a quarter of the recording.
+        # this early. "Long" is a judgement: a wait was skipped, for a quarter of the recording. The
+        # waits of nsys-unet-1gpu end for good, while those of param_resnet do not.
         p_value = ((starved[-1] + 1) / len(run)) ** len(starved)
         has_caught_up = bool(p_value < WARM_UP_SIGNIFICANCE)
         return Loader(float(durations.mean()), 0.0, is_steady=False, has_caught_up=has_caught_up)
@@ -209,6 +213,8 @@ def separate_workers(
     if job.logged_workers > 1:  # Each logged step is already that of the slowest worker.
         return Separated(np.tile(means, (len(times), 1)), np.ones(1))
 
+    # If drawn independently, stalls would raise the wait for the slowest of 64 workers from 6 to
+    # 62 ms in kineto_resnet50_w4, and background work from 1 to 43 ms in nsys-unet-1gpu.
     stalls = find_host_stalls(job, steps)
     background = np.array([step.background for step in steps])
     times = _spread_evenly(times, stalls + background)
@@ -316,7 +322,8 @@ def _find_independent_share(job: Profile, times: Floats) -> float:
     """Return how much of the variation of a lone traced rank can be independent of its peers.
 
     If they varied independently, it would wait for the slowest. A rank that hardly waits either
-    shares its variation with them, or already contains that wait in its local time.
+    shares its variation with them, or already contains that wait in its local time. The share is
+    about a fifth for nsys-unet-4gpu.
     """
     if len(job.runs) > 1 or job.workers == 1 or not job.schedule or job.schedule.period > 1:
         return 1.0

@@ -234,7 +234,8 @@ def _sample_microbatches(
     if not by_replica:
         message = "the traces of the pipeline's stages have no step in common"
         raise make_error(DataError, "E0840", message, help="profile the same steps on all ranks")
-    # Replicas wait for each other, so those that are always faster do not matter.
+    # Replicas wait for each other, so those that are always faster do not matter. Including them
+    # would shorten the mean pass of bytedance-AR by 19 %.
     min_work = SIMILAR_REPLICAS * max(np.mean(run) for run in by_replica.values())
     slow_replicas = [np.vstack(run) for run in by_replica.values() if np.mean(run) >= min_work]
     return sample_steps(np.vstack(slow_replicas))
@@ -257,7 +258,8 @@ def choose_contention(job: Profile) -> float:
     local = sum(step.local - step.loading for step in job.steps)
     if contention is None:
         if sum(step.overlap for step in job.steps) > NEGLIGIBLE_OVERLAP * local:
-            return 0.0  # The recorded times already contain a loss, which must not count twice.
+            # The recorded times already contain a loss, which must not count twice (deepseek_ep64).
+            return 0.0
         contention = CONTENTION
     return round(contention * min(1, busy / max(local, NS)), 3)
 
@@ -400,6 +402,7 @@ def _time_passes(step: MeasuredStep, job: Profile, marks: Floats) -> Floats:
     gradient. All time outside the backward passes and the update counts as forward time. That
     includes waits for the collectives that a chain of layers does not model.
     """
+    # A bucket that stands in for a gradient can precede the mark before it (nsys-vit-2gpu).
     ascending_marks = np.minimum.accumulate(marks[:, ::-1], axis=1)[:, ::-1]
     backward = np.diff(np.minimum(ascending_marks, step.optimizer[0]))
     in_passes = step.local + time_other_collectives(step, job) - _update_time(step, job)
@@ -585,7 +588,8 @@ def follow_schedule(
     times = _remove_contention(job, times, overlap, overlapped)
     times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
     if len(job.runs) < job.workers and overheads.any():
-        # The overheads include the wait for untraced ranks, which the net generates itself.
+        # The overheads include the wait for untraced ranks, which the net generates itself. That
+        # wait explains all 8 ms of overhead in examples/training_trace.json.gz.
         wait = expected_wait(times.sum(axis=1), job.workers / len(job.runs))
         overheads = overheads * max(0.0, 1 - wait / overheads.sum())
     table = _tabulate_collectives(job, schedule, size, overheads, after, awaited)
@@ -649,8 +653,10 @@ def format_collectives(rows: Sequence[CollectiveRow]) -> Table:
 def follow_graph(job: Profile, graph: OperationGraph) -> Workload:
     """Describe the operations of a server's worker, for ``models/library/graph.spn``.
 
-    The graph was read from one worker, and its branches overlap in time. Its variation is therefore
-    used as recorded, and not decomposed like that of a chain.
+    The rows are the recorded steps of the first worker. Unlike those of a chain, they do not pass
+    through `separate_workers` and `sample_steps`, so no step is slower than the slowest recorded
+    one. For tf1_branches/wide, the largest total of 64 draws exceeds the mean by 53 ms, and would
+    exceed it by 80 ms with those functions.
     """
     count = graph.times.shape[1]
     return Workload(

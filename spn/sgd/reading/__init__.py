@@ -8,4 +8,8 @@
   for the dependencies in TensorFlow traces, ``graphs``.
 - Add the measurements of ``spn record``: ``recording``.
 - Warn about the limits of a recording: ``checks``.
+
+Comments on heuristics name recordings whose results change without them. Most are in
+tests/data/traces, or listed in public_traces.tsv and gpu.py of tests/validation. For ordinary jobs
+without a stored recording, see tests/sgd/test_reading_rules.py.
 """

@@ -40,7 +40,7 @@ def _run_in_order(trace: Trace, records: Ints, work: Ints, layer: Layer) -> Meas
 
     As in DistributedDataParallel, collectives before the backward pass block, and the others
     overlap it. The backward pass lasts at least until the last collective is issued. What follows
-    is the update, which waits for all of them.
+    is the update, which waits for all of them. chakra-resnet50 has collectives of both kinds.
     """
     local_clock = np.cumsum(work[records]) * NS
     is_transfer = (trace.kind[records] == Kind.COMMUNICATION) & (trace.layer[records] == layer)

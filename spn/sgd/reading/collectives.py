@@ -53,6 +53,7 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
     if not reduced_bytes and (size := job.size or given_size):
         schedule = _distribute_size(schedule, size)
     mechanism = _name_collective_mechanism(schedule)
+    # A sharded job need not gather anything in the recorded steps (deepspeed-zero1-v100).
     if mechanism == "all-reduce" and job.layout.shard > 1:
         mechanism = "zero1"
     if job.workers > 1:
@@ -152,8 +153,9 @@ def _find_bucket(schedule: Schedule, compression: float) -> float:
     between them, the default limit is assumed if the sizes allow it.
     """
     buckets = schedule.payloads[schedule.is_gradient] / compression
-    # Much smaller reductions are not full buckets.
+    # Much smaller reductions are not full buckets. The limit of param_dlrm8 would be 448 bytes.
     buckets = buckets[buckets > buckets.max() / 100]
+    # The larger first one of two buckets is full, as in examples/training_trace.json.gz.
     if len(buckets) == 2 and buckets[0] >= buckets[1]:
         return float(buckets[0])
     return float(min(buckets[1:-1], default=max(buckets.max(), DEFAULT_BUCKET)))
@@ -183,16 +185,19 @@ def _name_collective_mechanism(schedule: Schedule) -> str:
     A sharded job distributes about as many bytes as it reduces, or half as many with 16-bit weights
     and 32-bit gradients. DDP distributes almost none. Likewise, FSDP gathers almost everything
     before its last reduction, and ZeRO-1 almost nothing. Both thresholds of a third are judgements
-    between these cases.
+    between these cases. With thresholds of zero, hta_ddp16_compile and nanogpt_prefetch would be
+    read as FSDP.
     """
     cycle = schedule.cycles[0]
     gradient = schedule.is_gradient
     reducing = [step for step in cycle if list_reductions(step)]
     if len(reducing) == 1 < len(cycle):
         return "local-sgd"
-    # A broadcast before the gradients is of buffers, such as the statistics of batch norms.
+    # DDP broadcasts the model's buffers before the gradients. A large one, such as an attention
+    # mask, would make the job look like FSDP.
     is_early = np.arange(len(gradient)) < gradient.argmax()
     spreading = schedule.spreads & (~is_early | np.isin(schedule.patterns, "all_gather"))
+    # Without sizes, count the collectives (hta_2gpu_compile_sgd).
     weights = schedule.payloads if schedule.payloads.any() else np.ones(len(gradient))
     if not gradient.any() or weights[spreading].sum() < weights[gradient].sum() / 3:
         return "all-reduce"

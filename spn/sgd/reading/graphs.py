@@ -39,7 +39,9 @@ from spn.traces.records import Collective, Kind, Trace
 
 # Both values are judgements.
 MAX_TENSORS = 8  # groups in each direction; more are more accurate, but enlarge the net
-MIN_SHARE = 0.05  # A level of concurrency counts if it is reached for this share of the busy time.
+# A level of concurrency counts if it is reached for this share of the busy time. Brief overlaps
+# would give tf1_branches three threads instead of two.
+MIN_SHARE = 0.05
 Signature = tuple[int, int]  # bit sets of the pulls before an operation and the pushes after it
 
 

@@ -44,7 +44,7 @@ _DESCRIPTIONS = {
     "shard": "mesh_(dp_shard|shard|fsdp)",
     "expert": "mesh_ep|EXPERT_MODEL_PARALLEL_GROUP",
 }
-# DeepEP compiles its kernels for the number of nodes, each of which has 8 devices.
+# DeepEP compiles its kernels for the number of nodes, each of which has 8 devices (deepseek_ep64).
 _DEEP_EP = re.compile(r"internode::notify_dispatch<\w+, (\d+)>")
 
 
@@ -163,7 +163,8 @@ def _count_positions(positions: Mapping[int, Mapping[str, int]]) -> dict[str, in
     """Return the number of different positions along each axis."""
     axes = {axis for position in positions.values() for axis in position}
     degrees = {axis: len({p.get(axis, 0) for p in positions.values()}) for axis in axes}
-    # A table with the ranks 0, 4, 8, ... as its replicas lists one rank of each group of 4.
+    # A table with the ranks 0, 4, 8, ... as its replicas lists one rank of each group of 4
+    # (bytedance-AR).
     stride = math.gcd(*positions)
     replicas = {position.get("data") for position in positions.values()}
     if {0, 1} <= replicas and "tensor" not in axes:
@@ -212,7 +213,8 @@ def find_tensor_collectives(step: MeasuredStep, groups: Groups) -> list[Transfer
         return t.size in (parts if t.pattern is Collective.ALL_GATHER else sizes)
 
     # Unless the degree is known, require several such reductions, counterparts of the same size in
-    # the backward pass, and more traffic than batch statistics would cause.
+    # the backward pass, and more traffic than batch statistics would cause. The forward reductions
+    # of hta_ddp16_compile would otherwise be read as tensor=8.
     traffic = sum(t.size for t in reductions if t.size in sizes)
     later = [t for t in reductions[len(forward) :] if t.size in sizes]
     is_major = traffic >= MIN_TRAFFIC * sum(t.size for t in reductions)
@@ -237,11 +239,13 @@ def find_tensor_degree(step: MeasuredStep, collectives: Sequence[Transfer], grou
     if (recorded := max(t.group for t in collectives)) > 0:
         return recorded
     # Sequence parallelism scatters and gathers the same activations. A reduce-scatter records the
-    # whole tensor and an all-gather one part, so their ratio is the degree.
+    # whole tensor and an all-gather one part, so their ratio is the degree
+    # (liplus_megatron_tp2pp2dp2).
     gathered = [t.size for t in collectives if t.pattern is Collective.ALL_GATHER]
     scattered = [t.size for t in collectives if t.pattern is Collective.REDUCE_SCATTER]
     if gathered and scattered and np.median(scattered) > np.median(gathered) > 0:
         return round(float(np.median(scattered) / np.median(gathered)))
+    # A DeviceMesh whose dimensions have unknown names still records the sizes of its groups.
     if len(subgroups := groups.sizes - {1, groups.world}) == 1:
         return min(subgroups)
     # If nothing shows another kind of parallelism, the group has all ranks.
@@ -259,7 +263,7 @@ def find_subgroup_collectives(step: MeasuredStep, groups: Groups) -> list[Transf
     """Return the collectives that do not grow with the data-parallel group, as those of experts."""
     collectives = [t for t in step.transfers if t.pattern not in POINT_TO_POINT]
     if len(collectives) < len(step.transfers) and step.gradient_times.size:
-        # A stage exchanges gradients after its last pass.
+        # A stage exchanges gradients after its last pass (liplus_megatron_tp2pp2dp2).
         return [t for t in collectives if t.finished < step.gradient_times.max()]
     reductions = [t for t in collectives if t.pattern in REDUCTIONS]
     largest = max((t.size for t in reductions), default=0)

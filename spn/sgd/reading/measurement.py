@@ -13,7 +13,7 @@ An event passes through three clocks. Suppose that the host records a gradient 4
 GPU was blocked for 10 ms of those, the gradient is ready at 60 ms of *local time*. The first two
 are nanoseconds of the trace, and local times are seconds since the start of the step.
 
-"Kineto" is the format of PyTorch's profiler. The recordings named below are in tests/data/traces.
+"Kineto" is the format of PyTorch's profiler. For the recordings, see :mod:`spn.sgd.reading`.
 """
 
 from __future__ import annotations
@@ -144,7 +144,10 @@ def _list_workers(
     np.add.at(busy, (step_of[is_computing], node_of[is_computing]), trace.duration_ns[is_computing])
     # A TensorFlow server that looks up embeddings can be busier than its worker (tf1_variants).
     busy[:, [name.startswith("/job:ps/") for name in trace.nodes]] = 0
-    is_usable = busy.any(axis=1) | ~busy.any()  # The last mark can be empty.
+    # A profiler that stops right after step() leaves an empty last mark, which would shorten the
+    # period of nanogpt_noshapes from 60 to 50 ms. If no mark has any computation, as in a CPU-only
+    # trace of HolisticTraceAnalysis, all are kept.
+    is_usable = busy.any(axis=1) | ~busy.any()
 
     # The nodes of a Kineto file are the host and the device of one worker. In other traces with
     # messages, the busiest node of a step is the worker, and the others are its servers.
@@ -168,8 +171,8 @@ def _list_workers(
         else:  # In a shared file, a server's records cannot be attributed to one worker.
             servers = np.zeros_like(records)
         if part >= 0 and trace.parts[part].about.get("workers", 1) > 1:
-            # One process of JAX or TensorFlow drives several devices in lockstep. Keep the device
-            # with the most kernels, of which the profiler has lost the fewest.
+            # One process of JAX or TensorFlow drives several devices in lockstep, as in TraceLens's
+            # JAX trace on MI300. A worker is one device, so keep the one with the most kernels.
             kernels = records & (trace.layer == Layer.DEVICE)
             busiest = np.bincount(node_of[kernels & is_computing], minlength=1).argmax()
             records &= ~kernels | (node_of == busiest)
@@ -193,8 +196,11 @@ def _analyse_worker(timeline: Timeline) -> _Activity:
 def _find_loader_waits(timeline: Timeline, work: Computation, blocked: Intervals) -> Intervals:
     """Return when all work waited for a prefetching data loader."""
     waits = without(timeline.union(timeline.host & timeline.trace.matching(_PREFETCH)), blocked)
-    if work.on_device:  # The host's wait costs nothing while the device still has work.
+    if work.on_device:
+        # The host's wait costs nothing while the device still has work. In nsys-unet-1gpu, 19 of
+        # 131 ms per step remain.
         waits = without(waits, work.busy)
+    # Fetching a batch that is ready also takes time, which is not a slow loader (wenlu_stock).
     is_long = waits.end - waits.start > MIN_SILENCE_NS
     return Intervals(waits.start[is_long], waits.end[is_long])
 
@@ -365,7 +371,8 @@ def _find_issue_times(timeline: Timeline, work: Computation, transfers: Ints) ->
     ready = work.to_device_time(timeline.launched[transfers])
     issued = np.where(is_queued, np.minimum(ready, start), start)
     # With one rank, NCCL runs no kernel. Its call can be far ahead of the device, and would then
-    # seem to be part of the forward pass.
+    # seem to be part of the forward pass. HolisticTraceAnalysis's ResNet-50 on one rank would lose
+    # all five buckets.
     is_collective = ~np.isin(timeline.trace.collective[transfers], POINT_TO_POINT)
     return np.where(timeline.host[transfers] & is_collective, np.maximum(issued, ready), issued)
 

@@ -74,12 +74,14 @@ def find_landmarks(timeline: Timeline) -> Landmarks:
         separators = trace.matching("^aten::")
     else:
         # PyTorch 1.8 has no such records, but backward() begins by creating a gradient of ones.
+        # With any operator as a separator, kineto_resnet50_old would have 161 passes.
         separators = trace.matching("^aten::ones_like")
     times = timeline.start[host & (separators | np.isin(trace.collective, POINT_TO_POINT))]
     return Landmarks(
         gradients=np.flatnonzero(host & trace.named(GRADIENT)),
         updates=updates,
-        # An optimizer that runs in the hooks of gradients is part of the backward pass.
+        # An optimizer that runs in register_post_accumulate_grad_hook is part of the backward pass.
+        # Its calls would otherwise be reported as updates between passes.
         optimizer_calls=calls[~covers(backward, timeline.start[calls])],
         skips=np.flatnonzero(host & trace.matching(rf"^{SKIPPED_PASSES}\d+$")),
         backward=backward,
@@ -100,8 +102,9 @@ def list_windows(
     # belongs to the step, unless the profiler paused there.
     gaps = begins[1:] - ends[:-1]
     is_adjacent = (np.diff(numbers) == 1) & (np.diff(marks.part[rows]) == 0)
-    # Between its traced runs, TensorFlow collects the records from all tasks, which is not
-    # training.
+    # Marks in different files, such as the timelines of tf1_ps, are adjacent if they are close.
+    # Between runs with RunMetadata, however, TensorFlow collects the records from all tasks, which
+    # would add 20 ms to a step of tf1_branches/wide.
     if timeline.trace.origin.format != "TensorFlow RunMetadata":
         is_adjacent |= gaps < MAX_MARK_GAP * lengths[:-1]
     ends[:-1] = np.where(is_adjacent, begins[1:], ends[:-1])
@@ -148,8 +151,9 @@ def _is_first_distorted(work: Computation, windows: list[Window]) -> bool:
     """Return whether starting the profiler has changed the length of the first step.
 
     In a steady state, the device lags equally far behind its host at both ends of a step. Starting
-    the profiler disturbs that lag (nsys-unet-4gpu). The first step is distorted if the lag changes
-    during it, and its length differs from that of the later steps in the same direction.
+    the profiler disturbs that lag, which would raise the mean step of nsys-unet-4gpu from 51 to
+    65 ms. The first step is distorted if the lag changes during it, and its length differs from
+    that of the later steps in the same direction.
     """
     on_host = np.array([[window.begin, window.end] for window in windows])
     on_device = work.to_device_time(on_host)
@@ -180,11 +184,14 @@ def split_passes(timeline: Timeline, landmarks: Landmarks, gradients: Ints) -> l
                 # What repeats may itself consist of several unequal passes.
                 return [part for row in repeats for part in split_passes(timeline, landmarks, row)]
 
-    # With LayerDrop, each pass skips other layers (tests/sgd/test_irregular_steps.py). Split where
-    # there are enough operators for a forward pass, provided that the parts share most tensors.
+    # With LayerDrop, each pass skips other layers. Two other loops also have unequal parts, but
+    # only one pass. tests/sgd/test_irregular_steps.py has all three.
     parts = np.split(gradients, sorted(breaks))
     repeated = count - len(merge_gradients(sizes[part] for part in parts))
+    # An actor and a critic with equal hidden layers call backward() one right after the other. As
+    # two passes, they would lose half of their bytes.
     has_forward_passes = operators.sum() >= MIN_FORWARD_OPERATORS * repeated
+    # A backward pass that is continued from a detached activation visits other tensors.
     shares_tensors = repeated >= min(map(len, parts)) / 2
     return parts if has_forward_passes and shares_tensors else [gradients]
 

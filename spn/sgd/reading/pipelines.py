@@ -123,7 +123,8 @@ def _assign_stages(job: Profile, groups: Groups) -> tuple[list[int], int]:
     if len(samples) == degree and orders.count(orders[0]) == 1:  # one traced rank of each stage
         return list(range(degree)), degree
     indices = [max(i, step.rank // groups.degrees["tensor"]) for i, step in enumerate(samples)]
-    if indices[:2] == [0, 1] and orders[0] != orders[1]:  # Each replica has consecutive ranks.
+    if indices[:2] == [0, 1] and orders[0] != orders[1]:
+        # Each replica has consecutive ranks, as in a DeviceMesh of ("dp", "pp").
         return [index % degree for index in indices], degree
     # Each stage has consecutive ranks, as in Megatron-LM.
     return [index * degree // workers for index in indices], degree
@@ -153,7 +154,8 @@ def _count_gradient_bytes(step: MeasuredStep) -> int:
     reduced = count_bytes(list_reductions(step))
     sizes = step.gradient_sizes.clip(0).tolist()
     if step.stage and (inputs := {t.size for t in step.receives}.intersection(sizes)):
-        sizes.remove(max(inputs))  # the gradient of the stage's input
+        # The gradient of the stage's input is not exchanged (67 MB in liplus_megatron_tp2pp2dp2).
+        sizes.remove(max(inputs))
     computed: int = sum(sizes)
     # Megatron-LM reduces 16-bit gradients in 32 bits. Any further reduced bytes are those of tied
     # embeddings, which the first and the last stage exchange.
@@ -166,7 +168,8 @@ def _measure_stage_link(steps: list[MeasuredStep]) -> Level | None:
     """Estimate the link between stages from the kernels that receive messages.
 
     Such a kernel also runs while it waits for the sender, so only the fastest ones show the link.
-    Taking the rate of the fastest tenth of the bytes is a judgement.
+    Taking the rate of the fastest tenth of the bytes is a judgement. It gives 89 GB/s for
+    liplus_megatron_tp2pp2dp2, whose median is 0.3 GB/s.
     """
     kernels = [t for s in steps for t in s.receives if t.size > 0 and "Kernel" in t.name]
     if not kernels:
@@ -205,7 +208,8 @@ def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[
             "record every forward and backward pass with its name, stage, step, start and duration"
         )
         raise make_error(DataError, "E0805", message, help=help)
-    # The step that waited least for other replicas shows the cost of the exchange itself.
+    # The step that waited least for other replicas shows the cost of the exchange itself (134 ms in
+    # bytedance-ST).
     overhead = min(map(reader.measure_idle_time, rounds))
     return [
         reader.measure(worker, rounds[k][worker], *spans[k], overhead)
@@ -223,7 +227,8 @@ class _PassReader:
         self.end = trace.start_ns + trace.duration_ns
         self.forward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)forward|fwd")
         self.backward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)backward|bwd")
-        # Clipping needs the norm of all gradients, so it mostly waits for the other stages.
+        # Clipping needs the norm of all gradients, so it mostly waits for the other stages. It
+        # would add 45 ms to the update of bytedance-ST.
         updates = (trace.kind == Kind.UPDATE) & ~trace.matching("clip")
         self.is_work = self.forward | self.backward | updates
 

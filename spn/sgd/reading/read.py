@@ -312,7 +312,7 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
         raise make_error(DataError, "E0805", message, help=help)
     warnings: list[Note] = []
     # Without marks, steps are guessed from a repeating operation, which may be a layer instead.
-    # Optimizer calls for most repetitions confirm that they are steps.
+    # Optimizer calls for most repetitions confirm that they are steps (own_cluster).
     has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)
     if complete.marked_by.startswith(PERIODIC) and not has_updates:
         if lacks_backward(trace):
@@ -344,7 +344,8 @@ def _measure_period(marks: Steps, steps: Sequence[MeasuredStep]) -> float | None
         starts = marks.start[of_rank]
         ends = starts + marks.step[of_rank]
         ends[:-1] = np.where(follows, starts[1:], ends[:-1])
-        # A host can run far ahead of its device, also when the recording begins.
+        # A host can run far ahead of its device, also when the recording begins. Counted from the
+        # first mark, the steps of deepview_cnn would take 244 ms instead of 131 ms.
         lag = np.maximum(ends, marks.device_end[of_rank]) - ends
         ends += lag
         starts = np.clip(marks.device_start[of_rank], starts, starts + lag)
@@ -352,7 +353,8 @@ def _measure_period(marks: Steps, steps: Sequence[MeasuredStep]) -> float | None
         used = np.isin(marks.number[of_rank], numbers[:, None] - np.arange(marks_per_step))
         lengths = ends - starts
         # A copy on another stream can start while the device is still busy with the step before.
-        # The first step then seems too long by about the device's lag, and is left out.
+        # The first step then seems too long by about the device's lag, and is left out. It would
+        # raise the period of hta_ddp16_compile from 215 to 246 ms.
         if used[1:].any() and marks_per_step == 1:
             excess = lengths[0] - lengths[1:].max()
             if abs(excess - lag[0]) < lag[0] / 2:
@@ -420,11 +422,11 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
         return detect_server(job, trace, groups.world or 1, size)
     if patterns:
         # A step that ZeRO skips after an overflow gathers nothing, but its stack names the
-        # optimizer.
+        # optimizer (deepspeed-zero1-v100).
         if trace.matching("deepspeed/runtime/zero/stage").any() and "data" not in groups.degrees:
             groups = groups.with_defaults(shard=groups.complete().data)
         return detect_collectives(job, groups, size)
-    # TensorFlow's all-reduce occurs in the trace, but in none of its steps.
+    # TensorFlow's all-reduce occurs in the trace, but in none of its steps (xprof-multi-worker).
     if trace.matching("CollectiveReduce").any():
         message = (
             f"no step of {trace.origin.path} contains the exchange of gradients, so the recording "
@@ -442,5 +444,6 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
             "steps are taken as the work of one worker"
         )
         job = replace(job, notes=(warning,))
+    # With one rank, FSDP runs no collectives, and only its ranges reveal it (torch_gloo/fsdp2_w1).
     is_sharded = trace.matching("^FSDP::|^FullyShardedDataParallel").any()
     return replace(job, layout=layout, mechanism="fsdp" if is_sharded else job.mechanism)

@@ -359,8 +359,9 @@ def _remove_overhead(job: Profile, step_time: float) -> Profile:
     ratio = step_time / job.step_time
     factor = (step_time - blocked) / (job.step_time - blocked)
     wait_factor = 1.0
-    # If a step is mostly communication, the noise of the network can exceed all local work, and the
-    # factor could even be negative. Scale the whole step instead.
+    # On a slow network, the profiled steps can be blocked for longer than a whole timed step takes,
+    # which would make the local work negative. If the factor is that far from the ratio of the
+    # steps, the network has changed, so scale the whole step. The limits are judgements.
     if not 0.5 < factor / ratio < 2:
         factor = wait_factor = ratio
     steps = [_scale_step(step, factor, wait_factor) for step in job.steps]
@@ -410,7 +411,7 @@ def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Caveat]:
     options = [name for name in ("with_stack", "profile_memory") if trace.parts[0].about.get(name)]
     cost = DETAILED_OPERATOR_COST if options else OPERATOR_COST
     effect = min(1.0, cost * len(starts) / max(np.ptp(starts) * NS, NS))
-    if job.steps[0].on_device:  # A busy device hides a slow host.
+    if job.steps[0].on_device:  # A busy device hides a slow host (nanogpt_hook).
         effect = min(effect, _measure_host_gaps(job) / job.step_time)
     if effect > MAX_OVERHEAD:
         causes = ", ".join(["many short operators", *options])

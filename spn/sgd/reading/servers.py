@@ -69,7 +69,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
     rate = _rate_while_receiving(job, size)
     if any(t.name.startswith("gloo:") for t in job.steps[0].transfers):
         # gloo's receive lasts until the program calls wait(), which can be long after the data has
-        # arrived. The rate above is then too low.
+        # arrived. The rate above is then too low (by 8 % in torch_cluster/async-ps).
         awaited = [r for step in job.steps if (r := _rate_while_blocked(step))]
         if 2 * len(awaited) >= len(job.steps):
             rate = max(rate, float(np.quantile(awaited, 0.5 if workers == 1 else UNDISTURBED_RATE)))
@@ -105,7 +105,7 @@ def _count_round_trips(step: MeasuredStep) -> int:
     """Count how often in a step a worker requests parameters from one server.
 
     A TensorFlow job that enforces an order of its pulls sends an empty message whenever one part
-    has arrived, upon which the server sends the next.
+    has arrived, upon which the server sends the next (six times in tf1_branches).
     """
     pulls = [t for t in step.receives if t.size > MAX_SCALAR_BYTES]
     if not pulls:
@@ -129,7 +129,8 @@ def _add_sizes(job: Profile) -> Profile:
     gradients = _add_by_server([step.sends for step in job.steps])
     servers = _add_by_server([step.receives for step in job.steps]) or gradients
     pushed = sum(gradients.values())
-    if 0 < pushed < pulled:  # In fine-tuning, frozen parameters are pulled but get no gradient.
+    # Frozen parameters are pulled but get no gradient (13 of 14 MB in tf1_variants/finetune).
+    if 0 < pushed < pulled:
         return replace(job, servers=servers, size=pushed, frozen=pulled - pushed)
     return replace(job, servers=servers, size=pulled or job.size)
 
@@ -196,7 +197,8 @@ def _rate_while_receiving(job: Profile, size: float) -> float:
         sizes[:] = size * len(job.steps) / len(sizes)
     busy = union(starts, ends)
     volumes = np.bincount(np.searchsorted(busy.start, starts, side="right") - 1, sizes)
-    # With several workers, the link is at capacity only when no push disturbs it.
+    # With several workers, the link is at capacity only when no push disturbs it. For four workers
+    # of examples/cluster, the median is about a fifth lower.
     level = 0.5 if job.workers == 1 else UNDISTURBED_RATE
     return weighted_rate(volumes.astype(float), busy.end - busy.start, level)
 
@@ -213,7 +215,8 @@ def _rate_while_blocked(step: MeasuredStep) -> float | None:
     end, bytes_at_end = points[-1]
     first_request = (min(t.start for t in pulls), 0)
     # The first wait includes the server's update. Measure from its end, unless that leaves no more
-    # than a quarter of the bytes.
+    # than a quarter of the bytes. With that wait, the rate of torch_cluster/async-ps-30 is 5 %
+    # lower.
     for start, bytes_at_start in (points[0], first_request):
         received = bytes_at_end - bytes_at_start
         if received > arrived[-1] / 4:
@@ -226,7 +229,9 @@ def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) ->
     if any(step.server_update for step in job.steps):
         return job.steps
     times = np.array([_time_after_push(step, rate, size) for step in job.steps])
-    if job.workers > 1:  # most of that time is then spent in queues
+    # Several workers spend most of that time in queues. Four asynchronous workers of
+    # examples/cluster wait 96 ms for an update of 10 ms.
+    if job.workers > 1:
         updates = trace.duration_ns[trace.timed() & (trace.kind == Kind.UPDATE)] * NS
         times[:] = updates.mean() if len(updates) else np.quantile(times, UNDISTURBED_WAIT)
     return [replace(s, server_update=t) for s, t in zip(job.steps, times.tolist(), strict=True)]
@@ -246,7 +251,8 @@ def _time_after_push(step: MeasuredStep, rate: float, size: float) -> float:
         arrival = max(arrival, push.start) + sent / rate
     if step.blocked[-1][1] > arrival or pulls[0].size < 0:
         return max(0.0, step.blocked[-1][1] - arrival)
-    # Without an acknowledgement, the worker waits in its next pull, which resembles this step's.
+    # Without an acknowledgement, the worker waits in its next pull, which resembles this step's
+    # (torch_cluster/async-ps-30).
     head_start = max(0.0, arrival - step.duration - pulls[0].start)
     first = int(np.argmin([t.end for t in pulls]))
     transfer_time = sum(t.size for t in pulls[: first + 1]) / rate

@@ -37,6 +37,9 @@ MIN_SILENCE_NS = 1_000_000  # A host that is launching work makes calls more oft
 MAX_RESUME_NS = 10_000_000  # A host thread may take this long to resume after a transfer.
 
 # These are judgements too. Stricter values leave too few kernels for `_measure_contention`.
+# Without the first, its estimate for nanogpt_hook falls from 0.23 to 0. Without the second, that
+# for hta_ddp8 rises from 0.34 to 0.49, and without the third, that for liplus_ddp8 from 0.15 to
+# 0.20. Without the last, a small part of the overlap in param_dlrm8 would give an estimate of 0.
 CONTEXT_KERNELS = 3  # neighbours on each side that identify a kernel's place in a layer
 MIN_OVERLAP = 0.25  # share of a kernel; the effect of a briefer overlap is lost in noise
 MAX_KERNEL_SPREAD = 1.2  # ratio of the 90th to the 10th percentile of equal kernels' durations
@@ -163,6 +166,7 @@ def select_transfers(timeline: Timeline) -> tuple[Timeline, Ints]:
     transfers = next((mask for mask in (kernels, backend, others) if mask.any()), calls)
     if not kernels.any() and calls.sum() == transfers.sum():
         # gloo starts a collective only when one of its threads is free, so the call is its launch.
+        # In torch_gloo/ddp_small, buckets would seem to be ready 30 ms later on average.
         launched = timeline.launched.copy()
         launched[transfers] = timeline.start[calls]
         timeline = timeline._replace(launched=launched)
@@ -199,7 +203,7 @@ def select_host_work(timeline: Timeline) -> Flags:
 
     Records on a host are nested. On CPUs, an operator of PyTorch's backward pass can enclose a call
     of gloo and the wait for it (torch_gloo). Such an operator is left out, and the operators within
-    it remain.
+    it remain. Otherwise, layouts/tensor_shard would be blocked for 11 ms per step instead of 41 ms.
     """
     trace = timeline.trace
     is_wait = trace.matching("wait")
@@ -261,9 +265,13 @@ def _correct_late_ends(
     with gloo and TensorFlow. If work resumes after a gap of 50 ms and the transfer ends 1 ms later,
     the gap would seem to have another cause. The longest gap that ends within `max_delay` before
     the transfer is attributed to it, provided that the gap is more than twice as long as the delay.
-    That factor is a judgement, which keeps the short gaps between operators from counting as waits.
+    This finds 43 of the 428 ms for which a step of torch_gloo/zero1 is blocked.
+
+    The factor is a judgement. Without it, short gaps between operators would cut off the transfers
+    of layouts/jax_data, and nearly triple its bandwidth.
     """
     # The worker's own thread ends these records, when wait() returns, so they are never late.
+    # Moving them took a tenth of the work from a 1F1B pipeline with passes of a few milliseconds.
     is_exact = timeline.trace.matching("^gloo:(send|recv)")[causes]
     gap_starts = np.append(NO_TIME, busy.end)
     gap_ends = busy.start
@@ -299,13 +307,14 @@ def _find_blocking(
     resumed = np.append(busy.start, last_end_in_gap[-1])[gap]
 
     is_blocking = end - began > MIN_BLOCKED_NS
-    # If work resumes much later than its release, it was waiting for something else. After a long
-    # wait, up to half its length is tolerated: the transfer then still explains most of the gap.
+    # If work resumes much later than its release, it was waiting for something else (23 ms per step
+    # in tf1_branches/wide). After a long wait, up to half its length is tolerated, since the
+    # transfer still explains most of the gap (30 of 160 ms in layouts/data_pipeline).
     is_prompt = resumed - released < np.maximum(MAX_RESUME_NS, (released - began) // 2)
     if are_kernels:
         # A GPU also idles beside NCCL's kernels if its host is slow (param_dlrm8), so one of three
         # signs is needed.
-        # 1. The next kernel had already been launched, as with DistributedDataParallel.
+        # 1. The next kernel had already been launched, as with DDP (liplus_ddp8).
         by_start = np.sort(work.records)
         next_kernel = np.searchsorted(timeline.start[by_start], resumed)
         is_queued = np.append(timeline.launched[by_start], NO_TIME)[next_kernel] < released
