@@ -60,6 +60,7 @@ def test_synchronised_batch_norms_with_accumulation(tmp_path):
     job = read_steps(tmp_path, [2 * one_pass + EXCHANGE + UPDATE] * 3, world=2)
     assert str(job.layout) == "data=2"
     assert SIZE <= job.size <= SIZE + 8 * 1024
+    assert not job.lacks_no_sync
 
 
 def test_one_average_shows_local_sgd(tmp_path):

@@ -197,8 +197,8 @@ def _rate_while_receiving(job: Profile, size: float) -> float:
         sizes[:] = size * len(job.steps) / len(sizes)
     busy = union(starts, ends)
     volumes = np.bincount(np.searchsorted(busy.start, starts, side="right") - 1, sizes)
-    # With several workers, the link is at capacity only when no push disturbs it. For four workers
-    # of examples/cluster, the median is about a fifth lower.
+    # With several workers, the link is at capacity only when no push disturbs it. For the job of
+    # own_cluster_tcp with four workers, the median is about a fifth lower.
     level = 0.5 if job.workers == 1 else UNDISTURBED_RATE
     return weighted_rate(volumes.astype(float), busy.end - busy.start, level)
 
@@ -229,8 +229,8 @@ def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) ->
     if any(step.server_update for step in job.steps):
         return job.steps
     times = np.array([_time_after_push(step, rate, size) for step in job.steps])
-    # Several workers spend most of that time in queues. Four asynchronous workers of
-    # examples/cluster wait 96 ms for an update of 10 ms.
+    # Several workers spend most of that time in queues. In the job of own_cluster_tcp, four
+    # asynchronous workers wait 96 ms for an update of 10 ms.
     if job.workers > 1:
         updates = trace.duration_ns[trace.timed() & (trace.kind == Kind.UPDATE)] * NS
         times[:] = updates.mean() if len(updates) else np.quantile(times, UNDISTURBED_WAIT)
