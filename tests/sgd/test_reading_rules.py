@@ -45,6 +45,17 @@ def test_marks_of_passes_are_joined(tmp_path):
     assert (job.step_time, job.period) == pytest.approx((0.065, 0.065))
 
 
+@pytest.mark.parametrize(
+    ("marks", "seconds"),
+    [([PASS, PASS + UPDATE, PASS + UPDATE], 0.035), ([PASS + UPDATE, PASS, PASS + UPDATE], 0.065)],
+    ids=["Lightning's default schedule", "start within an accumulation"],
+)
+def test_period_of_the_only_complete_step(tmp_path, marks, seconds):
+    """Lightning starts its profiler within Optimizer.step, so the first update has no record."""
+    job = read_steps(tmp_path, marks)
+    assert (job.step_time, job.period) == pytest.approx((seconds, seconds))
+
+
 def test_update_by_hand_does_not_suggest_a_server(tmp_path):
     job = read_steps(tmp_path, [[("", 20, 0), *PASS, ("aten::sub_", 5, 0)]] * 3)
     assert job.unexplained_pause == 0

@@ -77,6 +77,8 @@ class MeasuredStep:
     ----------
     worker, number : int
         Index of the worker in order of rank, and the profiler's step number.
+    marks : int
+        How many of the profiler's steps it spans. With accumulation, these may be single passes.
     rank, stage : int
         The recorded rank, or -1, and the index of its pipeline stage.
     start, duration : float
@@ -126,6 +128,7 @@ class MeasuredStep:
     rank: int = -1
     stage: int = 0
     number: int
+    marks: int = 1
     start: float = 0.0
     duration: float
     local: float

@@ -233,7 +233,7 @@ def _find_explained_time(timeline: Timeline, work: Computation) -> Intervals:
 def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredStep:
     """Measure the step whose work was launched in a window. The trace starts at `origin`."""
     timeline, work, landmarks, communication, loader_waits, explained = activity
-    number, begin, end = window
+    number, begin, end, marks = window
     zero, stop = work.to_device_time(np.array([begin, end]))
     clock = _LocalClock(zero, stop, clip(communication.blocked, zero, stop))
 
@@ -257,6 +257,7 @@ def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredS
     server_updates = timeline.select(communication.server_updates, begin, end)
     step = MeasuredStep(
         number=number,
+        marks=marks,
         start=(zero - origin) * NS,
         duration=(stop - zero) * NS,
         local=float(clock.read(stop)),

@@ -48,6 +48,7 @@ class Window(NamedTuple):
     number: int
     begin: int
     end: int
+    marks: int = 1  # how many marks were joined
 
 
 class Landmarks(NamedTuple):
@@ -127,8 +128,8 @@ def _join_until_update(
     def find_windows_with(records: Ints) -> set[int]:
         return {
             i
-            for i, (_, begin, end) in enumerate(windows)
-            if len(timeline.select(records, begin, end))
+            for i, window in enumerate(windows)
+            if len(timeline.select(records, window.begin, window.end))
         }
 
     with_update = find_windows_with(landmarks.updates)
@@ -144,7 +145,7 @@ def _join_until_update(
     steps = [windows[previous + 1 : last + 1] for previous, last in pairwise([-1, *step_ends])]
     if len(steps) > 1 and len(steps[0]) != len(steps[1]):
         del steps[0]  # The recording began within this step.
-    return [Window(parts[-1].number, parts[0].begin, parts[-1].end) for parts in steps]
+    return [Window(parts[-1].number, parts[0].begin, parts[-1].end, len(parts)) for parts in steps]
 
 
 def _is_first_distorted(work: Computation, windows: list[Window]) -> bool:
@@ -204,7 +205,7 @@ def find_backward_starts(
     That is the first backward operator after the previous pass, or at the latest its first
     gradient.
     """
-    _, begin, end = window
+    _, begin, end, _ = window
     first, last = landmarks.backward.start.searchsorted([begin, end])
     candidates = landmarks.backward.start[first:last]
     pass_ends = timeline.end[gradients].max(axis=1, initial=begin)

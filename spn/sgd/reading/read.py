@@ -337,9 +337,7 @@ def _measure_period(marks: Steps, steps: Sequence[MeasuredStep]) -> float | None
     for rank in {step.rank for step in steps}:
         numbers = np.unique([step.number for step in steps if step.rank == rank])
         of_rank = marks.rank == rank
-        # With accumulation, the marks may be those of passes.
-        first = marks.number[of_rank].min()
-        marks_per_step = int(np.diff(numbers).min() if len(numbers) > 1 else numbers[0] - first + 1)
+        marks_per_step = min(step.marks for step in steps if step.rank == rank)
         follows = (np.diff(marks.number[of_rank]) == 1) & (np.diff(marks.part[of_rank]) == 0)
         starts = marks.start[of_rank]
         ends = starts + marks.step[of_rank]
