@@ -16,14 +16,7 @@ import z3
 from spn.core.expr.nodes import ONE, Node, as_node, equal
 from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, find_places, simplify, substitute
 from spn.core.immutable import immutable
-from spn.proofs.abstraction import (
-    Formula,
-    InitialMarking,
-    Marking,
-    Variation,
-    count_changes,
-    relate_by_firings,
-)
+from spn.proofs.abstraction import Formula, Marking, Variation, count_changes
 from spn.proofs.flows import list_effects
 from spn.proofs.prover import Prover
 from spn.proofs.smt import Solver, Term, Translator, minimize
@@ -45,11 +38,10 @@ class Quantity:
 
 def observe_value(prover: Prover, value: Node, condition: Node) -> Quantity:
     """Return the values of an expression in the reachable markings that satisfy a condition."""
-    marking = prover.create_marking(Formula(prover.family))
-    if not (prover.family.domain or prover.family.replicated):
-        # Unlike the invariants, this knows that tokens move in lots. With symbols it is nonlinear.
-        formula = marking.formula
-        formula.assume(relate_by_firings(InitialMarking(formula), marking, Marking(formula)))
+    # Unlike the invariants, the state equation knows that tokens move in lots. With symbols it is
+    # nonlinear.
+    is_ordinary = not (prover.family.domain or prover.family.replicated)
+    marking = prover.create_marking(Formula(prover.family), with_firings=is_ordinary)
     term = marking.number(value)
     holds = marking.truth(condition)
     solver = marking.formula.create_solver()

@@ -115,7 +115,9 @@ def guess_survived(provers: Sequence[Prover], names: Sequence[str]) -> Node | No
 
     It is a formula in the parameters `names`, or a positive number.
     """
-    if not provers or not all(case.net.roles.step and case.net.roles.compute for case in provers):
+    if not provers or not all(
+        prover.net.roles.step and prover.net.roles.compute for prover in provers
+    ):
         return None
     cases: list[Quantity] = []
     try:

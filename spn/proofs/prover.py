@@ -308,19 +308,21 @@ class Prover:
 
         If `with_firings`, the markings also satisfy the state equation.
         """
-        formula = Formula(self.family)
-        marking = self.create_marking(formula)
-        if with_firings:
-            formula.assume(relate_by_firings(InitialMarking(formula), marking, Marking(formula)))
+        marking = self.create_marking(Formula(self.family), with_firings=with_firings)
         violated = marking.truth(~condition)
         solver = marking.formula.create_solver()
         solver.add(violated)
         return solver
 
-    def create_marking(self, formula: Formula) -> Marking:
-        """Return an arbitrary marking that satisfies the invariants."""
+    def create_marking(self, formula: Formula, *, with_firings: bool = False) -> Marking:
+        """Return an arbitrary marking that satisfies the invariants.
+
+        If `with_firings`, it also satisfies the state equation.
+        """
         marking = Marking(formula)
         formula.assume(*(self._translate_invariant(x, marking) for x in self.invariants))
+        if with_firings:
+            formula.assume(relate_by_firings(InitialMarking(formula), marking, Marking(formula)))
         return marking
 
     def _translate_invariant(self, invariant: Node, marking: Marking) -> Term:

@@ -26,7 +26,7 @@ from numpy.typing import NDArray
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE
-from spn.core.measure import Delay, FiringRate, Reward, measure_rewards
+from spn.core.measure import Delay, FiringRate, Measure, Reward, atoms
 from spn.core.model import Model
 from spn.core.net.model import place_index, transition_index
 from spn.simulation.control import Control
@@ -43,15 +43,11 @@ from spn.simulation.estimators.batch_means import (
     Sample,
 )
 from spn.simulation.estimators.batch_sizes import BatchSizes
-from spn.simulation.estimators.intervals import (
-    Function,
-    Interval,
-    regroup,
-    unobserved_probability_bound,
-)
+from spn.simulation.estimators.intervals import Interval, regroup, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import (
     QuantileInterval,
     confirm_single_value,
+    evaluate_at_quantile,
     spanning_interval,
 )
 from spn.simulation.options import SimulationOptions
@@ -135,7 +131,7 @@ class TokenStream(Stream):
         self.engine.take_log()
         self.queues = []
         for stage in token_path.stages:
-            tokens = sum(self.engine.marking[places[reward]] for reward in stage.places)
+            tokens = sum(self.engine.marking[places[name]] for name in stage.places)
             self.queues.append(StageQueue(index[stage.transition], tokens, parallel=stage.parallel))
         moved = {index[stage.transition]: stage.batch for stage in token_path.stages}
         moved[self.ends[0]] = token_path.arrivals
@@ -190,7 +186,6 @@ class TokenBatches(Batches):
     def __init__(
         self,
         simulator: Simulator,
-        warmup: float | None,
         token_path: TokenPath,
         summarise: Callable[[Floats], Floats],
     ) -> None:
@@ -204,7 +199,7 @@ class TokenBatches(Batches):
             TokenStream(simulator, k, batch, token_path, summarise) for k in range(STREAMS)
         ]
         self.pooled: list[list[Floats]] = []
-        super().__init__(simulator, None if warmup is None else 0.0, self.token_streams)
+        super().__init__(simulator, None, self.token_streams)
 
     def sample(self) -> Sample | None:
         """Also store in ``pooled`` the delays of the sample, by run and batch."""
@@ -289,52 +284,39 @@ class TokenDelayEstimation(Estimation):
 
     def _sample(self) -> Outcome | None:
         self.reason = "token delays, by equal-sized batches of tokens from independent long runs"
-        self.runs = TokenBatches(
-            self.simulator, self.options.warmup, self.token_path, self._batch_totals
-        )
+        self.runs = TokenBatches(self.simulator, self.token_path, self._batch_totals)
         try:
             return self._collect(self.runs)
-        except NotErgodicError as why:
+        except NotErgodicError as error:
             raise make_error(
                 AnalysisError,
                 "E0628",
-                f"token delays cannot be estimated, since {why.why}",
+                f"token delays cannot be estimated, since {error.why}",
                 span=self._first_delay().span,
             ) from None
 
-    def _estimate(self, sample: Outcome) -> None:
-        assert isinstance(sample, Sample)
-        super()._estimate(sample)
-        runs = self.runs.pooled
+    def _list_quantiles(self) -> Iterator[tuple[Measure, float]]:
+        """Yield the measures that depend on a quantile, each with its level."""
         for measure in self.model.measures:
-            for reward in measure_rewards(measure.body, self.model.net):
-                if isinstance(reward, Delay) and reward.quantile is not None:
-                    function = self.functions[measure.name]
-                    column = self.rewards.index(reward)
-                    estimate = partial(
-                        self._quantile, runs, float(reward.quantile), function, column
-                    )
-                    self.assessment.intervals[measure.name] = confirm_single_value(
-                        estimate, self.options
-                    )
-                    self.assessment.unseen.pop(measure.name, None)
+            for atom in atoms(measure.body):
+                if isinstance(atom, Delay) and atom.quantile is not None:
+                    yield measure, float(atom.quantile)
+
+    def _estimate(self, sample: Outcome) -> None:
+        super()._estimate(sample)
+        for measure, level in self._list_quantiles():
+            estimate = partial(self._quantile, measure, level)
+            self.assessment.intervals[measure.name] = confirm_single_value(estimate, self.options)
+            self.assessment.unseen.pop(measure.name, None)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         tokens = sum(len(x) for run in self.runs.pooled for x in run)
-        for measure in self.model.measures:
-            for reward in measure_rewards(measure.body, self.model.net):
-                if isinstance(reward, Delay) and reward.quantile is not None:
-                    yield measure.name, float(reward.quantile), tokens, STREAMS * BATCHES * MAX_KEPT
+        for measure, level in self._list_quantiles():
+            yield measure.name, level, tokens, STREAMS * BATCHES * MAX_KEPT
 
-    def _quantile(
-        self,
-        runs: list[list[Floats]],
-        level: float,
-        function: Function,
-        column: int,
-        confidence: float,
-    ) -> QuantileInterval:
+    def _quantile(self, measure: Measure, level: float, confidence: float) -> QuantileInterval:
         """Estimate a measure that depends on one quantile."""
+        runs = self.runs.pooled
         ordered = np.sort(np.concatenate([x for run in runs for x in run]))
         quantile = _empirical_quantile(ordered, level)
         rounding = 2 * ROUNDING * quantile
@@ -351,13 +333,9 @@ class TokenDelayEstimation(Estimation):
         # Between two adjacent atoms, the interval may never shrink; see `QuantileInterval.share`.
         adjacent = (np.diff(inside) > rounding).sum() == 1
         relative_error = share.half_width / min(level, 1 - level) if adjacent else math.inf
-
-        def transform(x: float) -> float:
-            return function(np.where(np.arange(len(self.rewards)) == column, x, 0.0))
-
         return spanning_interval(
-            transform(quantile),
-            [transform(x) for x in (*ends, quantile)],
+            evaluate_at_quantile(measure, quantile),
+            [evaluate_at_quantile(measure, x) for x in ends],
             confidence=confidence,
             samples=share.samples,
             share=relative_error,

@@ -21,7 +21,7 @@ from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Net
+from spn.core.net.model import Marking, Net, transition_index
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.absorption import absorption_probabilities, entry_markings
@@ -319,7 +319,7 @@ def run_to_class(
 def absorbing_values(net: Net, rewards: Sequence[Reward], marking: Marking) -> Floats:
     """Return the values of the rewards in an absorbing marking."""
     rules = semantics.rules(net)
-    index = {t.name: i for i, t in enumerate(net.transitions)}
+    index = transition_index(net)
 
     def value(reward: Reward) -> float:
         match reward:

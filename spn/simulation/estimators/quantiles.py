@@ -37,6 +37,7 @@ from spn.core.expr.nodes import (
     Unary,
 )
 from spn.core.immutable import immutable
+from spn.core.measure import Measure, evaluate_measure
 from spn.simulation.estimators.intervals import Interval, student
 from spn.simulation.options import SimulationOptions
 
@@ -70,6 +71,11 @@ class QuantileInterval(Interval):
     def relative(self) -> float:
         """Return the smaller of the relative half-width and ``share``."""
         return min(Interval.relative(self), self.share)
+
+
+def evaluate_at_quantile(measure: Measure, quantile: float) -> float:
+    """Evaluate a measure such as ``2 * quantile(0.9, #q)``, whose only atom is a quantile."""
+    return evaluate_measure(measure.body, lambda _: quantile)
 
 
 def spanning_interval(

@@ -53,6 +53,7 @@ from spn.simulation.estimators.quantiles import (
     SLACK,
     QuantileInterval,
     confirm_single_value,
+    evaluate_at_quantile,
     spanning_interval,
 )
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
@@ -208,16 +209,17 @@ class StalenessEstimation(AverageEstimation):
         def invert(share: float) -> int:
             return int(np.searchsorted(distribution, np.clip(share - SLACK, SLACK, 1 - SLACK)))
 
-        def transform(staleness: int) -> float:
-            return evaluate_measure(measure.body, lambda _: staleness)
-
         quantile = invert(level)
         # The distribution function can cross the level on either side of its jump.
         shares = []
         for value in range(max(0, quantile - 1), quantile + 1):
             rows = np.column_stack([np.ones(len(at_most)), at_most[:, value], at_most[:, -1]])
-            gradients = Sample(rows=rows, streams=STREAMS, replications=STREAMS)
-            gradients = replace(gradients, forgets_slowly=sample.forgets_slowly)
+            gradients = Sample(
+                rows=rows,
+                streams=STREAMS,
+                replications=STREAMS,
+                forgets_slowly=sample.forgets_slowly,
+            )
             shares.append(gradients.interval(_divide, confidence))
         share = max(shares, key=lambda interval: interval.half_width)
         low = invert(level - share.half_width)
@@ -232,8 +234,8 @@ class StalenessEstimation(AverageEstimation):
             )
             relative_error = max(relative_error, too_short)
         return spanning_interval(
-            transform(quantile),
-            [transform(low), transform(high)],
+            evaluate_at_quantile(measure, quantile),
+            [evaluate_at_quantile(measure, low), evaluate_at_quantile(measure, high)],
             confidence=confidence,
             samples=share.samples,
             share=relative_error,

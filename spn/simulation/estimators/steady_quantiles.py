@@ -31,9 +31,7 @@ from spn.core.measure import (
     TimeAverage,
     atoms,
     ratio,
-    value,
 )
-from spn.core.model import Model
 from spn.core.net.model import Net, transition_index
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter
@@ -47,6 +45,7 @@ from spn.simulation.estimators.quantiles import (
     QuantileInterval,
     confirm_single_value,
     crossing,
+    evaluate_at_quantile,
     is_integer_valued,
     spanning_interval,
 )
@@ -152,7 +151,7 @@ class SteadyStateQuantiles(AverageEstimation):
         """Create a simulator that estimates the distribution function at these cuts."""
         net = self.model.net
         bodies = [at_most(self.expression, x, self.given) for x in at]
-        self.rewards = collect_rewards(bodies, Model(name=self.model.name, net=net))
+        self.rewards = collect_rewards(bodies, self.model)
         self.cuts = Cuts(at=tuple(at), shares=tuple(_share(b, net, self.rewards) for b in bodies))
         self.functions = {m.name: self._function(m) for m in self.model.measures}
         self.magnitudes = {}
@@ -162,10 +161,7 @@ class SteadyStateQuantiles(AverageEstimation):
 
     def _transform(self, measure: Measure) -> Callable[[float], float]:
         """Return a measure as a function of its quantile."""
-        quantile = self.quantiles[measure.name]
-        return lambda x: value(
-            measure.body, self.model.net, {quantile: float(self.offset + self.step * exact(x))}
-        )
+        return lambda x: evaluate_at_quantile(measure, float(self.offset + self.step * exact(x)))
 
     def _function(self, measure: Measure) -> Function:
         """Return the point estimate of a measure as a function of the averages."""

@@ -11,7 +11,7 @@ message that is lost once in 10^9 times, so the reachability graph decides this 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property, partial
 
@@ -38,12 +38,15 @@ from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.intervals import (
-    Function,
     averages,
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
-from spn.simulation.estimators.quantiles import confirm_single_value, order_statistic_interval
+from spn.simulation.estimators.quantiles import (
+    confirm_single_value,
+    evaluate_at_quantile,
+    order_statistic_interval,
+)
 from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
 from spn.simulation.estimators.transient import (
     at_times,
@@ -77,7 +80,7 @@ class TransientEstimation(Estimation):
 
     def _sample(self) -> Outcome | None:
         self.reason = "transient values, by independent replications"
-        task = partial(at_times, queries=self.rewards, net=self.model.net)
+        task = partial(at_times, queries=self.rewards)
         # A single trajectory returns to Python at each time. With the 41 times of a curve, that
         # costs so much that longer trajectories are also worth repeating in the kernel.
         times = {reward.end for reward in self.rewards if isinstance(reward, Horizon)}
@@ -149,7 +152,6 @@ class PassageEstimation(TransientEstimation):
             run_until,
             queries=self.rewards,
             condition=self.condition,
-            stopped=self.stopped,
             horizon=horizon,
         )
         ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, horizon)
@@ -189,7 +191,7 @@ class PassageEstimation(TransientEstimation):
     @property
     def _mean_columns(self) -> list[int]:
         """The positions of the mean times and totals among the rewards."""
-        return [k for k, reward in enumerate(self.passages) if reward.is_mean]
+        return [k for k, passage in enumerate(self.passages) if passage.is_mean]
 
     def _estimate(self, sample: Outcome) -> None:
         """Estimate the measures. A mean is infinite if the target can be missed."""
@@ -208,9 +210,9 @@ class PassageEstimation(TransientEstimation):
                 self.assessment.intervals[measure.name] = replace(
                     self.assessment.intervals[measure.name].with_width(0.0), value=limit
                 )
-        for k, reward in enumerate(self.rewards):
-            if isinstance(reward, Passage) and reward.quantile is not None:
-                self._estimate_quantile(reward, k, sample.each[:, 1 + k])
+        for k, passage in enumerate(self.passages):
+            if passage.quantile is not None:
+                self._estimate_quantile(passage, sample.each[:, 1 + k])
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         if self._are_all_infinite:
@@ -227,16 +229,12 @@ class PassageEstimation(TransientEstimation):
             skewnesses = (centred**3).sum(axis=0) / (centred**2).sum(axis=0) ** 1.5
         return float(np.nanmax([super()._skewness(sample, name), *skewnesses]))
 
-    def _estimate_quantile(self, passage: Passage, column: int, times: Floats) -> None:
-        """Set the intervals of the measures that depend on the quantile in `column`."""
+    def _estimate_quantile(self, passage: Passage, times: Floats) -> None:
+        """Set the intervals of the measures that depend on a quantile of the passage `times`."""
         assert passage.quantile is not None
-
-        def restrict(function: Function) -> Callable[[float], float]:
-            return lambda x: function(np.where(np.arange(len(self.rewards)) == column, x, 0.0))
-
         for measure in self.model.measures:
             if passage in measure_rewards(measure.body, self.model.net):
-                function = restrict(self.functions[measure.name])
+                function = partial(evaluate_at_quantile, measure)
                 estimate = partial(
                     order_statistic_interval, times, float(passage.quantile), function=function
                 )

@@ -160,12 +160,14 @@ def transient_rewards(queries: tuple[Reward, ...], net: Net) -> tuple[Reward, ..
 
 
 def at_times(
-    simulator: Simulator, queries: tuple[Reward, ...], net: Net, repeats: int = 1
+    simulator: Simulator, queries: tuple[Reward, ...], repeats: int = 1
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
     """Return a task that averages the transient measures over ``repeats`` trajectories."""
     selected = [q for q in queries if isinstance(q, Horizon)]
     times = sorted({float(t) for q in selected for t in (q.start, q.end) if t is not None})
-    columns = [simulator.rewards.index(ratio(q.measure, net).numerators[0]) for q in selected]
+    columns = [
+        simulator.rewards.index(ratio(q.measure, simulator.net).numerators[0]) for q in selected
+    ]
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         sums, final = _sum_trajectories(simulator, engine, times, repeats)
@@ -251,17 +253,18 @@ def run_until(
     simulator: Simulator,
     queries: tuple[Reward, ...],
     condition: Node,
-    stopped: Net,
     horizon: float,
     repeats: int = 1,
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
     """Return a task that runs ``repeats`` trajectories until ``condition`` holds, with one row each.
 
+    The net of the simulator must stop when the condition holds.
+
     The time is infinite if the condition can no longer hold, or not within ``horizon`` seconds.
     So are the accumulated rewards, and such a trajectory has no outcome.
     """
-    rules = semantics.rules(stopped)
-    traps = [c for c in closed_classes(stopped) or () if not c.absorbing]
+    rules = semantics.rules(simulator.net)
+    traps = [c for c in closed_classes(simulator.net) or () if not c.absorbing]
     passages = [query for query in queries if isinstance(query, Passage)]
     is_target = lru_cache(lambda marking: semantics.value(rules, condition, marking) != 0)
     outcomes = [query.outcome for query in passages if query.outcome is not None]
