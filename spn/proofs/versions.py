@@ -26,7 +26,6 @@ from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, equal
 from spn.core.expr.symbols import ZERO, find_places, simplify, walk_all
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, Place, timed_transitions
 from spn.lang.parametric.symbolic import ParametricNet
-from spn.proofs.flows import find_invariants
 from spn.proofs.prover import MAX_PAIRS, Prover
 from spn.structural.gradients import Gradients, Route
 
@@ -96,29 +95,14 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
     """
     net = prover.net
     count = gradients.count(route)
-    yield count <= 1
-    # A transition that cancels work restores the sums that the others preserve.
-    cancelling = {
-        t.name
-        for t in net.transitions
-        if any(arc.kind is FLUSH and arc.place in route.places for arc in t.arcs)
-    }
-    if cancelling:
-        effects = {t: row for t, row in prover.effects.items() if t not in cancelling}
-        yield from find_invariants(prover.family, [Tokens(p.name) for p in net.places], effects)
     trackers = _list_trackers(prover, gradients, route)
-    thresholds = _list_thresholds(prover, trackers)
     for tracker in trackers:
-        yield tracker <= count
         yield equal(tracker, Tokens(STAMP))  # It holds the version that was read.
         yield (count <= 0) | (tracker >= AGE)  # It counts the updates.
-    for counter, limit in thresholds:
+    for counter, limit in _list_thresholds(prover, trackers):
         if counter in trackers:
             yield (count <= 0) | (counter >= AGE) | (counter > limit)  # It stops above the limit.
-    declared = (p.conditions[0] for p in prover.family.properties if p.claim == "max_staleness")
-    for limit in dict.fromkeys([ZERO, *declared, *(limit for _, limit in thresholds)]):
-        # A token in the tracker, or on the route, means that the gradient is young enough.
-        yield from ((p <= 0) | (limit >= AGE) for p in (*trackers, count))
+    yield from ((p <= 0) | (ZERO >= AGE) for p in trackers)  # It is a flag that updates clear.
     for t in net.transitions:
         if t.name not in route.entries:
             continue
