@@ -141,6 +141,7 @@ class Marking(Translator):
         self.formula.assume(total >= count)
         if not self.formula.is_coarse:
             # The total covers two different replicas, and is positive only if some count is.
+            # sgd/backup_workers.spn needs the latter.
             is_actor = self.formula.is_actor(self.replicated[name])
             self.formula.assume(z3.Or(is_actor, total >= count + evaluate_at(count, ACTOR)))
             self.formula.assume_for_some(z3.Implies(total > 0, count > 0))
@@ -217,6 +218,9 @@ class Marking(Translator):
         By the pigeonhole principle, if one sum exceeds another, then so does one of its terms. This
         is stated for the sums of 0, of 1 and of each place in the body. For example, if the sum of
         ``#p > 0`` is below the number of replicas, then p is empty in some witness.
+
+        The stopped workers that sgd/backup_workers.spn survives need the sums of the places, and
+        the case "occupied" of tests/proofs/test_shapes.py those of the constants.
         """
         summand = self.number(body)
         total = self.formula.declare(summand.sort())

@@ -14,10 +14,9 @@ from itertools import product
 import z3
 
 from spn.core.expr.nodes import ONE, Node, as_node, equal
-from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, find_places, simplify, substitute
+from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, simplify, substitute
 from spn.core.immutable import immutable
-from spn.proofs.abstraction import Formula, Marking, Variation, count_changes
-from spn.proofs.flows import list_effects
+from spn.proofs.abstraction import Formula, Marking, count_changes
 from spn.proofs.prover import Prover
 from spn.proofs.smt import Solver, Term, Translator, minimize
 
@@ -25,6 +24,7 @@ from spn.proofs.smt import Solver, Term, Translator, minimize
 LARGEST = 10**12
 # The values of each symbol at which to interpolate, tried in turn until they are valid together.
 # They are a judgement. A moderate one comes first, because the smallest sizes are often special.
+# One value is not enough for sgd/backup_workers.spn, where backups < workers.
 TRIAL_VALUES = (8, 3, 1, 20)
 
 
@@ -38,8 +38,8 @@ class Quantity:
 
 def observe_value(prover: Prover, value: Node, condition: Node) -> Quantity:
     """Return the values of an expression in the reachable markings that satisfy a condition."""
-    # Unlike the invariants, the state equation knows that tokens move in lots. With symbols it is
-    # nonlinear.
+    # Unlike the invariants, the state equation knows that tokens move in lots, which gives the
+    # stopped workers that rl/paced.spn survives. With symbols, however, it is nonlinear.
     is_ordinary = not (prover.family.domain or prover.family.replicated)
     marking = prover.create_marking(Formula(prover.family), with_firings=is_ordinary)
     term = marking.number(value)
@@ -61,8 +61,7 @@ def may_repeat(
     From some point on, the run avoids the transitions `without`, and one replica avoids `without_one`.
 
     By Dickson's lemma, such a run has a stretch that fires all its recurring transitions and lowers
-    no place. The first query asks for the firing counts of that stretch. The second adds the
-    guards.
+    no place. The query asks for the firing counts of that stretch.
     """
     formula = Formula(prover.family, is_coarse=True)
     firings = Marking(formula)
@@ -72,24 +71,6 @@ def may_repeat(
     formula.assume(z3.Or([firings.get_total(name) > 0 for name in sorted(repeated)]))
     formula.assume(*(firings.get_total(name) == 0 for name in sorted(without)))
     avoided = [firings.get(name) == 0 for name in sorted(without_one)]
-    fires = [(t, firings.get_total(t.name) > 0) for t in prover.net.transitions]
-    solver = formula.create_solver()
-    if not solver.is_satisfiable(*avoided):
-        return False
-    # The places that no recurring transition changes must suit all of these transitions at once.
-    recurring = [(t, term) for t, term in fires if solver.is_satisfiable(term, *avoided)]
-    changed = {place for t, _ in recurring for place in list_effects(t)}
-    conditions = [(prover.may_fire(t), term) for t, term in recurring]
-    # Without a guard on such a place, the second query would add nothing.
-    if all(find_places(condition) <= changed for condition, _ in conditions):
-        return True
-    formula.is_coarse = False
-    base = Marking(formula)
-    formula.assume(
-        *(base.truth(x) for x in prover.invariants if changed.isdisjoint(find_places(x)))
-    )
-    for condition, term in conditions:
-        formula.assume_for_some(z3.Implies(term, Variation(base, changed).truth(condition)))
     return formula.create_solver().is_satisfiable(*avoided)
 
 

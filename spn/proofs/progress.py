@@ -159,7 +159,8 @@ def _waits_for(prover: Prover, goal: Collection[str], t: Timed) -> bool:
     if t.servers == 1:
         return True
     # With several servers, the other clocks go on. But the stopped worker's token keeps the
-    # transition enabled, which blocks whatever can fire only while it is disabled.
+    # transition enabled, which blocks whatever can fire only while it is disabled, such as a
+    # barrier with an inhibitor arc from the place of the busy workers.
     others = [u for u in prover.net.transitions if u is not t and u.name not in faults]
     if not _get_sole_input(prover, t, others):
         return False
@@ -358,7 +359,8 @@ def _select_enabled(
     formula.is_coarse = False
     base = Marking(formula)
     formula.assume(*(base.truth(x) for x in prover.invariants if not changed & find_places(x)))
-    # An immediate transition also depends on those of higher priority.
+    # An immediate transition also depends on those of higher priority, as in the quorum with
+    # priorities of tests/models/test_guarantees.py.
     guarded += [t for t in recurring if isinstance(t, Immediate) and t not in guarded]
     for t in guarded:
         marking = Variation(base, changed)

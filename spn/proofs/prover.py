@@ -15,8 +15,9 @@ claim is proved if Z3 finds no marking that satisfies the invariants and violate
 5. The state equation, marking = initial marking + incidence matrix × firing counts, in integers.
 
 The order of these steps and the choice of guesses are heuristics. Every guess, traps included, must
-pass :meth:`Prover._add_inductive`, on which soundness rests. The cases "trap", "lots" and
-"counters" of tests/proofs/test_shapes.py are small examples.
+pass :meth:`Prover._add_inductive`, on which soundness rests. Traps are needed by
+tests/data/mechanisms/coding.spn, and the state equation by ``backlog`` of rl/lost_credit.spn. The
+*cases* that the comments name in quotes are those of tests/proofs/test_shapes.py.
 
 A proof is returned as the list of the facts that it uses, in words. An empty list is a proof too:
 the condition holds in any marking. None means that no proof was found.
@@ -272,7 +273,7 @@ class Prover:
                 return proof
         self.strengthen()
         # The first round uses only what `strengthen` has added. In the second, the claim is itself
-        # a guess, because it may be inductive.
+        # a guess, because it may be inductive, as the mutual exclusion of readers and writers is.
         rounds = [[], [condition, *drop_premises(condition)]]
         if not is_quick:
             rounds.append([condition, *self._guess_exclusions()])
@@ -326,7 +327,10 @@ class Prover:
         return marking
 
     def _translate_invariant(self, invariant: Node, marking: Marking) -> Term:
-        """Translate an invariant. If it is linear in one replica, add its sum over all."""
+        """Translate an invariant. If it is linear in one replica, add its sum over all.
+
+        The case "classes" needs these sums.
+        """
         fact = marking.truth(invariant)
         if (
             isinstance(invariant, Binary)
@@ -389,7 +393,8 @@ class Prover:
             a.place for t in self.net.transitions for a in t.arcs if a.kind is ArcKind.INHIBITOR
         }
         equations = self._guess_equations(fixed_effects, inhibitors)
-        # A token that inhibits a replica may keep other places of that replica empty.
+        # A token that inhibits a replica may keep other places of that replica empty, as the
+        # place ``down`` does in the case "crash".
         replicated = [p.name for p in self.net.places if p.name in self.family.replicated]
         guesses: list[Node] = []
         for place in replicated:
@@ -410,6 +415,9 @@ class Prover:
 
         For a shared place p with an inhibitor arc, ``#p == 0`` can act as a complementary place.
         If each transition changes it by a fixed amount, these amounts are added to `effects`.
+
+        For sgd/k_batch.spn, this gives an invariant with ``#server.slot == 0``. Without it, the
+        only fact in the proof of freedom from deadlock is the claim itself, which explains nothing.
         """
         quantities: list[Node] = [Tokens(p.name) for p in self.net.places]
         for place in sorted(inhibitors.difference(self.family.replicated)):
@@ -463,7 +471,8 @@ class Prover:
     def _find_congruences(self) -> Iterator[Node]:
         """Yield ``#p mod n == 0`` for the places whose tokens come and go in lots of n.
 
-        These are nonlinear, so they are kept apart from the other invariants.
+        These are nonlinear, so they are kept apart from the other invariants. They make the proofs
+        about rl/paced.spn for all ``batch`` and ``bound`` several times faster.
         """
         if not self._may_guess:
             return
@@ -485,7 +494,8 @@ class Prover:
     def _weaken(self, equation: Binary) -> Iterator[Node]:
         """Yield inequalities that may hold if cancelled work breaks an equation.
 
-        sgd/backup_workers.spn needs these guesses for its freedom from deadlock.
+        sgd/backup_workers.spn needs an inequality between the two sides for its freedom from
+        deadlock, and a limit for each replica for the number of stopped workers that it survives.
         """
         if not isinstance(equation.right, Peer):
             yield equation.left <= equation.right
@@ -497,7 +507,7 @@ class Prover:
     def _guess_exclusions(self) -> list[Node]:
         """Guess that places hold at most one token, and that shared places exclude others.
 
-        Proofs about the random nets of tests/proofs/test_ordinary_nets.py use these guesses.
+        The case "cache coherence" needs both kinds of guess, and "test and set" the first.
         """
         places = [Tokens(p.name) for p in self.net.places]
         shared = [p for p in places if not is_replicated(self.family, p)]

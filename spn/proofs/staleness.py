@@ -200,7 +200,10 @@ def _list_waiting_conditions(prover: Prover, gradients: Gradients) -> list[Node]
 
 
 def _guess_waiting_limits(prover: Prover, gradients: Gradients) -> list[Node]:
-    """Guess that only one batch of gradients waits for an update, with no others behind it."""
+    """Guess that only one batch of gradients waits for an update, with no others behind it.
+
+    tests/data/mechanisms/rennala.spn needs the first guess, and sgd/backup_workers.spn the second.
+    """
     places = gradients.waiting_places
     arcs = (arc for t in prover.net.transitions for arc in t.arcs if arc.kind is INPUT)
     limits = [Tokens(arc.place) <= arc.multiplicity for arc in arcs if arc.place in places]

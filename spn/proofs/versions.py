@@ -101,7 +101,8 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
         yield (count <= 0) | (tracker >= AGE)  # It counts the updates.
     for counter, limit in _list_thresholds(prover, trackers):
         if counter in trackers:
-            yield (count <= 0) | (counter >= AGE) | (counter > limit)  # It stops above the limit.
+            # It stops above the limit, as in tests/data/mechanisms/drop_stale.spn.
+            yield (count <= 0) | (counter >= AGE) | (counter > limit)
     yield from ((p <= 0) | (ZERO >= AGE) for p in trackers)  # It is a flag that updates clear.
     for t in net.transitions:
         if t.name not in route.entries:
@@ -110,7 +111,8 @@ def guess_age_invariants(prover: Prover, gradients: Gradients, route: Route) -> 
             tracker = Tokens(arc.place)
             if arc.kind is OUTPUT and tracker in trackers:
                 yield (tracker <= 0) | (AGE + tracker <= arc.multiplicity)  # It counts down.
-    # A tracker may be empty during some phase of the server.
+    # A tracker may be empty during some phase of the server, as ``current`` is during an update in
+    # tests/data/mechanisms/rennala.spn.
     shared = [Tokens(p.name) for p in net.places if p.name not in prover.family.replicated]
     exclusions = (equal(p, 0) | equal(q, 0) for p in trackers for q in shared if p != q)
     yield from islice(exclusions, MAX_PAIRS)

@@ -13,6 +13,7 @@ from spn.core import budget
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking
 from spn.proofs.progress import needs_every_worker
+from spn.proofs.prover import create_provers
 from spn.solvers.verification.properties import check_schedule
 from spn.solvers.verification.verdicts import ProofSearch, Technique
 from tests.proofs.exhaustive import explore
@@ -222,3 +223,11 @@ def test_verdicts_agree_with_the_definition(seeds):
             if n == 2 and (general[0] or single[0].untimed) and "fault" not in text:
                 assert not stalls_with_fixed_delays(text, seed), text
     assert outcomes[True, True] and outcomes[False, False], outcomes
+
+
+def test_a_barrier_with_an_inhibitor_arc_needs_every_worker():
+    model = spn.parse("""place busy = 4, done
+        timed work : busy -> done ~ exp(mean = 1 s) servers inf
+        timed sync : !busy, 4*done -> 4*busy ~ det(1 s)
+        role step : sync  role compute : work""")
+    assert needs_every_worker(*create_provers(model))

@@ -49,6 +49,33 @@ timed fill : n*a -> n*b ~ delay
 timed empty : n*b -> n*a ~ delay"""
 COUNTERS = """place x, y = 1
 timed tick : flush x, flush y -> ((#x + 1) mod 4)*x, ((#y + 1) mod 4)*y ~ delay"""
+TEST_AND_SET = """place locked
+for i in 1..n {
+  place idle[i] = 1, reading[i], writing[i]
+  timed enter[i] : idle[i], !locked -> reading[i], locked ~ delay
+  timed modify[i] : reading[i] -> writing[i] ~ delay
+  timed leave[i] : writing[i], locked -> idle[i] ~ delay
+}"""
+MESI = """place invalid = n, shared, exclusive, modified
+timed read_alone : invalid, !shared, !exclusive, !modified -> exclusive ~ delay
+timed read : invalid, flush exclusive, flush modified -> (1 + #exclusive + #modified)*shared ~ delay
+timed write : exclusive -> modified ~ delay
+timed upgrade : ?shared, flush shared -> modified, (#shared - 1)*invalid ~ delay
+timed evict : modified -> invalid ~ delay"""
+CRASH = """for i in 1..n {
+  place down[i], loaded[i], busy[i]
+  timed load[i] : !down[i] -> loaded[i] ~ delay
+  timed start[i] : loaded[i] -> busy[i] ~ delay
+  timed finish[i] : busy[i] -> ~ delay
+  timed fail[i] : !down[i], flush loaded[i], flush busy[i] -> down[i] ~ delay
+  timed repair[i] : down[i] -> ~ delay
+}"""
+QUEUES = """let desks : count = n
+for i in 1..desks {
+  place queue[i]
+  timed arrive[i] : -> queue[i] ~ delay
+  timed serve[i] : queue[i] -> ~ delay
+}"""
 ALL_BUSY = "sum(#a[i].busy for i in 1..n) + sum(#b[i].busy for i in 1..2 * n)"
 PAIR_BUSY = "all(#a[2 * g - 1].busy + #a[2 * g].busy <= 1 for g in 1..n)"
 
@@ -77,10 +104,41 @@ CASES = {
     "trap": (TRAP, "deadlock_free", "mend : down", "mend : (1 + n div 25)*down"),
     "lots": (LOTS, "always #b != n + 1 or n == 1", "2 * n, b", "2 * n, b = n == 50"),
     "counters": (COUNTERS, "always #x + #y != 2", "(#y + 1)", "(#y + 1 + (n == 50))"),
+    "test and set": (
+        TEST_AND_SET,
+        "always sum(#writing[i] for i in 1..n) <= 1",
+        "!locked",
+        "!(1 + (n > 49))*locked",
+    ),
+    "cache coherence": (MESI, "always #modified <= 1", "!shared", "!(1 + (n > 49))*shared"),
+    "crash": (
+        CRASH,
+        "always all(#down[i] == 0 or #busy[i] == 0 for i in 1..n)",
+        "load[i] : !down",
+        "load[i] : !(1 + (n > 49))*down",
+    ),
+    "occupied": (
+        QUEUES,
+        "always sum(#queue[i] > 0 for i in 1..desks) <= n",
+        "= n",
+        "= n + (n > 49)",
+    ),
 }
 
 
-FAST = ("empty circuit", "second consumer", "no producer", "long circuit", "arrays", "trap", "lots")
+FAST = (
+    "empty circuit",
+    "second consumer",
+    "no producer",
+    "long circuit",
+    "arrays",
+    "trap",
+    "lots",
+    "test and set",
+    "cache coherence",
+    "crash",
+    "occupied",
+)
 
 
 @pytest.mark.parametrize(

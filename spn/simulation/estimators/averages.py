@@ -241,8 +241,8 @@ class AverageEstimation(Estimation):
     def _watched(self) -> list[list[int]]:
         """Return the groups of rewards whose sums must be stationary.
 
-        Measures without a target do not count. If only the steps of SSP must be precise, waiting
-        for its rarely blocked workers to look stationary would cost millions of firings.
+        Measures without a target do not count. If only the steps of SSP must be precise, the run
+        need not wait for its rarely blocked workers to look stationary.
         """
         names = [
             name

@@ -84,16 +84,17 @@ from spn.simulation.streams import EngineChoice, Simulator
 PRECISION = 0.01  # default relative half-width
 
 # The following values are judgements, of which only the order of magnitude matters.
-# A failed proof that a reward is constant takes about a second, in which time a run makes millions
-# of firings. So proofs are few, and wait: the workers of ssp.spn start in step, and their staleness
-# looks constant for the first tens of thousands of firings.
+# An attempt to prove that a reward is constant can take seconds, in which time a run makes millions
+# of firings. So proofs are few, and wait until the reward has had time to vary.
 MAX_PROOFS = 32
 FIRINGS_BEFORE_PROOF = 100_000
 MAX_REPORTED = 2  # convergence problems listed in a result; more would bury the main cause
 # A run continues if its limits allow this share of the length that a rule asks for, since its
 # estimate still improves. It gives up on a stall that occurs once in 10^12 steps.
 MIN_ATTAINABLE_SHARE = 0.1
-MAX_INITIAL_BIAS = 6  # half-widths; a transient that lasts and is larger shows as a drift
+# In half-widths. A transient that lasts and is larger shows as a drift. Without this limit, the wave
+# of 500 jobs in tests/simulation/estimators/test_rounds.py misses its target.
+MAX_INITIAL_BIAS = 6
 # A caller's stopping rule does not say how far off it is, so the sample grows by a fixed factor.
 OWN_RULE_GROWTH = 1.6
 # Each replication counts as this many extra firings, so that the effort grows even if none fires.

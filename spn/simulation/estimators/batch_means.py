@@ -382,7 +382,8 @@ class Batches:
     def _align_with_rounds(self) -> None:
         """Start again with batches of whole rounds, once the rounds of a barrier have been seen.
 
-        Batches that end in different phases of a round vary much more than the rounds do.
+        Batches that end in different phases of a round vary much more than the rounds do. With
+        them, sgd/sync_ps.spn with 16 workers needs five times the firings for a precision of 0.1 %.
         """
         first = self.streams[0]
         if self._barrier is None or first.log.count_firings(self._barrier) < PILOT_ROUNDS:

@@ -192,6 +192,7 @@ class TokenBatches(Batches):
         batch = FIRST_BATCH
         if token_path.arrivals != ONE:
             # Tokens that arrive together are one observation, so a batch needs many such groups.
+            # An example is the crowds of tests/simulation/estimators/test_batch_delays.py.
             pilot = TokenStream(simulator, STREAMS, batch, token_path, summarise)
             pilot.extend(1)
             batch *= 1 + len(pilot.pending) // max(1, pilot.firings)

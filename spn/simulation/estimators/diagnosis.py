@@ -19,7 +19,7 @@ from spn.simulation.estimators.intervals import Interval
 # A count of n rare events has the skewness 1 / sqrt(n), so this is Cochran's rule for any estimate.
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5
 # A staircase with more steps within an interval counts as a smooth function, by judgement. Without
-# a limit, a large estimate that is rounded would have to be known to its last digit.
+# a limit, ceil(86400 * throughput(serve)) would have to be known to its last digit.
 MAX_STEPS = 16
 
 

@@ -96,7 +96,7 @@ def decide_on_precision(assessment: Assessment, sample: Outcome, *, is_steady: b
     growth = assessment.plan_growth(MIN_PLANNED_GROWTH if is_reliable else 2.0)
     if sample.forgets_slowly and assessment.effort >= LONG_RUN:
         # The interval includes a bias of the warm-up, which a doubling may remove altogether.
-        # Without this limit, round robin with 256 workers often runs twice as long as needed.
+        # Without this limit, round robin with 256 workers can run twice as long as needed.
         growth = [min(factor, 2.0) for factor in growth]
     return Decision(growth)
 
@@ -104,8 +104,8 @@ def decide_on_precision(assessment: Assessment, sample: Outcome, *, is_steady: b
 def is_worth_extending(assessment: Assessment, sample: Outcome) -> bool:
     """Return whether a long warm-up may have left a bias that is still cheap to reduce.
 
-    An example is 48 workers that start together on saturated links, and only slowly spread out.
-    Stopping as soon as the interval is narrow enough underestimated their throughput by 0.7 %.
+    An example is a machine that is throttled for good after 2,000 steps ("pending clock" in
+    tests/simulation/estimators/test_convergence.py). One doubling narrows its interval fivefold.
     """
     return sample.forgets_slowly and assessment.effort < LONG_RUN
 

@@ -30,8 +30,8 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.structural.bounds import bounds
 
-# The statistic r is about 0 for a stationary series, 0.87 for a random walk and 0.98 for a trend.
-# The threshold between them is a judgement.
+# The statistic r is about 0 for a stationary series, 0.83 for a random walk and 0.98 for a trend
+# of 16 values. The threshold between them is a judgement.
 MAX_TOKEN_CORRELATION = 0.65
 
 
@@ -113,7 +113,9 @@ def _describe_steps(tokens: Floats) -> list[Floats]:
 def _find_new_extremes(facts: NetFacts, runs: Sequence[Activity]) -> NDArray[np.bool_]:
     """Return which places, with their replicas, reached new counts after a quarter of the runs.
 
-    A count that wanders within a range that it has covered reveals no new behaviour.
+    A count that wanders within a range that it has covered reveals no new behaviour. Without this
+    test, the alternating groups of tests/simulation/estimators/test_batch_delays.py take ten times
+    as many firings.
     """
     extremes = np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1)
     pooled = np.full_like(extremes, -np.inf)
@@ -125,7 +127,8 @@ def _find_new_extremes(facts: NetFacts, runs: Sequence[Activity]) -> NDArray[np.
 def _is_balanced(facts: NetFacts, p: int, runs: Sequence[Activity], counters: Floats) -> bool:
     """Return whether a place is a plain buffer whose inflow and outflow differ negligibly.
 
-    If such a buffer runs empty, it slows its consumers by no more than that difference.
+    If such a buffer runs empty, it slows its consumers by no more than that difference. This lets
+    the throughput of an M/M/1 queue at load 1 converge, although its length does not.
     """
     name = facts.net.places[p].name
     outflow = counters[Counter.FIRINGS, facts.graph.consumers[name]].sum()
