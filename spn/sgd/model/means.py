@@ -28,8 +28,8 @@ MEAN_TOLERANCE = 1e-3
 def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
     """Set the parameters to the means of the given distributions, and link the two again.
 
-    The module's example becomes ``compute = 2 s`` and ``step = scale(exp(mean = 2 s), compute / 2
-    s)``.
+    The module's example becomes ``compute = 2 s`` and
+    ``step = scale(exp(mean = 2 s), compute / 2 s)``.
     """
     for name, parameter, distribution in _find_misaligned(
         inputs, mechanism, workers, inputs.params

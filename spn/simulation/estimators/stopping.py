@@ -4,14 +4,19 @@ Convergence problems come first, because a run that has missed a rare failure ha
 around a wrong value. Without problems, the usual sequential rule applies: continue until each
 half-width meets its target. The functions here only read the assessment of the latest sample.
 
-A problem has one of four severities. A MINOR one only widens the intervals, an INCONCLUSIVE one also
-prolongs a short run, an UNSAMPLED one forces the run to continue, and an UNRESOLVABLE one would outlast
-its limits. ``assessment.blocked(severity)`` gives the measures with a problem at least that severe.
+A problem has one of four severities:
 
-The *effort* is the number of firings so far, plus ten for each replication.
-Below MIN_EFFORT (a million), a run is short enough to
-follow up any doubt. Beyond LONG_RUN (four million), it is no longer extended as a precaution. MARGIN
-adds 10 % to a planned sample, so that it does not just miss its target.
+- MINOR only widens the intervals.
+- INCONCLUSIVE also prolongs a short run.
+- UNSAMPLED forces the run to continue.
+- UNRESOLVABLE would outlast the limits of the run.
+
+``assessment.blocked(severity)`` gives the measures with a problem at least that severe.
+
+The *effort* is the number of firings so far, plus ten for each replication. Below MIN_EFFORT (a
+million), a run is short enough to follow up any doubt. Beyond LONG_RUN (four million), it is no
+longer extended as a precaution. MARGIN adds 10 % to a planned sample, so that it does not just miss
+its target.
 """
 
 from __future__ import annotations
