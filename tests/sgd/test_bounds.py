@@ -41,6 +41,8 @@ def check_bandwidth_bound(files, mechanism):
     if job.servers and mechanism == job.mechanism:  # Each server has a link of its own.
         multiple *= max(job.servers.values()) / sum(job.servers.values())
     tensor = job.layout.tensor  # devices that act as one worker
+    if job.machine_devices > tensor:  # The workers would share a machine, and avoid the slow link.
+        params = params | {"per_node": tensor}
     options = {"workers": WORKERS * tensor, "bandwidth": 1e6, "precision": 0.05}
     prediction = predict(files, mechanism=mechanism, params={"size": 102e6, **params}, **options)
     values = {a.name: a.value for a in prediction.assumptions}
