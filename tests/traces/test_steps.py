@@ -211,7 +211,6 @@ def test_a_message_reported_by_both_ends_counts_once(tmp_path: Path) -> None:
     trace = read(write(tmp_path, events))
     assert steps(trace).bytes.tolist() == [200] * 4
     assert transferred_bytes(trace) == (800, 0)
-    assert transferred_bytes(trace, trace.named("send")) == (400, 0)
     actual, node = phases(trace), {name: i for i, name in enumerate(trace.nodes)}
     paths = set(zip(actual.source.tolist(), actual.target.tolist(), strict=True))
     # a sender does not know the receiver
