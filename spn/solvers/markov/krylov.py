@@ -1,7 +1,10 @@
 """Stationary distributions of large chains by restarted IDR(2), with an error estimate.
 
-The unknowns are flows (probability times exit rate), which equilibrates stiff chains. The system A
-x = 0 with A = I - T is left singular, so no state needs to be pinned. The residual lies in the
+IDR is the induced dimension reduction method, a Krylov solver. T is the transposed jump matrix, a
+*product* is one multiplication by it, and a *stage* runs from one restart to the next.
+
+The unknowns are flows (probability times exit rate), which equilibrates stiff chains. The system
+A x = 0 with A = I - T stays singular, so no state needs to be pinned. The residual lies in the
 range of A, where Krylov methods behave as on a regular system (Freund and Hochbruck, Numer. Linear
 Algebra Appl. 1 (1994) 403). The two-sided incomplete LU preconditioner stores only a diagonal.
 
@@ -22,17 +25,17 @@ from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
 from spn.solvers.markov.sor import symmetric_sweeps
 
-SWEEPS = 5  # initial symmetric Gauss-Seidel sweeps
-STAGES = 8
+INITIAL_SWEEPS = 5  # initial symmetric Gauss-Seidel sweeps
+MAX_STAGES = 8
 SEED = 1  # fixed shadow vectors make results reproducible
 # Residual reduction of the first stage, before there is an error estimate.
-STAGE = 1e-6
+FIRST_REDUCTION = 1e-6
 MAX_PRODUCTS = 600  # per stage
-PROGRESS = 0.2  # a stage that leaves more of the residual than this is the last
-GOAL = 0.1  # target error as a fraction of the tolerance
+STAGNATION_RATIO = 0.2  # a stage that leaves more of the residual than this is the last
+TOLERANCE_SHARE = 0.1  # target error as a fraction of the tolerance
 # Scaling the pivots saved 10 to 20 % of the products on all chains tested.
 RELAXATION = 0.9
-FLOOR = 3e-16  # relative residual that rounding allows
+MIN_RESIDUAL = 3e-16  # relative residual that rounding allows
 
 
 @immutable()
@@ -72,13 +75,13 @@ def shadow_vectors(
 def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -> Solution:
     """Compute the stationary distribution. The error is infinite after a breakdown."""
     flow = np.ones(jumps.n) if start is None else start * jumps.exits
-    symmetric_sweeps(jumps, flow, SWEEPS)
-    if unbalance(jumps, flow) > FLOOR:
+    symmetric_sweeps(jumps, flow, INITIAL_SWEEPS)
+    if unbalance(jumps, flow) > MIN_RESIDUAL:
         flow, error, products = refine_with_fallback(
             build_system(jumps), np.zeros(jumps.n), flow, tolerance
         )
     else:
-        error = jumps.n * FLOOR
+        error = jumps.n * MIN_RESIDUAL
         products = 0
     total = float(flow.sum())
     if not math.isfinite(total) or total == 0:
@@ -93,14 +96,14 @@ def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -
 
 
 def refine_with_fallback(
-    sys: System, right: Floats, x: Floats, tolerance: float
+    system: System, rhs: Floats, x: Floats, tolerance: float
 ) -> tuple[Floats, float, int]:
     """Call :func:`refine` with relaxed pivots, then with plain ones if that fails."""
-    relaxed, error, products = refine(sys, right, x, tolerance)
+    relaxed, error, products = refine(system, rhs, x, tolerance)
     if error <= tolerance:
         return relaxed, error, products
-    plain = System(sys.jumps, sys.pivots / RELAXATION, sys.split)
-    other, other_error, more = refine(plain, right, x, tolerance)
+    plain = System(system.jumps, system.pivots / RELAXATION, system.split)
+    other, other_error, more = refine(plain, rhs, x, tolerance)
     return (
         (relaxed, error, products + more)
         if error < other_error
@@ -108,21 +111,21 @@ def refine_with_fallback(
     )
 
 
-def refine(sys: System, right: Floats, x: Floats, tolerance: float) -> tuple[Floats, float, int]:
-    """Solve A x = `right` iteratively. Return x, its relative L1 error and the product count.
+def refine(system: System, rhs: Floats, x: Floats, tolerance: float) -> tuple[Floats, float, int]:
+    """Solve A x = `rhs` iteratively. Return x, its relative L1 error and the product count.
 
-    `right` must lie in the range of A.
+    `rhs` must lie in the range of A.
     """
     rng = np.random.default_rng(SEED)
-    operator = kernels.Preconditioned(*sys.jumps.rows, sys.split, sys.pivots)
+    operator = kernels.Preconditioned(*system.jumps.rows, system.split, system.pivots)
     r = np.empty_like(x)
     y = np.empty_like(x)
-    residual, size = operator.lower_residual(right, x, r)
+    residual, size = operator.lower_residual(rhs, x, r)
     before = residual / size
     amplification = 0.0
     error = math.inf
     products = 0
-    for _ in range(STAGES):
+    for _ in range(MAX_STAGES):
         budget.spend_arithmetic(20 * len(x))
         y[:] = 0.0
         stage_products = operator.solve(
@@ -134,19 +137,19 @@ def refine(sys: System, right: Floats, x: Floats, tolerance: float) -> tuple[Flo
             MAX_PRODUCTS,
             budget.spend_kernel_interval,
         )
-        budget.spend_kernel_remainder(stage_products * (len(x) + len(sys.jumps.values)))
+        budget.spend_kernel_remainder(stage_products * (len(x) + len(system.jumps.values)))
         products += stage_products
         operator.upper_solve(y)
         updated = x + y
         change = float(np.abs(updated - x).sum())
-        residual, size = operator.lower_residual(right, updated, r)
+        residual, size = operator.lower_residual(rhs, updated, r)
         after = residual / size if size > 0 else math.nan
         if not after < before:
             break
         x = updated
         amplification = max(amplification, change / size / before)
-        error = amplification * max(after, FLOOR)
-        if error <= GOAL * tolerance or after > PROGRESS * before:
+        error = amplification * max(after, MIN_RESIDUAL)
+        if error <= TOLERANCE_SHARE * tolerance or after > STAGNATION_RATIO * before:
             break
         before = after
     return x, error, products
@@ -155,5 +158,7 @@ def refine(sys: System, right: Floats, x: Floats, tolerance: float) -> tuple[Flo
 def _target_reduction(before: float, amplification: float, tolerance: float) -> float:
     """Return the residual reduction that the next stage needs, limited by rounding."""
     if amplification == 0.0:
-        return STAGE
-    return max(0.2 * GOAL * tolerance / (amplification * before), FLOOR / before, 1e-9)
+        return FIRST_REDUCTION
+    return max(
+        0.2 * TOLERANCE_SHARE * tolerance / (amplification * before), MIN_RESIDUAL / before, 1e-9
+    )
