@@ -163,6 +163,11 @@ class Trajectory:
         """Return a copy of the current marking."""
         return [self.sim.context.marking[p] for p in range(self.sim.net.size.places)]
 
+    def read_marking(self, out: Vector) -> None:
+        """Write the current marking, shape (places,)."""
+        for p in range(self.sim.net.size.places):
+            out[p] = self.sim.context.marking[p]
+
     def failure(self) -> tuple[int, int]:
         """Return the transition that caused an error or -1, and the clocks that it requested."""
         return self.sim.culprit, self.sim.requested_clocks

@@ -16,6 +16,7 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.immutable import immutable
 from spn.core.net.model import Marking
+from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine
 from spn.simulation.engines.snapshot import Snapshot, kind
 
@@ -146,11 +147,7 @@ class Record:
 
 def observe(engine: Engine) -> Floats:
     """Return a trajectory's time, totals, flattened counters and marking as one array."""
-    return np.concatenate(
-        [
-            [engine.time],
-            engine.totals(),
-            engine.counters().ravel(),
-            np.fromiter(engine.marking, np.int64),
-        ]
-    )
+    if isinstance(engine, CompiledTrajectory):
+        return engine.observe()
+    counters = engine.counters().ravel()
+    return np.concatenate([[engine.time], engine.totals(), counters, engine.marking])

@@ -50,8 +50,9 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     A step is one operation that denotes whole steps, or the sum of its local phases. Slow steps
     that recur, as at the start of each epoch, are kept. See :func:`spn.traces.steps` for `warmup`.
     """
-    totals = {name: int(trace.duration_ns[trace.select(name)].sum()) for name in trace.operations}
-    totals = {name: total for name, total in totals.items() if total}
+    sums = np.zeros(len(trace.operations), dtype=np.int64)
+    np.add.at(sums, trace.operation, trace.duration_ns.clip(min=0))
+    totals = {name: int(total) for name, total in zip(trace.operations, sums, strict=True) if total}
     # A restart may repeat a few steps.
     has_row_per_step = len(totals) == 1 and not 0 < len(trace.mark_number) < 0.9 * len(trace)
     has_timeline = trace.timed().any() or (trace.mark_duration_ns > 0).any()

@@ -158,6 +158,24 @@ class CompiledTrajectory:
         self.kernel.read_counters(counters)
         return counters
 
+    def observe(self) -> Floats:
+        """Return the array of :func:`spn.simulation.record.observe`, which the kernel fills in place.
+
+        The net of a prediction has thousands of places and short batches, so converting its token
+        counts to Python integers would take a large share of the time.
+        """
+        net = self.compiled.net
+        totals = self.totals()
+        shape = len(Counter), len(net.transitions)
+        start = 1 + len(totals)
+        end = start + shape[0] * shape[1]
+        observation = np.empty(end + len(net.places))
+        observation[0] = self.time
+        observation[1:start] = totals
+        self.kernel.read_counters(observation[start:end].reshape(shape))
+        self.kernel.read_marking(observation[end:])
+        return observation
+
     def take_log(self) -> NDArray[np.void]:
         return np.frombuffer(self.kernel.take_log(), dtype=FIRING)
 

@@ -65,6 +65,7 @@ class ActivityLog:
         self._token_changes: list[NDArray[np.float32]] = []
         self._latest: tuple[float, Floats] = (0.0, np.zeros(self._shape))
         self._stored = [self._latest]
+        self._stored_firings = 0.0  # of all transitions, in the last stored observation
 
     def record(self, observation: Floats) -> int:
         """Store an observation, and return the index at which its counters start.
@@ -75,8 +76,8 @@ class ActivityLog:
         end = len(observation) - len(self._initial)
         start = end - self._shape[0] * self._shape[1]
         latest_firings = self._latest[1][Counter.FIRINGS].sum()
-        stored_firings = self._stored[-1][1][Counter.FIRINGS].sum()
-        if latest_firings > SPACING * stored_firings:
+        if latest_firings > SPACING * self._stored_firings:
+            self._stored_firings = latest_firings
             self._stored = [*self._stored[1 - STORED :], self._latest]
         self._latest = float(observation[0]), observation[start:end].reshape(self._shape)
         self._marking = observation[end:]
