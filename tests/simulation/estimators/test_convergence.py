@@ -527,14 +527,19 @@ def test_unlikely_failure_that_many_replications_contain_is_not_called_unfired()
     assert not result.notes
 
 
-def test_a_rare_timeout_in_a_queue_is_not_a_cycle_of_jobs():
-    model = spn.parse("""
+@pytest.mark.parametrize(
+    "load", [70, 85, 95]
+)  # under 1 % to several percent of the requests expire
+def test_the_timeouts_of_a_queue_are_not_a_cycle_of_jobs(load):
+    model = spn.parse(f"""
         place queue capacity 200 order fifo
-        timed arrive : -> queue ~ exp(rate = 70/s)
+        place idle = 1, busy, batch
+        timed arrive : -> queue ~ exp(rate = {load}/s)
         timed give_up : queue -> ~ det(150 ms) servers inf
-        timed serve : min(#queue, 8)*queue -> ~ det(70 ms) servers 1 when #queue > 0
+        immediate start : min(#queue, 8)*queue, idle -> min(#queue, 8)*batch, busy when #queue > 0
+        timed serve : busy, flush batch -> idle ~ det(1 ms) scaled 40 + 6 * #batch
         measure wait = sojourn(queue)
         measure dropped = throughput(give_up)
     """)
-    result = spn.simulate(model, seed=1, max_firings=1_000_000)
-    assert result["dropped"] > 0 and "start together" not in str(result)
+    result = spn.simulate(model, seed=1, precise_for=["wait"], max_firings=2_000_000)
+    assert result["dropped"] > 0 and result.converged, result.notes

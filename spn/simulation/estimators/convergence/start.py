@@ -21,7 +21,6 @@ from spn.simulation.estimators.barriers import count_inputs
 from spn.simulation.estimators.convergence.facts import (
     INDICES,
     MIN_RENEWALS,
-    RARE,
     RUN_LONGER,
     NetFacts,
     Problem,
@@ -61,16 +60,17 @@ def check_diffusion(
     """
     firings = counters[Counter.FIRINGS] / len(runs)
     # The mean number of running clocks is the number of jobs. Clocks that hardly ever fire, such as
-    # failures or the timeouts of queued requests, belong to no cycle.
-    is_mostly_cancelled = counters[Counter.FIRINGS] < RARE * counters[Counter.STARTS]
-    hardly_fires = (firings < MIN_RENEWALS) | is_mostly_cancelled
-    clocks = np.where(hardly_fires, 0.0, counters[Counter.CLOCK_TIME] / duration)
+    # failures, belong to no cycle.
+    clocks = np.where(firings < MIN_RENEWALS, 0.0, counters[Counter.CLOCK_TIME] / duration)
     jobs = round(clocks.sum())
     if jobs < 2:
         return
     family = facts.families == np.bincount(facts.families, clocks).argmax()
     busiest = int(np.argmax(np.where(family, clocks, 0.0)))
-    period = runs[0].duration * _count_cohort(facts, runs, busiest) / firings[busiest]
+    # A job also passes a transition if its clock is cancelled, as the timeouts of most queued
+    # requests are. The direct method counts no starts.
+    passages = max(firings[busiest], counters[Counter.STARTS, busiest] / len(runs))
+    period = runs[0].duration * _count_cohort(facts, runs, busiest) / passages
     # This is the variance that one job's phase gains in a run. One very long delay shifts a job no
     # better than one of a whole cycle does.
     variance = firings @ np.minimum(facts.variances, period**2) / jobs
