@@ -450,10 +450,7 @@ class _Fit:
         return plan
 
     def _compare_passes(self, scores: Scores) -> Floats:
-        """Return the time of a pass in each run, relative to one with the predicted batch.
-
-        If a tenth of the timed pass is fixed, half its batch takes 0.1 + 0.9 / 2 of its time.
-        """
+        """Return the time of a pass in each run, relative to one with the predicted batch."""
         fixed = self.inputs.settings.fixed_share or 0.0
         timed_batch = 1.0
         for prior, score in scores.items():
@@ -462,8 +459,7 @@ class _Fit:
             elif prior.name == "compute" and prior.is_unknown:
                 # No pass was timed, so the share refers to the largest measured batch.
                 timed_batch = self.batches.max()
-        constant = fixed * timed_batch
-        return (constant + (1 - fixed) * self.batches) / (constant + 1 - fixed)
+        return np.array([scale_pass(batch, fixed, timed_batch) for batch in self.batches])
 
     def _simulate(self, scores: Floats) -> tuple[Floats, Floats, list[Outcome]]:
         """Return the step time, the noise and the outcome of each run at some scores."""
@@ -576,6 +572,16 @@ class _Fit:
             bounds = -MAX_SCORE, MAX_SCORE
             scores[self.free] = least_squares(list_residuals, scores[self.free], bounds=bounds).x
         return scores
+
+
+def scale_pass(batch: float, fixed_share: float, timed_batch: float) -> float:
+    """Return the time of a pass with some batch, relative to a pass with the predicted batch.
+
+    Both `batch` and `timed_batch` are multiples of the predicted batch. If a tenth of the timed pass
+    is fixed, half its batch takes 0.1 + 0.9 / 2 of its time.
+    """
+    constant = fixed_share * timed_batch
+    return (constant + (1 - fixed_share) * batch) / (constant + 1 - fixed_share)
 
 
 def _estimate_derivative(prior: Prior, value: float, outcome: Outcome) -> float | None:

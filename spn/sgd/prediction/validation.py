@@ -22,7 +22,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.checks import check_size
-from spn.sgd.prediction.fitting import has_same_values
+from spn.sgd.prediction.fitting import has_same_values, scale_pass
 from spn.sgd.prediction.measured import Run, check_passes, read_runs
 from spn.sgd.prediction.plans import keep_global_batch, resolve_workers
 from spn.sgd.prediction.posterior import Values
@@ -135,8 +135,7 @@ def _apply_settings(basis: Basis, run: Run) -> Basis:
     timed_batch = 1.0
     if any(prior.name == "compute" and prior.is_unknown for prior in calibrated.extremes):
         timed_batch = max(other.work for other in basis.runs)
-    constant = fixed * timed_batch
-    factor = (constant + (1 - fixed) * run.work) / (constant + 1 - fixed)
+    factor = scale_pass(run.work, fixed, timed_batch)
 
     def scale(values: Values) -> Values:
         return {name: factor * x if name == "compute" else x for name, x in values.items()}
