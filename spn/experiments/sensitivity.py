@@ -201,7 +201,8 @@ def _describe_strongest(rows: Sequence[Row]) -> Iterator[str]:
 
 
 def _describe_effect(row: Row) -> str:
-    verb = "raises" if row["elasticity"] > 0 else "lowers"
+    # For a negative measure, such as a profit that is a loss, the elasticity has the opposite sign.
+    verb = "raises" if row["derivative"] > 0 else "lowers"
     return f"{verb} {row['of']} by {number(abs(row['elasticity']), 2)} %"
 
 
