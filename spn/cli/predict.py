@@ -158,6 +158,9 @@ class Predict(PredictionCommand):
     change a parameter, such as size (of the gradients), bucket, accumulation, compression, delay or
     per_node (devices per node).
 
+    If you have timed real runs, --measured calibrates the model on them, whereas --validate only
+    compares the prediction with them.
+
     To get the duration and cost of training, give -p batch, a length (-p steps, epochs, samples or
     tokens) and -p price (per worker and hour). To see whether a transformer fits in memory, give
     its config.json. Together with --cluster, that file also gives a rough estimate of the speed.

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
+from spn.cli.answer import state_answer
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, Histogram, MaxStates, Method, ModelFile, flag, option
@@ -141,7 +142,7 @@ class Solve(AnalysisCommand):
         with status.stage("computing measures"), budget.share(share):
             measured = solve_measures(model, self.method, options)
         if measured and not self.json:  # Properties can take much longer.
-            print_blocks(measured.measure_blocks())
+            print_blocks([*state_answer(measured, model), *measured.measure_blocks()])
             echo()
             sys.stdout.flush()
         with status.stage("checking properties"), budget.share(share):
@@ -178,7 +179,8 @@ class Solve(AnalysisCommand):
                 provenance=provenance,
                 seconds=table.seconds,
             )
-            code = self.present(result, [model])
+            text = [*state_answer(result, model), *result.blocks(self.verbose)]
+            code = self.present(result, [model], blocks=text)
             return Code.INTERRUPTED if table.interrupted else code
         rows = iter(table.rows)
         parts = (

@@ -25,7 +25,7 @@ from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core.formatting import label_note
 
 MAX_PLACES = 10  # that are printed by default
-MOST_PROBABLE = 50  # markings that are printed by default
+MOST_PROBABLE = 20  # markings that are printed by default
 
 
 @dataclass(kw_only=True)
@@ -33,7 +33,7 @@ class CountStates(ModelCommand):
     """Count the reachable markings, and find dead markings, recurrent classes and place bounds.
 
     With --probabilities, list the long-run probability of each marking instead, exactly if
-    possible. The text shows the 50 most probable markings, or as many as --list says.
+    possible. The text shows the 20 most probable markings, or as many as --list says.
 
     Examples:
       spn states net.spn -p workers=3 --list 20
@@ -92,9 +92,12 @@ class CountStates(ModelCommand):
         if self.json:
             print_json(table.to_dict())
         else:
-            print_blocks(
-                b for b in table.blocks() if not (isinstance(b, str) and b in self._printed)
-            )
+            # A marking can be wider than the terminal, so it must follow its probability.
+            grid = table.to_table()
+            columns = (*grid.columns[1:], grid.columns[0])
+            rows = tuple((*cells, marking) for marking, *cells in grid.rows)
+            short_forms = {grid: replace(grid, columns=columns, rows=rows)}
+            print_blocks(table.abridge(short_forms | dict.fromkeys(self._printed, "")).blocks())
         return exit_code(converged=table.converged, interrupted=table.interrupted)
 
     def _summarise(self) -> int:

@@ -23,7 +23,7 @@ from spn.core.expr.nodes import ONE, as_node, equal, tokens
 from spn.core.formatting import DIGITS, count, marking_text, number
 from spn.core.measure import Average, Measure
 from spn.core.model import Model, check_overrides, validate_model
-from spn.core.result import Estimate, Result
+from spn.core.result import WIDE_INTERVAL, Estimate, Result
 from spn.core.result_table import ResultTable, split_result
 from spn.experiments.histogram import PILOT_SEED, solve_shares
 from spn.io.loading import ModelSource, load_if_path
@@ -114,12 +114,20 @@ def stationary(
         name: {"marking": marking_text(markings[name], limit=rows.shape[1])} for name in listed
     }
     table = split_result(result, "probability", labels)
-    summary = f"Long-run probabilities of {count(len(listed), 'tangible marking')}."
+    summary = f"The table gives the long-run share of time in {count(len(listed), 'marking')}."
     unlisted = 0.0
     if not is_complete or len(listed) < len(markings):
         # Smaller differences from 1 are within the tolerance of the solvers.
         unlisted = max(0.0, round(1 - math.fsum(table["probability"]), 10))
         summary += f" The others together have about {number(unlisted, 3)}."
+    estimates = (result.measures[name] for name in listed)
+    is_wide = any(e.confidence and (e.half_width or 0) > WIDE_INTERVAL * e.value for e in estimates)
+    if is_wide and result.converged and not options.get("horizon"):
+        note = (
+            "small probabilities have wide intervals, because the precision is absolute "
+            f"(± {number(precision)}); a smaller --precision narrows them"
+        )
+        table = replace(table, notes=(*table.notes, note))
     return replace(table, seconds=time.monotonic() - start).annotate(
         summary,
         method=result.method,

@@ -1,4 +1,9 @@
-"""Reporting of the recurrent classes of a net."""
+"""Reporting of the recurrent classes of a net.
+
+A *recurrent class* is a set of states that the net never leaves once it has entered them. Most nets
+have one. A job that either finishes or fails for good has two, and its long-run measures are then
+averages over both outcomes. A class is *absorbing* if it is a single marking in which nothing fires.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +27,10 @@ def merge_equivalent(
 ) -> tuple[RecurrentClass, ...]:
     """Merge indistinguishable classes. Return () if only one, non-absorbing class remains.
 
-    A clock that is suspended for ever creates one class per phase. Classes with equal
-    ``markings(k)`` and equal measures are therefore merged, and their probabilities added. Classes
-    that the delays make unreachable are dropped.
+    If an Erlang delay of three phases is suspended for ever, the solver finds three classes, which
+    differ only in that phase. To the user they are one outcome. Classes with the same markings and
+    measures are therefore merged, and their probabilities added. ``markings(k)`` identifies the
+    markings of candidate k. Classes that the delays make unreachable are dropped.
     """
     kinds = Counter(c.kind for c in candidates)
     groups: dict[Hashable, list[RecurrentClass]] = {}
@@ -59,8 +65,8 @@ def notes(classes: Sequence[RecurrentClass]) -> Iterator[str]:
     """Yield notes on multiple recurrent classes and on absorbing markings."""
     if len(classes) > 1:
         yield (
-            f"{len(classes)} recurrent classes: values are weighted by their absorption "
-            "probabilities"
+            f"the values are averages over {len(classes)} recurrent classes, weighted by the "
+            "probability of ending up in each"
         )
     for kind, reason in (
         ("dead", "no transition is enabled"),

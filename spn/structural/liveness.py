@@ -17,6 +17,7 @@ fire. Places that no transition requires are ignored.
 
 from __future__ import annotations
 
+from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Net
 from spn.structural.classes import classes, is_ordinary, obstacles, restrictions
@@ -86,13 +87,17 @@ def _conclude(net: Net, holds: bool | None, uncontrolled: tuple[Places, ...]) ->
             uncontrolled,
             free,
             None,
-            f"no conclusion about liveness: the net has {', '.join(limits)}",
+            f"no conclusion about liveness: the net has {join_names(limits)}",
         )
     if "extended free choice" in kinds and (
         holds or all(any(a.kind is ArcKind.INPUT for a in t.arcs) for t in net.transitions)
     ):
         return Commoner(
-            holds, uncontrolled, free, holds, "free choice: live if and only if the condition holds"
+            holds,
+            uncontrolled,
+            free,
+            holds,
+            "a free-choice net is live if and only if Commoner's condition holds",
         )
     if "asymmetric choice" in kinds:
         return Commoner(
@@ -100,7 +105,7 @@ def _conclude(net: Net, holds: bool | None, uncontrolled: tuple[Places, ...]) ->
             uncontrolled,
             free,
             True if holds else None,
-            "asymmetric choice: live if the condition holds",
+            "an asymmetric-choice net is live if Commoner's condition holds",
         )
     return Commoner(
         holds,

@@ -30,7 +30,8 @@ def heading(structure: Structure) -> str:
         bounds = f"No bound was found for {count(unbounded, 'place')}"
     if structure.commoner.deadlock_free:
         return f"{net.name} has {size}. {bounds}, and the net cannot deadlock."
-    return f"{net.name} has {size}. {bounds}. This analysis does not rule out a deadlock; `spn prove` looks for one."
+    deadlocks = "This analysis does not rule out a deadlock; `spn prove` looks for one"
+    return f"{net.name} has {size}. {bounds}. {deadlocks}."
 
 
 def sections(structure: Structure, everything: bool) -> Iterator[Section]:
@@ -79,17 +80,17 @@ def _property_lines(structure: Structure, everything: bool) -> list[str]:
         ),
         (
             structure.conservative,
-            "conservative: a weighted sum of all places is constant",
+            "conservative: a weighted sum of the tokens in all places is constant",
             "not conservative",
         ),
         (
             structure.consistent,
-            "consistent: some firing of all transitions restores the marking",
+            "consistent: firing each transition some number of times restores the marking",
             "not consistent",
         ),
         (
             structure.repetitive,
-            "repetitive: some firing of all transitions can be repeated without loss of tokens",
+            "repetitive: firing each transition some number of times leaves no place with fewer tokens",
             "not repetitive",
         ),
     )
@@ -97,16 +98,17 @@ def _property_lines(structure: Structure, everything: bool) -> list[str]:
     if not structure.bounded and None not in structure.bounds.values():
         lines.append("bounded from this initial marking: every place has a bound")
     c = structure.commoner
+    if c.holds:
+        lines.append("Commoner's condition holds: every siphon holds a marked trap")
+    elif c.holds is False:
+        lines.append("Commoner's condition fails: a siphon holds no marked trap")
     if c.holds is not None:
         lines.append(
-            "Commoner's condition "
-            f"{'holds: every siphon holds a marked trap' if c.holds else 'fails: a siphon holds no marked trap'}"
+            "(a siphon is a set of places that stays empty once empty; a marked trap never empties)"
         )
-    lines += [
-        f"the siphon {_set(structure, s, MAX_LISTED)} holds no marked trap"
-        for s in c.uncontrolled[:3]
-        if everything
-    ]
+    if everything:
+        for siphon in c.uncontrolled[:3]:
+            lines.append(f"the siphon {_set(structure, siphon, MAX_LISTED)} holds no marked trap")
     if c.deadlock_free:
         lines.append("deadlock-free: no reachable marking is dead")
     if c.live is not None:

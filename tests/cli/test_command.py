@@ -268,14 +268,16 @@ def test_solve_prints_a_table(spn: Run) -> None:
     done = spn("solve", "mm1k.spn")
     assert (done.code, done.err) == (0, "")
     lines = done.out.splitlines()
-    assert lines[:5] == [
+    assert lines[:7] == [
+        "In the long run, `rate` is 0.4286/s, `delay` is 1333 ms and `mean` is 0.5714.",
+        "",
         "measure        value  unit",
         "-------  -----------  ----",
         "rate        0.428571  /s",
         "delay    1333.33      ms",
         "mean        0.571429",
     ]
-    assert lines[6].startswith("The values are exact (method: ctmc).")
+    assert lines[8].startswith("The values are exact (method: ctmc).")
 
 
 def test_solve_as_json_gives_values_in_base_units(spn: Run) -> None:
@@ -293,7 +295,7 @@ def test_solve_as_json_gives_values_in_base_units(spn: Run) -> None:
 def test_solve_writes_json_to_a_file(spn: Run) -> None:
     done = spn("solve", "mm1k.spn", "-o", "result.json")
     assert done.code == 0
-    assert done.out.startswith("measure")
+    assert done.out.startswith("In the long run")
     assert json.loads(Path("result.json").read_text())["measures"]["mean"][
         "value"
     ] == pytest.approx(4 / 7)

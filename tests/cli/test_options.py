@@ -30,6 +30,7 @@ PRINTED_BY = {
     "experiments": SOLVING,
     "experiments/leaders": "compare",
     "experiments/sensitivity": "sensitivity",
+    "experiments/stationary": "states",
     "io": "export",
     "sgd": "predict",
     "sgd/prediction/frameworks": "",  # These are the flags of launchers.

@@ -32,7 +32,7 @@ def test_structure(spn: Run) -> None:
     assert lines[0].startswith("mm1k has 2 places and 2 transitions. Every place is bounded")
     assert "net classes: ordinary," in done.out and "the incidence matrix has rank 1" in lines
     assert "queue + free = 2" in lines and "arrive + serve" in lines and "{queue, free}" in lines
-    assert "live (free choice: live if and only if the condition holds)" in lines
+    assert "live (a free-choice net is live if and only if Commoner's condition holds)" in lines
     assert ["free", "2", "2"] in [line.split() for line in lines]
 
 

@@ -106,3 +106,74 @@ def test_lock_is_confused_only_if_a_request_can_coincide_with_a_release(after_us
 def test_stray_word_after_an_expression_gets_a_short_message():
     with pytest.raises(ModelError, match="`foo`: expected an operator or the end of the expr"):
         parse("param x : number = (1 + 2) foo")
+
+
+# The three markings of CYCLE are equally likely, and `go` is enabled in two of them.
+@pytest.mark.parametrize(
+    ("measure", "sentence"),
+    [
+        ("m = throughput(go)", "In the long run, `m` is 0.6667/s."),
+        ("m in % = P(busy)", "In the long run, `m` is 66.67 %."),
+        ("m = 1 - 3e-7 * P(busy)", "In the long run, `m` is 0.9999998."),
+        ("m = E(time until #b == 2)", "The measure `m` is 3 s."),
+        ("m = E(#a) at 0 s", "The measure `m` is 2."),
+    ],
+)
+def test_solve_begins_with_the_answer(spn, measure, sentence):
+    Path("cycle.spn").write_text(f"{CYCLE}measure {measure}")
+    assert spn("solve", "cycle.spn").out.partition("\n")[0] == sentence
+
+
+def test_a_simulated_answer_has_its_interval_and_follows_the_selection(spn):
+    out = spn("simulate", "mm1k.spn", "--for", "delay", "--seed", "1").out
+    assert re.match(r"In the long run, `delay` is [\d.]+ ± [\d.]+ ms\.\n", out)
+
+
+def test_no_answer_is_stated_without_convergence(spn):
+    done = spn(
+        "simulate", "mm1k.spn", "--seed", "1", "--precision", "0.01%", "-O", "max_firings=500000"
+    )
+    assert done.out.startswith("The analysis did not converge")
+
+
+def test_a_deadlock_is_part_of_the_answer(spn):
+    Path("job.spn").write_text("""
+        place starting = 1, running
+        timed crash : starting -> ~ exp(rate = 1/s)
+        timed start : starting -> running ~ exp(rate = 3/s)
+        timed work : running -> running ~ exp(rate = 2/s)
+        measure rate = throughput(work)
+    """)
+    assert spn("solve", "job.spn").out.splitlines()[:2] == [
+        "In the long run, `rate` is 1.5/s.",
+        "The net ends in a deadlock with probability 0.25.",
+    ]
+
+
+@pytest.mark.parametrize("cost", [1, 3])
+def test_a_higher_price_raises_a_profit_of_either_sign(spn, cost):
+    """The profit is 2 - cost = ±1, and 1 % of the price adds 0.02."""
+    Path("shop.spn").write_text(
+        f"{CYCLE}param price : number = 3\nmeasure profit = price * P(busy) - {cost}"
+    )
+    assert "1 % more raises profit by 2 %" in spn("sensitivity", "shop.spn").out
+
+
+def test_the_short_table_of_memory_shows_every_change_of_verdict(spn):
+    config = Path(__file__).parents[2] / "examples" / "llama-7b" / "config.json"
+    job = "predict", config, "-p", "batch=2", "-p", "sequence=4096", "-p", "memory=80GiB"
+
+    def read_verdicts(*options):
+        rows = re.findall(
+            r"(?m)^(\S+) +(\d+) .* GiB  ([a-z ]+?)  .*GiB, (.+)", spn(*job, *options).out
+        )
+        return {(mechanism, workers): verdicts for mechanism, workers, *verdicts in rows}
+
+    short = read_verdicts()
+    full = read_verdicts("--verbose")
+    assert len(short) < len(full) == 28
+    assert read_verdicts("--workers", "1,2,4,8,16,32,64") == full
+    shown = None
+    for key, verdicts in full.items():
+        shown = short.get(key, shown)
+        assert shown == verdicts

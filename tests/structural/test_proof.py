@@ -98,7 +98,7 @@ def test_freedom_from_deadlock_and_liveness_of_a_huge_net() -> None:
     outcomes = verdicts(text + "property p : deadlock_free\nproperty q : live")
     assert outcomes["p"] == (
         True,
-        "follows, for any delays, from invariants",
+        "follows from invariants of the net, for any delays",
     )
     assert outcomes["q"] == (True, "by the structure: every siphon holds a marked trap")
 

@@ -175,10 +175,10 @@ DILOCO = DataSet(
     file="diloco_shaped_links.csv",
     source="github.com/Adnan082/diloco-measured",
     calibration="period 1 on the unshaped link",
-    remarks="At 200 and 50 Mbit/s the all-reduce reaches only 0.9 and 0.8 of the shaped rate."
-    " With periods of 32 and 128, the few measured rounds include the slow first one."
-    " The calibration run shows neither effect. The first repetition of each run is "
-    "scored.",
+    remarks="On links limited to 200 and 50 Mbit/s, the all-reduce reaches only 90 and 80 % "
+    "of that rate. With 32 or 128 steps per round, few rounds were measured, and the "
+    "slow first round is among them. The calibration run shows neither effect. We "
+    "score the first repetition of each run.",
     rows=lambda r: r.algorithm == "diloco" and r.repeat == 0,
     step_time=lambda r: r.round_ms / r.period / 1e3,
     model=lambda r: "diloco",
@@ -205,10 +205,11 @@ HKBU = DataSet(
     file="hkbu_ddl_benchmarks_2020.csv",
     source="Shi et al. 2020, arXiv:2005.13247",
     calibration="1 GPU; 8 GPUs without overlap for the bandwidth",
-    remarks="ResNet-50 on three networks, without overlap, per tensor and with merged "
-    "tensors. The net has twelve equal layers and no latency. Presumably it is too slow where "
-    "the real model's large gradients come first, and too fast where 161 separate "
-    "tensors each pay the latency of 32 GPUs.",
+    remarks="ResNet-50 ran on three networks, and exchanged its gradients in three ways: "
+    "after the backward pass, tensor by tensor during that pass, and in merged "
+    "tensors. The net has twelve equal layers and no latency. It is presumably too "
+    "slow where the real model's large gradients are ready first, and too fast where "
+    "each of 161 tensors pays the latency of a collective among 32 GPUs.",
     rows=lambda r: (
         r.dnn == "ResNet-50" and r.nodes > 1 and r.method in ("BSP-A2A", "WFBP-A2A", "MG-WFBP")
     ),
@@ -232,12 +233,13 @@ DATA_SETS = [
         file="zerobubble_pipeline_schedules.csv",
         source="Qi et al. 2024, arXiv:2401.10241",
         calibration="profiled passes; the first 1F1B run for a factor on them",
-        remarks="1F1B, interleaved 1F1B, and ZB-1p as ZB-H1. ZB-2p is a searched schedule without"
-        " a barrier, which the library does not have. Runs without a profile use that of "
-        "the first run. "
-        "The two baseline schedules have `blocking` sends, as in Megatron-LM without overlap. "
-        "This was added after the interleaved schedule was predicted 6 % too fast, which gave "
-        "a mean error of 2.8 %; it has no fitted constant.",
+        remarks="The runs use three schedules: 1F1B, interleaved 1F1B, and ZB-1p, which we model "
+        "as ZB-H1. We leave out ZB-2p, because the library has no net for it. A run "
+        "without a profile of its own uses the profile of the first run. In the two 1F1B "
+        "schedules, a stage waits while it sends (`blocking`), as in Megatron-LM without "
+        "overlap. We added this wait after seeing that the interleaved schedule was "
+        "predicted 6 % too fast. The wait has no fitted constant, and without it the mean"
+        " error was 2.8 %.",
         rows=lambda r: r.schedule != "ZB-2p",
         series=lambda r: r.model,
         step_time=lambda r: r.microbatches * r.micro_batch / (r.stages * r.samples_per_gpu_s),
@@ -254,11 +256,12 @@ DATA_SETS = [
         file="llmfoundry_fsdp_scaling.csv",
         source="github.com/mosaicml/llm-foundry",
         calibration="8 GPUs; nominal link rates",
-        remarks="The calibration run of the 13B model, with small micro-batches, is 16 % slower "
-        "per GPU than all others, which shifts four points. One run of the 1B model is an"
-        " outlier too. The net hides nearly all communication and has no time for the "
-        "optimizer, so it is too fast for the smallest model, where the formula's lack of"
-        " overlap compensates.",
+        remarks="The calibration run of the 13B model has small micro-batches, and is 16 % slower"
+        " per GPU than its other runs. This biases four predictions. One run of the 1B "
+        "model is an outlier too. The net hides nearly all communication behind "
+        "computation and allows no time for the optimizer, so it is too fast for the "
+        "smallest model. The formula overlaps nothing, which happens to make up for the "
+        "missing time.",
         series=lambda r: r.model,
         step_time=lambda r: r.global_batch * 2048 / r.tokens_per_s,
         model=lambda r: "fsdp",
@@ -281,9 +284,10 @@ DATA_SETS = [
         file="nanotron_3d_h100.csv",
         source="Hugging Face, The Ultra-Scale Playbook",
         calibration="the fewest nodes; measured collectives",
-        remarks="One run takes twice as long as comparable ones; without it the error is 2.7 %. "
-        "The source gives neither the precision of the gradients nor their overlap. Four "
-        "bytes and no overlap were chosen with the measurements in view.",
+        remarks="One run takes twice as long as comparable runs. Without that run, the mean error"
+        " is 2.7 %. The source does not say which precision the gradients had, or whether"
+        " their exchange overlapped computation. We assumed four bytes per value and no "
+        "overlap, after seeing the measurements.",
         rows=lambda r: r.pp == r.tp == 1,
         series=lambda r: (r.model, r.zero, r.micro_batch),
         step_time=lambda r: r.global_batch * 4096 / r.tokens_per_s,
@@ -308,8 +312,9 @@ DATA_SETS = [
     replace(
         DILOCO,
         title="DiLoCo, less TCP headers",
-        remarks="The same, with 1,448 bytes of payload in each frame of 1,514. This is somewhat "
-        "too little, since the runs at 1 Gbit/s exceed it.",
+        remarks="These are the same runs, but the model allows for headers: each frame of 1,514 "
+        "bytes carries 1,448 bytes of data. This correction is somewhat too large, since "
+        "the runs at 1 Gbit/s exceed the corrected rate.",
         params=partial(diloco_params, payload=1448 / 1514),
     ),
     CMDARE,
@@ -317,7 +322,8 @@ DATA_SETS = [
         CMDARE,
         title="CM-DARE, asynchronous server, P100",
         rows=lambda r: r.gpu == "P100",
-        remarks="The server saturates at about four workers, which a run of one does not reveal.",
+        remarks="The server saturates at about four workers. The calibration run has one worker, "
+        "so it cannot reveal this limit.",
     ),
     replace(
         CMDARE,
@@ -331,8 +337,9 @@ DATA_SETS = [
     replace(
         HKBU,
         title="HKBU, synchronous servers",
-        remarks="One worker and one server per node, without overlap. Over TCP the measured "
-        "exchange grows with the nodes although the bytes per link do not.",
+        remarks="Each node has one worker and one server, and communication does not overlap "
+        "computation. Over TCP, the measured exchange time grows with the number of "
+        "nodes, although the bytes per link do not.",
         rows=lambda r: r.dnn == "ResNet-50" and r.nodes > 1 and r.method == "BSP-PS",
         model=lambda r: "sync_ps",
         params=lambda r, x: (
@@ -362,9 +369,10 @@ DATA_SETS = [
         file="tflogs_horovod_cpu_scaling_stragglers.csv",
         source="github.com/andrewor14/tf-logs",
         calibration="1 worker; 2 workers for the spread",
-        remarks="Every fourth cluster size, with a fixed total batch. The error is within about 5"
-        " % up to 16 workers. Two workers do not reveal the latency of messages, which "
-        "grows to a third of the step at 60.",
+        remarks="We use every fourth cluster size. The total batch is fixed. Up to 16 workers, "
+        "the error is within about 5 %. The calibration run with two workers does not "
+        "reveal the latency of messages, which grows to a third of the step at 60 "
+        "workers.",
         rows=lambda r: r.run.startswith("no_") and (r.workers == 2 or r.workers % 4 == 0),
         step_time=lambda r: r.mean_step_s,
         model=lambda r: "all_reduce",
@@ -382,10 +390,10 @@ DATA_SETS = [
         file="pollux_osdi21_step_times.csv",
         source="github.com/petuum/adaptdl, branch osdi21-artifact",
         calibration="1 GPU at each batch size; 2 and 3 nodes at the smallest for the bandwidth",
-        remarks="The smallest and largest batch of three models, with equally filled nodes. "
-        "Two nodes are slower than three or four, so they are calibrated separately. "
-        "Placements that differ only in the order of their nodes differ by 6 to 10 % on "
-        "average.",
+        remarks="We use the smallest and largest batch of three models, with the same number of "
+        "GPUs on every node. Runs on two nodes are slower than those on three or four, so"
+        " they are calibrated separately. The measurements are noisy: placements that "
+        "differ only in the order of their nodes differ by 6 to 10 % on average.",
         rows=lambda r: (
             r.local_bsz in POLLUX_BATCHES.get(r.app, ())
             and r.table == "placements"
@@ -433,9 +441,9 @@ DATA_SETS = [
         file="tf_benchmarks_2017.csv",
         source="TensorFlow's performance page of May 2017",
         calibration="1 and 2 GPUs, or 1 and 2 machines",
-        remarks="All runs are modelled as all-reduce, which sends as many bytes as colocated "
-        "servers. Two GPUs reveal neither an input bottleneck nor that eight are not "
-        "fully connected.",
+        remarks="All runs are modelled as all-reduce, which sends as many bytes as servers on the"
+        " workers' nodes do. A calibration run on two GPUs cannot reveal a slow input "
+        "pipeline, or that eight GPUs are not all connected directly.",
         rows=lambda r: r.gpus > (8 if "distributed" in r.platform else 1),
         series=lambda r: (r.platform, r.data, r.model, r.batch_size_per_gpu),
         step_time=lambda r: r.gpus * r.batch_size_per_gpu / r.images_per_s,

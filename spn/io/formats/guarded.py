@@ -109,7 +109,7 @@ def to_guarded_commands(
                 to,
                 f"immediate transitions, such as {t.name}",
                 t.span,
-                "use --format jani, or export the Markov chain with --to tra or --to drn",
+                "use --format jani, or export the Markov chain with --format tra or --format drn",
             )
         scale_of(t, to)
         if not isinstance(t.distribution, Exponential):

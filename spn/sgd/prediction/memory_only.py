@@ -37,6 +37,7 @@ from spn.sgd.prediction.verdicts import (
 )
 
 MEMORY_MECHANISMS = ("all-reduce", "zero1", "zero2", "fsdp")  # compared unless one is asked for
+MAX_ROWS = 16  # A longer table is abridged, unless the user has asked for its sizes.
 NO_STEP_TIME = "The time of a step is unknown, so only memory is estimated."
 
 
@@ -60,6 +61,11 @@ class MemoryPrediction(Prediction):
                     cells["with recomputation"] = f"{format_peak(other)}, {verdict}"
             rows.append(cells)
         return tabulate(rows)
+
+    def _format_table(self, verbose: bool) -> Table:
+        table = self.to_table()
+        short = self.abridged.get(table)
+        return short if isinstance(short, Table) and not verbose else table
 
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the table, the parts of one row and the inputs."""
@@ -135,4 +141,22 @@ def predict_memory(request: Request, inputs: Inputs) -> MemoryPrediction:
         capacity=inputs.capacity,
         assumptions=tuple({a.name: a for a in list_terms(inputs, smallest.workers)}.values()),
     )
+    if request.workers is None and len(rows) > MAX_ROWS:
+        prediction = _abridge(prediction)
     return prediction.with_notes(*warnings, *check_shape(inputs))
+
+
+def _abridge(prediction: MemoryPrediction) -> MemoryPrediction:
+    """Show the largest size of each mechanism, and the sizes at which one of its verdicts changes."""
+    table = prediction.to_table()
+    largest = max(prediction["workers"])
+    previous: dict[str, object] = {}
+    shown = []
+    for row, cells in zip(prediction.rows, table.rows, strict=True):
+        details = row.result.details if row.result else {}
+        verdicts = details.get("memory_verdict"), details.get("recomputed_verdict")
+        if row["workers"] == largest or verdicts != previous.get(row["mechanism"]):
+            shown.append(cells)
+        previous[row["mechanism"]] = verdicts
+    title = "Sizes at which no verdict changes are left out (--verbose lists all)"
+    return replace(prediction, abridged={table: replace(table, rows=tuple(shown), title=title)})

@@ -461,7 +461,7 @@ class ProofSearch(Exploration):
                 facts = None
                 obstacle = str(error)
             if facts:
-                reason = "follows, for any delays, from circuits"
+                reason = "follows from the circuits of the net, for any delays"
                 yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
             elif self.names and not self.provers:
                 obstacles = f"{self._invariant_obstacle}, and {obstacle}"
@@ -725,7 +725,9 @@ def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Ve
             used = [prover.family.describe_classes(), *used]
         case = " and ".join(map(format_formula, prover.family.case))
         facts += (f"if {case}: {fact}" if case else fact for fact in used)
-    reason = "follows, for any delays, from invariants" if facts else "holds in any marking"
+    reason = (
+        "follows from invariants of the net, for any delays" if facts else "holds in any marking"
+    )
     return Verdict(holds=True, reason=reason, invariants=tuple(facts), untimed=True)
 
 

@@ -1,0 +1,65 @@
+"""The sentences with which ``spn solve`` and ``spn simulate`` begin."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+
+from spn.core.formatting import join_names
+from spn.core.measure import Horizon, Passage, atoms
+from spn.core.model import Model, get_folded
+from spn.core.result import Estimate, Result
+
+MAX_STATED = 3  # measures; the table below the sentence has them all
+DIGITS = 4
+
+
+def state_answer(result: Result, model: Model) -> Iterator[str]:
+    """Yield a sentence with the first measures of a model, or with those selected by ``--for``."""
+    if not result.converged:
+        yield "The analysis did not converge, so read the notes below before you use these values."
+        return
+    options = result.provenance.options if result.provenance else {}
+    selected = options.get("precise_for") or result.measures
+    values = {
+        name: _format_value(estimate)
+        for name, estimate in result.measures.items()
+        if name in selected and _stands_alone(estimate)
+    }
+    names = list(values)[:MAX_STATED]
+    if not names:
+        return
+    clauses = join_names(f"`{name}` is {values[name]}" for name in names)
+    if options.get("horizon") or not _are_long_run(model, names):
+        yield f"The measure {clauses}."
+        return
+    yield f"In the long run, {clauses}."
+    # A long-run throughput of 0 is a surprise unless its cause stands beside it.
+    if probability := sum(c.probability for c in result.classes if c.kind == "dead"):
+        if all(estimate.kind == "exact" for estimate in result.measures.values()):
+            yield f"The net ends in a deadlock with probability {Estimate(value=probability, digits=DIGITS)}."
+        else:
+            yield "The net can end in a deadlock."
+
+
+def _stands_alone(estimate: Estimate) -> bool:
+    """Return whether a value can be quoted without its note, such as "never observed"."""
+    return not math.isnan(estimate.value) and (estimate.kind == "exact" or not estimate.note)
+
+
+def _format_value(estimate: Estimate) -> str:
+    if estimate.value == math.inf:
+        return "infinite"
+    text = str(replace(estimate, digits=min(DIGITS, estimate.digits)))
+    return f"about {text}" if estimate.kind == "approximate" else text
+
+
+def _are_long_run(model: Model, names: Collection[str]) -> bool:
+    """Return whether none of these measures refers to a given time or to a first passage."""
+    # Reading the measures of the model itself would write out all its replicas.
+    bodies = {measure.name: measure.body for measure in (get_folded(model) or model).measures}
+    if not all(name in bodies for name in names):
+        return False
+    used = [atom for name in names for atom in atoms(bodies[name])]
+    return bool(used) and not any(isinstance(atom, Horizon | Passage) for atom in used)
