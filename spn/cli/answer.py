@@ -25,7 +25,7 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
     values = {
         name: _format_value(estimate)
         for name, estimate in result.measures.items()
-        if name in selected and _stands_alone(estimate)
+        if name in selected and not (math.isnan(estimate.value) or estimate.is_provisional)
     }
     names = list(values)[:MAX_STATED]
     if not names:
@@ -41,11 +41,6 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
             yield f"The net ends in a deadlock with probability {Estimate(value=probability, digits=DIGITS)}."
         else:
             yield "The net can end in a deadlock."
-
-
-def _stands_alone(estimate: Estimate) -> bool:
-    """Return whether a value can be quoted without its note, such as "never observed"."""
-    return not math.isnan(estimate.value) and (estimate.kind == "exact" or not estimate.note)
 
 
 def _format_value(estimate: Estimate) -> str:

@@ -11,11 +11,9 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
-from google.protobuf import descriptor_pb2, message_factory
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-_Field = descriptor_pb2.FieldDescriptorProto
 _LENGTH_DELIMITED = 2  # wire type
 
 
@@ -31,18 +29,21 @@ class Schema:
 
     @cached_property
     def _classes(self) -> dict[str, type[Message]]:
+        # These modules are slow to import, and PyTorch's traces do not need them.
+        from google.protobuf import descriptor_pb2, message_factory
+
         file = descriptor_pb2.FileDescriptorProto(name="schema.proto")
         for message_name, declarations in self._messages.items():
             message = file.message_type.add(name=message_name)
             for declaration in declarations:
                 *repeated, kind, name, _, number = declaration.split()
                 field = message.field.add(name=name, number=int(number))
-                field.label = _Field.LABEL_REPEATED if repeated else _Field.LABEL_OPTIONAL
+                field.label = field.LABEL_REPEATED if repeated else field.LABEL_OPTIONAL
                 if kind in self._messages:
-                    field.type = _Field.TYPE_MESSAGE
+                    field.type = field.TYPE_MESSAGE
                     field.type_name = f".{kind}"
                 else:
-                    field.type = _Field.Type.Value(f"TYPE_{kind.upper()}")
+                    field.type = field.Type.Value(f"TYPE_{kind.upper()}")
         return message_factory.GetMessages([file])
 
     def parse(self, name: str, data: bytes | bytearray) -> Any:
