@@ -173,6 +173,8 @@ def test_the_short_table_of_memory_shows_every_change_of_verdict(spn):
     full = read_verdicts("--verbose")
     assert len(short) < len(full) == 28
     assert read_verdicts("--workers", "1,2,4,8,16,32,64") == full
+    without_capacity = spn(*job[:-2]).out
+    assert len(re.findall(r"(?m)^fsdp +\d+ ", without_capacity)) == 7
     shown = None
     for key, verdicts in full.items():
         shown = short.get(key, shown)

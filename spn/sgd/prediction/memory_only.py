@@ -141,7 +141,8 @@ def predict_memory(request: Request, inputs: Inputs) -> MemoryPrediction:
         capacity=inputs.capacity,
         assumptions=tuple({a.name: a for a in list_terms(inputs, smallest.workers)}.values()),
     )
-    if request.workers is None and len(rows) > MAX_ROWS:
+    # Without a capacity there are no verdicts, and the user needs every size to choose a device.
+    if request.workers is None and inputs.capacity < math.inf and len(rows) > MAX_ROWS:
         prediction = _abridge(prediction)
     return prediction.with_notes(*warnings, *check_shape(inputs))
 

@@ -161,8 +161,8 @@ class CompiledTrajectory:
     def observe(self) -> Floats:
         """Return the array of :func:`spn.simulation.record.observe`, which the kernel fills in place.
 
-        The net of a prediction has thousands of places and short batches, so converting its token
-        counts to Python integers would take a large share of the time.
+        The net of a prediction has many places and short batches, so converting its token
+        counts to Python integers would take a few percent of the prediction's time.
         """
         net = self.compiled.net
         totals = self.totals()
