@@ -1,20 +1,25 @@
-"""Run the benchmarks and rewrite docs/benchmarks.md. Use an idle Linux machine."""
+"""Run the benchmarks and rewrite the tables of docs/benchmarks.md. Use an idle Linux machine."""
 
 import argparse
 import json
-import math
 import os
 import platform
+import re
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
+from importlib.metadata import version
 from importlib.util import find_spec
 from pathlib import Path
 
+import spn
+
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
+PAGE = ROOT / "docs/benchmarks.md"
 COMPARE = (
     "compare sgd/async_ps.spn sgd/sync_ps.spn sgd/ring.spn --over workers=1..16 "
     "--trace examples/training_trace.json.gz --seed 1 -o"
@@ -60,7 +65,8 @@ def run(tree, *arguments, python=sys.executable, **variables):
 
 def run_workload(tree, *workload):
     """Return the values of a workload. Some import internal modules, so each checkout has its own."""
-    return json.loads(run(tree, tree / "tests/bench/workloads.py", *workload)[1])
+    _, output = run(tree, tree / "tests/bench/workloads.py", *workload)
+    return json.loads(output.splitlines()[-1])  # Storm prints its own messages first.
 
 
 def install(tree, folder, command):
@@ -98,10 +104,21 @@ def measure(trees, folder, fresh):
             for _ in range(2 if workload[0] == "firings" else 1)
         ]
         yield from zip(labels, *map(max, zip(*rounds, strict=True)), strict=True)
+
+
+def measure_other_tools():
+    """Yield table rows with the CPU seconds of spn and of each other tool that is installed."""
+    PYTHONS.clear()  # The fresh installations lack the other tools.
     if find_spec("stormpy"):
-        PYTHONS.clear()
-        output = run(ROOT, HERE / "workloads.py", "storm")[1]
-        yield "Kanban 5 in Storm (gmm++), CPU s", *json.loads(output.splitlines()[-1])
+        ours, _ = run_workload(ROOT, "kanban")
+        (theirs,) = run_workload(ROOT, "storm")
+        tool = f"Storm (stormpy {version('stormpy')}, gmm++)"
+        yield ["solve Kanban 5", tool, *format_cells([theirs, ours])]
+    if find_spec("simpy"):
+        rounds = [run_workload(ROOT, "server") for _ in range(3)]
+        ours, theirs = map(statistics.median, zip(*rounds, strict=True))
+        tool = f"SimPy {version('simpy')}"
+        yield ["simulate a parameter server", tool, *format_cells([theirs, ours])]
 
 
 def list_predictions():
@@ -111,7 +128,9 @@ def list_predictions():
     servers = "--mechanism all-reduce,async-ps --workers 2,4,6,8 --bandwidth 50Mbit/s"
     trace = ROOT / "examples/worker_trace.json.gz"
     runs = ROOT / "examples/worker_runs.csv"
-    yield "the README's", [trace, *servers.split(), "--measured", runs, "-o", plot]
+    readme = [trace, *servers.split(), "-o", plot]
+    yield "the README's prediction and plot, without `--validate`", readme
+    yield "the same, calibrated on eight runs", [*readme, "--measured", runs]
     yield (
         "all-reduce and local SGD, 1 to 8 workers",
         [EXAMPLE, *collectives.split(), "--measured=examples/measured.csv", "-o", plot],
@@ -156,7 +175,7 @@ def measure_predictions(trees):
 
 def measure_workload(label, trees, *workload):
     seconds, memory = zip(*(run_workload(tree, *workload) for tree in trees), strict=True)
-    return [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
+    return [label, *format_cells(seconds), f"{memory[0]:.0f}"]
 
 
 def measure_recorder(trees):
@@ -167,22 +186,20 @@ def measure_recorder(trees):
         options = {"python": python, "OMP_NUM_THREADS": "1"}
         plain = json.loads(run("", *job, **options)[1])
         added = []
-        # Earlier versions profile every pass, so their cost grows with the accumulation.
-        for tree in trees if accumulation == 1 else [ROOT]:
+        for tree in trees:
             with tempfile.TemporaryDirectory() as folder:
                 output = run(
                     "", tree / "spn/recorder.py", "-o", folder, "--", python, *job, **options
                 )[1]
             added.append([x - y for x, y in zip(json.loads(output), plain, strict=True)])
         for label, *values in zip(("peak, MB", "at the end, MB", "stall, s"), *added, strict=True):
-            yield [f"accumulation {accumulation}, {label}", *format_cells(values, len(trees))]
+            yield [f"accumulation {accumulation}, {label}", *format_cells(values)]
 
 
-def format_cells(values, checkouts):
-    """Return one cell per checkout, and their ratio if there are two."""
-    values = [*values, math.nan][:checkouts]
+def format_cells(values):
+    """Return one cell per value, and their ratio if there are two."""
     cells = [f"{x:.3g}" if x < 100 else f"{x:,.0f}" for x in values]
-    if checkouts == 2:
+    if len(values) == 2:
         cells.append(f"{values[0] / values[1]:.2f}")
     return [cell.replace("nan", "-") for cell in cells]
 
@@ -196,6 +213,13 @@ def format_table(titles, rows):
     return lines
 
 
+def write_section(name, lines):
+    """Replace the text that follows the comment with this name, and keep the page's prose."""
+    pattern = f"(?s)(?<=<!-- {name} -->).*?(?=<!-- end -->)"
+    before, after = re.split(pattern, PAGE.read_text(encoding="utf-8"), maxsplit=1)
+    PAGE.write_text("\n".join([before, "", *lines, "", after]), encoding="utf-8")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", nargs=2, metavar=("LABEL", "CHECKOUT"), help="add a column")
@@ -204,35 +228,28 @@ def main():
         "--predictions", action="store_true", help="only print the costs of predict and record"
     )
     options = parser.parse_args()
-    trees = {"this version": ROOT}
+    trees = [ROOT]
+    columns = [spn.__version__]
     if options.baseline:
-        trees[options.baseline[0]] = Path(options.baseline[1]).resolve()
-    columns = [*trees, "ratio"] if options.baseline else [*trees]
-    lines = [
-        "# Benchmarks\n",
-        f"Measured on {time.strftime('%Y-%m-%d')}: {os.cpu_count()} {platform.machine()} cores, Python {platform.python_version()}, initial load {os.getloadavg()[0]:.1f}.",
-        "`python -m tests.bench` regenerates the tables. Repeated runs can differ by a factor of two.\n",
-        "## Predictions\n",
-        "CPU seconds of `spn predict` on one core, with advice. Unless stated otherwise, the input is the",
-        "trace `plain_trace.json.gz` with 2, 4 and 8 workers at 1 Gbit/s. The last column is the peak memory",
-        "of this version. A dash marks a prediction that did not converge.\n",
-        *format_table(["prediction", *columns, "MB"], measure_predictions(trees.values())),
-        "\n## Recording\n",
-        "What `spn record` adds to the host memory and to the longest step of a Llama with 32 layers.\n",
-        *format_table(["cost", *columns], measure_recorder(trees.values())),
-        "\n## Solvers and simulator\n",
-        "Commands are whole processes in wall-clock time, and rates are per CPU second. Kanban 5 has",
-        "2,546,432 markings.\n",
-    ]
+        label, checkout = options.baseline
+        trees.append(Path(checkout).resolve())
+        columns += [label, "ratio"]
+    predictions = format_table(["prediction", *columns, "MB"], measure_predictions(trees))
+    recording = format_table(["cost", *columns], measure_recorder(trees))
     if options.predictions:
         return
+    machine = f"{os.cpu_count()} {platform.machine()} cores with Python {platform.python_version()}"
+    write_section(
+        "machine", [f"The times were measured on {time.strftime('%Y-%m-%d')}, on {machine}."]
+    )
+    write_section("predictions", predictions)
+    write_section("recording", recording)
     with tempfile.TemporaryDirectory() as folder:
-        measured = measure(trees.values(), Path(folder), not options.no_install)
-        rows = ([label, *format_cells(values, len(trees))] for label, *values in measured)
-        lines += format_table(["benchmark", *columns], rows)
-    page = ROOT / "docs/benchmarks.md"
-    _, heading, reasons = page.read_text(encoding="utf-8").partition("\n## What became slower")
-    page.write_text("\n".join(lines) + "\n" + heading + reasons, encoding="utf-8")
+        measured = measure(trees, Path(folder), not options.no_install)
+        rows = ([label, *format_cells(values)] for label, *values in measured)
+        write_section("solvers", format_table(["benchmark", *columns], rows))
+    titles = ["task", "other tool", "its time", "time of `spn`", "ratio"]
+    write_section("tools", format_table(titles, measure_other_tools()))
 
 
 if __name__ == "__main__":

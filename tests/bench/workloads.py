@@ -5,10 +5,12 @@ import json
 import math
 import os
 import resource
+import statistics
 import sys
 import tempfile
 import time
 from contextlib import redirect_stdout
+from dataclasses import replace
 from pathlib import Path
 
 import spn
@@ -128,6 +130,29 @@ def storm():
     environment.solver().set_linear_equation_solver_type(stormpy.developer.EquationSolverType.GMMXX)
     chain, building = timed(stormpy.build_model, program, query)
     return [building + timed(stormpy.model_checking, chain, query[0], environment=environment)[1]]
+
+
+def server():
+    """CPU seconds of spn and of SimPy for ten runs of a parameter server, each of 10,000 s."""
+    from tests.bench import simpy_server
+
+    model = spn.load("intro/async_ps.spn")
+    model = replace(model, measures=model.measures[:1], expectations=())  # only `steps`
+
+    def run_spn(horizon):
+        return spn.simulate(model, horizon=horizon, replications=10, seed=1, n_jobs=1)["steps"]
+
+    def run_simpy(horizon):
+        return statistics.mean(simpy_server.simulate(horizon, seed) for seed in range(10))
+
+    exact = spn.solve(model)["steps"]
+    times = []
+    for run in (run_spn, run_simpy):
+        run(10.0)  # so that imports are not timed
+        steps, seconds = timed(run, 1e4)
+        assert math.isclose(steps, exact, rel_tol=0.01), (steps, exact)
+        times.append(seconds)
+    return times
 
 
 if __name__ == "__main__":
