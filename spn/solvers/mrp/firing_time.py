@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from fractions import Fraction
+from functools import cached_property
 
 import numpy as np
 
@@ -19,7 +20,7 @@ from spn.solvers.mrp.race import Runner
 HALVINGS = 50  # of panels towards a place where a density is unbounded, or its derivatives are
 
 
-@immutable(kw_only=True)
+@immutable(kw_only=True, slots=False)
 class FiringTime:
     """The distribution of the time until a clock expires, unless it is preempted.
 
@@ -54,6 +55,11 @@ class FiringTime:
     def below(self, x: Floats) -> Floats:
         """Return the CDF."""
         return self.smooth(x) + sum(p * (x >= float(v)) for v, p in self.atoms)
+
+    @cached_property
+    def smooth_from(self) -> float:
+        """The age beyond which the CDF needs no panel boundaries."""
+        return float(self.breaks(0.0, math.inf).max(initial=0.0))
 
     def breaks(self, low: float, high: float) -> Floats:
         """Return panel boundaries within an interval, graded towards singularities."""

@@ -57,8 +57,10 @@ PICARD = 200  # iterations of a panel at most
 MAX_STATES = 600  # states: the matrices are dense
 MAX_WORK = 3e11  # multiplications of all panels
 PANEL_WORK = 1e7  # charged per panel however few the states, for the interpreter
+PAIR_WORK = 2e4  # the same for each earlier panel in which an expiring clock may have started
 ITERATIONS = 30.0  # of a panel, about
 ITERATION_WORK = 80  # of the interpreter, for each of them
+WEIGHT_WORK = 200  # of the interpreter, for computing convolution weights
 DENSE = 100  # states up to which dense products are faster than sparse ones
 BLAS_SPEEDUP = 10  # of a multiplication in a dense matrix product, over that in a sparse one
 STEP = 1.0  # largest rate times the length of a panel
@@ -273,6 +275,8 @@ def _grid(
     panels = float(times[-1]) / longest
     memory = min(panels, max((firing.end for firing in active), default=0.0) / longest)
     work = FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) + PANEL_WORK
+    if any(firing.runner.smooth() for firing in active):  # A constant delay has one such panel.
+        work += memory * PAIR_WORK
     if panels * work > MAX_WORK:
         raise StiffnessError(panels)
     breakpoints = _breakpoints(active, times)
@@ -403,7 +407,7 @@ class _Integrator:
         self.events_into = _as_operator(events * active)
         self.expired_into = _as_operator(expired * active)
         self.active = active
-        self._weights: dict[tuple[int, float, float, float], Floats] = {}
+        self._weights: dict[tuple[int, float], dict[tuple[float, float], Floats]] = {}
         self._moved: dict[float, _Moves] = {}
         self._survive: dict[tuple[int, Fraction], Floats] = {}
 
@@ -475,7 +479,7 @@ class _Integrator:
         return jump
 
     def _moves(self, h: float) -> _Moves:
-        key = _round_length(h)
+        key = float(_round_length(h))
         if key not in self._moved:
             self._moved[key] = _Moves(self.killed, h, self.rule.points)
         return self._moved[key]
@@ -486,7 +490,10 @@ class _Integrator:
         """Compute y', expiries, starts and y at the Gauss points by Picard iteration."""
         moves = self._moves(h)
         history = self._history(now, past, begins, t, h)
-        own = [(mask, self._weight(c, 0.0, h, h)) for c, (mask, _) in enumerate(self.clocks)]
+        own = [
+            (mask, self._find_weights(c, np.zeros(1), h, np.array([h]))[0])
+            for c, (mask, _) in enumerate(self.clocks)
+        ]
         at = np.repeat(now.y[None, :], len(history), axis=0)
         expiries = moves.to_points(history)
         slope = np.zeros_like(at)
@@ -532,34 +539,56 @@ class _Integrator:
             low, high = firing.below(np.maximum([youngest - 1e-6 * h, oldest + 1e-6 * h], 0.0))
             near = np.flatnonzero((youngest <= firing.end) & (high > low))
             if len(near):
-                weights = np.array(
-                    [
-                        self._weight(c, t - float(begins[j, 0]), h, float(begins[j, 1]))
-                        for j in near.tolist()
-                    ]
-                )
+                weights = self._find_weights(c, t - begins[near, 0], h, begins[near, 1])
                 expiries[:, mask] += np.tensordot(
                     weights, past[near][:, :, mask], axes=([0, 2], [0, 1])
                 )
         return expiries
 
-    def _weight(self, c: int, offset: float, h: float, before: float) -> Floats:
-        """Return the matrix that maps starts in one panel to expiries in another.
+    def _find_weights(self, c: int, offsets: Floats, h: float, lengths: Floats) -> Floats:
+        """Return the matrices that map starts in earlier panels to expiries in one of length `h`.
 
-        The panels have lengths `before` and `h` and begin `offset` apart. An offset of 0 is the
-        same panel.
+        The earlier panels have these `lengths`, and begin `offsets` before it. An offset of 0 is
+        the same panel. The shape is (panels, points, points). With a long tail, as of a lognormal
+        repair time, each panel depends on all the thousands before it, so they are handled together.
         """
-        key = c, _round_length(offset), _round_length(h), _round_length(before)
-        if key not in self._weights:
-            self._weights[key] = _convolution_weights(
-                self.clocks[c][1], offset, h, before, self.rule
-            )
-        return self._weights[key]
+        _, firing = self.clocks[c]
+        known = self._weights.setdefault((c, float(_round_length(h))), {})
+        keys = list(
+            zip(_round_length(offsets).tolist(), _round_length(lengths).tolist(), strict=True)
+        )
+        budget.spend(len(keys))
+        smooth = []
+        for j, key in enumerate(keys):
+            if key in known:
+                continue
+            if offsets[j] - lengths[j] > firing.smooth_from:
+                smooth.append(j)
+            else:
+                known[key] = _convolution_weights(firing, offsets[j], h, lengths[j], self.rule)
+        if smooth:
+            weights = _smooth_weights(firing, offsets[smooth], h, lengths[smooth], self.rule)
+            known.update(zip([keys[j] for j in smooth], weights, strict=True))
+        return np.array([known[key] for key in keys])
 
 
-def _round_length(x: float) -> float:
-    """Round a length for use as a cache key."""
-    return float(f"{x:.11e}")
+def _round_length(x: float | Floats) -> Floats:
+    """Round lengths to 38 bits, or about 12 digits, for use as cache keys."""
+    mantissa, exponent = np.frexp(x)
+    return np.asarray(np.ldexp(np.rint(mantissa * 2.0**38), exponent - 38))
+
+
+def _smooth_weights(
+    firing: FiringTime, offsets: Floats, h: float, lengths: Floats, rule: Rule
+) -> Floats:
+    """Return `_convolution_weights` for several panels over whose ages the CDF is smooth."""
+    later = (offsets[:, None] + rule.points * h)[:, :, None]
+    before = lengths[:, None, None]
+    passed = firing.below(later - rule.fine_points * before) * rule.fine_weights
+    budget.spend(WEIGHT_WORK + passed.size / 20)
+    at_start, at_end = rule.values(np.array([0.0, 1.0]))
+    boundary = at_start * firing.below(later) - at_end * firing.below(later - before)
+    return np.asarray(passed @ rule.derivatives(rule.fine_points) + boundary)
 
 
 def _convolution_weights(
@@ -576,6 +605,7 @@ def _convolution_weights(
     sigma = low + length * rule.fine_points
     ages = later[:, None, None] - sigma * before
     passed = firing.below(ages.ravel()).reshape(ages.shape) * length * rule.fine_weights
+    budget.spend(WEIGHT_WORK + passed.size / 20)
     derivatives = rule.derivatives(sigma.ravel()).reshape(*sigma.shape, -1)
     total = np.einsum("ipg,ipgl->il", passed, derivatives)
     total += rule.values(np.zeros(1)) * firing.below(later)[:, None]
