@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from spn import calibrate, predict, read_profile, read_trace
+from spn import DataError, calibrate, predict, read_profile, read_trace
 from spn.recorder import StepTimer
 from tests.sgd.synthetic import write_job
 
@@ -123,6 +123,35 @@ def test_a_single_pause_is_in_doubt_until_its_period_is_given(tmp_path, params):
     count_steps(tmp_path, [0.1] * 30 + [3.0] + [0.1] * 9)
     prediction = predict(tmp_path, workers=1, params=params, seed=1, explain=False)
     assert ("seen only once" in str(prediction.caveats)) == (not params)
+
+
+@pytest.mark.parametrize(("untimed", "pauses"), [(range(26, 42), 300), (range(26, 36), 150)])
+def test_the_profile_may_hide_the_pause_after_the_first_epoch(tmp_path, untimed, pauses):
+    """An epoch has 40 steps, and a pause follows step 80. Step 41 shows whether each epoch has one."""
+    ask = count_steps(tmp_path, [0.1] * 79 + [3.1] + [0.1] * 39, dataset_size=640)
+    file = tmp_path / "rank0.steps.csv"
+    lines = enumerate(file.read_text().splitlines(), start=1)
+    file.write_text("\n".join(line for step, line in lines if step not in untimed))
+    prediction = ask(workers=8, params={"epochs": 300})
+    assert prediction["pauses"] == pytest.approx([3 * pauses])
+    assert f"one every {300 * 5 // pauses} steps" in str(prediction)
+
+
+def test_another_batch_than_the_confirmed_one_needs_its_time(tmp_path):
+    ask = count_steps(tmp_path, [0.1] * 30, input_size=8, dataset_size=640)
+    with pytest.raises(DataError, match="recorded with a batch of 8"):
+        ask(params={"batch": 32})
+    assert ask(params={"batch": 8})["global_batch"] == [16]
+    larger = ask(params={"batch": 32, "compute": 0.2})
+    assert larger["tokens_per_second"][0] * larger["step_time"][0] == pytest.approx(2 * 32 * 10)
+    # Without a loader, the first dimension of the input may be the time instead of the batch.
+    ask = count_steps(tmp_path, [0.1] * 30, input_size=8)
+    assert ask(params={"batch": 32})["global_batch"] == [64]
+
+
+def test_the_explanation_names_its_bandwidth():
+    prediction = predict(RECORDING, workers=2, bandwidth=["1 Gbps", "100 Mbps"], seed=1)
+    assert "refer to the first bandwidth, 1 Gbit/s" in str(prediction)
 
 
 def test_cuda_steps_are_timed_on_the_device_without_waiting():

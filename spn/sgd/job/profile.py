@@ -77,6 +77,8 @@ class Recording:
         Samples of one pass.
     pause, pause_every : float
         Mean seconds of a pause, such as an evaluation, and the steps from one to the next.
+    pause_epochs : int
+        The epochs from one pause to the next, or 0 if the pauses do not follow the epochs.
     only_pause : int or None
         If a single pause was seen, the number of the step after it.
     sizes, facts : dict
@@ -96,6 +98,7 @@ class Recording:
     batch: float | None = None
     pause: float = 0.0
     pause_every: float = 0.0
+    pause_epochs: int = 0
     only_pause: int | None = None
     sizes: dict[str, int] = field(default_factory=dict)
     facts: dict[str, Any] = field(default_factory=dict)

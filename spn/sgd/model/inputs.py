@@ -145,8 +145,8 @@ class Inputs:
         if recording.pause:
             terms["pause"] = recording.pause
             terms["pause_every"] = recording.pause_every
-            if not given_terms.pause_every:
-                terms["pause_samples"] = _count_samples_per_pause(self.job, epoch)
+            if recording.pause_epochs and not given_terms.pause_every:
+                terms["pause_samples"] = recording.pause_epochs * epoch
         if given_terms.peak_memory is None and self._keeps_recorded_memory(terms.get("sequence")):
             terms["peak_memory"] = recording.sizes.get("peak_memory_bytes") or None
             if self.settings.compute is not None:  # The user may have timed another batch.
@@ -289,21 +289,6 @@ class Inputs:
             # A trace does not tell which devices share a machine.
             return self.job.steps[0].on_device
         return bool(network and network.is_local)
-
-
-def _count_samples_per_pause(job: Profile, epoch: float) -> float | None:
-    """Return the samples between two recorded pauses, if these came after whole epochs.
-
-    An evaluation after each epoch of `epoch` samples comes after fewer steps with more workers.
-    """
-    recording = job.recording
-    per_step = recording.samples * job.replicas
-    if 0 < per_step <= epoch:
-        # The last batch of an epoch may be short, or be dropped.
-        for steps in (math.ceil(epoch / per_step), math.floor(epoch / per_step)):
-            if recording.pause_every % steps == 0:
-                return epoch * recording.pause_every / steps
-    return None
 
 
 def list_sources(sources: Any) -> list[JobSource]:

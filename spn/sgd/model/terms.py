@@ -312,6 +312,7 @@ class RunLength(NamedTuple):
 
     steps: float
     pauses: float
+    steps_per_pause: float = math.inf
 
     def time(self, step_time: float) -> float:
         """Return the seconds of the run."""
@@ -333,4 +334,4 @@ def measure_length(terms: Terms, workers: int, global_batch: float) -> RunLength
     if not (terms.pause and terms.pause_every):
         return RunLength(steps, 0.0)
     interval = terms.pause_samples / global_batch if terms.pause_samples else terms.pause_every
-    return RunLength(steps, terms.pause * steps / interval)
+    return RunLength(steps, terms.pause * steps / interval, interval)

@@ -109,12 +109,18 @@ def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
     """Warn about a single recorded pause, such as an evaluation, which shows no period."""
     recording = job.recording
     pause = inputs.terms.pause
-    if pause and recording.only_pause is not None and inputs.given_terms.pause_every is None:
-        message = (
-            f"the pause before step {recording.only_pause} was seen only once, but is assumed to "
-            "recur: give -p pause_every=N, or -p pause=0s if it does not"
-        )
-        yield Caveat(message, "W0801", pause / (pause + recording.pause_every * job.step_time))
+    if not pause or recording.only_pause is None or inputs.given_terms.pause_every is not None:
+        return
+    doubt = (
+        f"the pause before step {recording.only_pause} was seen only once, but is assumed to recur"
+    )
+    advice = "If it does not, give -p pause=0s, or the steps between pauses as -p pause_every=N"
+    if recording.pause_epochs:  # More workers shorten an epoch, so the effect depends on the row.
+        period = count(recording.pause_epochs, "epoch")
+        yield Caveat(f"{doubt} at intervals of {period}. {advice}", "W0801")
+    else:
+        effect = pause / (pause + recording.pause_every * job.step_time)
+        yield Caveat(f"{doubt} every {recording.pause_every:,.0f} steps. {advice}", "W0801", effect)
 
 
 def _check_network(

@@ -105,8 +105,8 @@ class Replay:
             return text
         error = self.on_given_network / self.measured - 1
         text += (
-            f" The replay uses the traced {number(self.bandwidth / 125e6, 3)} Gbit/s. The given network "
-            f"yields {quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
+            f" The replay uses the traced {number(self.bandwidth / 125e6, 3)} Gbit/s. Before any "
+            f"overhead of collectives, the given network yields {quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
         )
         if abs(error) > self.tolerance:
             return f"{text}, so it is not the network of the trace."
@@ -193,8 +193,8 @@ def check_count(
     counted = f"a worker consumed {samples:.4g} samples in a step of {passes:g} × {batch:g}"
     if batch != recording.batch:
         reason = (
-            f"{counted}. The given batch is used with the recorded times: if it is meant as another "
-            "batch, record that, or give its time as -p compute=TIME"
+            f"{counted}. The given batch is used with the recorded times and memory: if it is meant as "
+            "another batch, record that, or give its time as -p compute=TIME"
         )
     elif abs(batch * passes / samples - 1) > COUNT_TOLERANCE / 2:
         reason = (

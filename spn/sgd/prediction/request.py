@@ -202,6 +202,8 @@ def read_request(
     inputs = _read_sources(request, sources, cluster, values)
     inputs = _adopt_declared(inputs, mechanisms)
     check_terms(inputs.given_terms, inputs.terms)
+    if "compute" not in request.params:
+        _require_recorded_batch(inputs)
     inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
     if not _is_unknown(request.params.get("compute")):
         inputs = _divide_logged_step(inputs, has_layout=bool(request.reader_options.get("layout")))
@@ -212,6 +214,34 @@ def read_request(
     inputs = _add_peak_setup(inputs, mechanisms)
     is_timed = bool(inputs.job or has_runs or request.params.keys() & {"compute", "step"})
     return _estimate_missing_time(inputs, mechanisms, is_timed)
+
+
+def _require_recorded_batch(inputs: Inputs) -> None:
+    """Ask for the time of a pass if the given batch is certainly not the recorded one.
+
+    A batch without a time corrects the recorder's count, and keeps the recorded times and memory.
+    If two sources agree on that count, the user must mean another job, which needs more or less.
+    """
+    recording = inputs.recording
+    batch = inputs.given_terms.batch
+    if batch in (None, recording.batch) or inputs.terms.counts_tokens:
+        return
+    # Without a loader or a setting, the count is only the first dimension of the model's input.
+    has_second_source = recording.facts.keys() & {"dataset_size", "batch_size"}
+    if (
+        has_second_source
+        and recording.batch
+        and recording.batch == recording.facts.get("input_size")
+    ):
+        message = (
+            f"the job was recorded with a batch of {recording.batch:g} per device and pass, so its "
+            f"speed with a batch of {batch:g} is unknown"
+        )
+        help = (
+            "record the job with that batch, or give the time of its forward and backward pass as "
+            "-p compute=TIME. The memory estimate does not depend on that time"
+        )
+        raise make_error(DataError, "E0840", message, help=help)
 
 
 def _read_sources(

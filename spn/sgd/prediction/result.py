@@ -382,6 +382,9 @@ class Prediction(ResultTable):
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the leading blocks, the explanation and the inputs."""
         yield from self.leading_blocks(verbose)
+        if self.breakdowns and "bandwidth" in self.varying:
+            rate = format_quantity(self.rows[0]["bandwidth"], BANDWIDTH)
+            yield f"The time per step and the advice refer to the first bandwidth, {rate}."
         yield from self._explanation_blocks(verbose)
         yield from self._input_blocks(verbose)
 
@@ -643,6 +646,7 @@ def describe_run(measures: Mapping[str, Estimate]) -> str:
         text += f". It costs {with_interval('cost', format_amount)}"
     if "pauses" in measures:
         text += f". The time includes {format_duration(measures['pauses'].value)} of pauses"
+        text += f", one every {round(measures['steps_per_pause'].value, 1):,g} steps"
     if "goodput" in measures:
         text += (
             ". Failures and a checkpoint every "

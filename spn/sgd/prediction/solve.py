@@ -296,6 +296,7 @@ def _measure_run(
         measures["cost"] = measures["device_hours"].scaled(terms.price)
     if length.pauses:
         measures["pauses"] = Estimate(value=length.pauses, unit="s")
+        measures["steps_per_pause"] = Estimate(value=length.steps_per_pause)
     if terms.lifetime is not None:
         failures = solve_failures(terms, workers)
         measures["goodput"] = failures.measures["goodput"]

@@ -293,12 +293,34 @@ def _find_batch(recording: Recording, passes: float) -> float | None:
     return counted or None
 
 
+def _relate_pauses_to_epochs(recording: Recording, replicas: int) -> Recording:
+    """Count the epochs between two pauses, if the pauses came after whole epochs.
+
+    An evaluation after each epoch comes after fewer steps with more workers. The steps around the
+    profile are not timed, so in a job with epochs of 40 steps, the first pause seen follows step 80.
+    Unless an epoch was seen to end without a pause, each epoch is therefore taken to have one.
+    """
+    epoch = recording.facts.get("dataset_size", 0)
+    per_step = recording.samples * replicas
+    if not (recording.pause and 0 < per_step <= epoch):
+        return recording
+    # The last batch of an epoch may be short, or be dropped.
+    for steps in (math.ceil(epoch / per_step), math.floor(epoch / per_step)):
+        if recording.pause_every % steps:
+            continue
+        if np.any((recording.numbers - 1) % steps == 0):
+            return replace(recording, pause_epochs=round(recording.pause_every / steps))
+        return replace(recording, pause_every=float(steps), pause_epochs=1)
+    return recording
+
+
 def apply_recording(job: Profile, trace: Trace) -> Profile:
     """Return the job with what was counted, as it runs without the profiler."""
     recording = _explain_jump(job)
     if recording.facts and not recording.is_counted:
         recording = _complete_old_recording(job, recording, trace)
     recording = replace(recording, batch=_find_batch(recording, job.settings["accumulation"]))
+    recording = _relate_pauses_to_epochs(recording, job.replicas)
     job = replace(job, recording=recording, notes=(*recording.notes, *job.notes))
     # For one unsharded worker, the recorder's count is better than the trace's, in which the
     # gradient of an input looks like that of a parameter.
