@@ -64,11 +64,12 @@ class Typeset(str):
 
 
 def format_text(text: str) -> str:
-    """Escape text, and set signs such as ≤ as mathematics."""
+    """Escape text, set signs such as ≤ as mathematics, and names in backticks as code."""
     if isinstance(text, Typeset):
         return text.latex
     text = re.sub(r"(?<![^ (])-(?=[\d ])", "−", text)
-    return _SPECIAL.sub(lambda match: _ESCAPES.get(match[0]) or _format_letter(match[0]), text)
+    text = _SPECIAL.sub(lambda match: _ESCAPES.get(match[0]) or _format_letter(match[0]), text)
+    return re.sub(r"`([^`]+)`", r"\\texttt{\1}", text)
 
 
 def pair_text(text: str, latex: str) -> str:

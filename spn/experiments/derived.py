@@ -179,7 +179,12 @@ def describe_curves(table: ResultTable, over: str) -> ResultTable:
         curve = table.label({name: x for name, x in others.items() if name in table.varying})
         subject = f"For {curve}, the measure" if curve else "The measure"
         sentence = f"{subject} `{table.measure}` {verb} from {first} to {last}"
-        if saturated:
+        printed = {str(replace(points[x], digits=4)) for x in xs}
+        if verb == "goes" and len(printed) == 1:
+            sentence = (
+                f"{subject} `{table.measure}` is {printed.pop()} for all these values of {over}"
+            )
+        elif saturated:
             sentence += f", and is within {percent(PLATEAU)} of its maximum from {table.label({over: knee})} on"
         elif max(points[xs[0]].high, points[xs[-1]].high) < floor:
             sentence += f", with a peak of {top}"

@@ -42,7 +42,10 @@ SIMULATED_REFINEMENT = 5
 BEND = 0.25  # relative disagreement of the two sides from which a large step is too coarse
 KINK = 1e-2  # relative disagreement of two formulas from which there is no derivative
 MAX_ROWS = 10  # that are printed by default
-LEGEND = "The elasticity is the change of the measure, in %, when the parameter grows by 1 %."
+LEGEND = (
+    "The elasticity is the change of the measure, in %, when the parameter grows by 1 %. "
+    "The derivative counts all times in seconds and all sizes in bytes."
+)
 
 # Weights by number of steps, best first. The spread of those that apply estimates the error.
 FORMULAS: tuple[Mapping[int, float], ...] = (
@@ -134,7 +137,7 @@ def sensitivity(
     candidates = "transitions and links" if n_links else "transitions"
     for name in base.measures:
         table = table.annotate(*_describe_strongest(ranked[name]))
-        speeds = [r for r in ranked[name] if r.result and r.result.details["kind"] == "speed"]
+        speeds = list(filter(_is_speed, ranked[name]))
         # At a kink, a speed without a derivative may matter most.
         if any(map(_needs_smaller_step, speeds)):
             continue
@@ -176,12 +179,27 @@ def _abridge(table: ResultTable, ranked: Sequence[Sequence[Row]]) -> ResultTable
         note = "note: some parameters have no effect or were not varied; --verbose lists them"
         table = table.abridge(dict.fromkeys(reasons, "") | {reasons[0]: note})
     n_shown = max(2, MAX_ROWS // len(ranked))
-    strongest = tuple(row for rows in ranked for row in rows[:n_shown])
+    strongest = tuple(row for rows in ranked for row in _select_strongest(rows, n_shown))
     if len(strongest) == len(table):
         return table
-    title = f"the {n_shown} largest effects on each measure (--verbose lists all)"
+    title = "the largest distinct effects on each measure (--verbose lists all)"
     short = replace(table, rows=strongest).to_table()
     return table.abridge({table.to_table(): replace(short, title=title)})
+
+
+def _select_strongest(rows: Sequence[Row], n: int) -> Sequence[Row]:
+    """Cut the ranked rows down to `n`, without the speeds that repeat a parameter's effect.
+
+    With ``fail ~ exp(mean = lifetime)``, the speed of `fail` says the same as `lifetime`.
+    """
+    if len(rows) <= n:
+        return rows
+    of_parameters = {_strength(row) for row in rows if not _is_speed(row)}
+    return [row for row in rows if not (_is_speed(row) and _strength(row) in of_parameters)][:n]
+
+
+def _is_speed(row: Row) -> bool:
+    return row.result is not None and row.result.details["kind"] == "speed"
 
 
 def _describe_strongest(rows: Sequence[Row]) -> Iterator[str]:

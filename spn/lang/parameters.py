@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from fractions import Fraction
 from numbers import Integral, Real
 
@@ -120,7 +121,11 @@ def _from_text(text: str, p: ast.Param, evaluate: Evaluate, report: Report, scop
     try:
         node = parse_constant(Source(f"<{p.name.text}>", text))
     except ModelError as e:
-        report.errors.extend(e.diagnostics)
+        errors = list(e.diagnostics)
+        if "," in text and "(" not in text:
+            help = f"give one value; for several, use `spn compare --over '{p.name.text}={text}'`"
+            errors = [replace(error, help=error.help or help) for error in errors]
+        report.errors.extend(errors)
         raise EvaluationError from None
     if any(isinstance(n, ast.Reduction) for n in ast.walk(node)):
         report.error(

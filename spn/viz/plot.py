@@ -45,7 +45,8 @@ class Plot:
     Attributes
     ----------
     charts : tuple of Chart
-        The data of each panel, in the units that its axes name.
+        The data of each panel, in the units that its axes name. ``Plot(plot.charts[-1:])`` is a
+        figure of the last panel alone.
     title : str
         Title of the figure.
     axes : tuple of matplotlib.axes.Axes

@@ -136,9 +136,12 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
 
 def figure_bytes(figure: Figure, form: str) -> bytes:
     """Serialise a figure without a timestamp."""
+    from matplotlib import rc_context
+
     buffer = io.BytesIO()
     dates = {"svg": {"Date": None}, "pdf": {"CreationDate": None}}
-    figure.savefig(buffer, format=form, dpi=160, metadata=dates.get(form))
+    with rc_context({"pdf.fonttype": 42}):  # TrueType, since publishers reject Type 3 fonts
+        figure.savefig(buffer, format=form, dpi=160, metadata=dates.get(form))
     return buffer.getvalue()
 
 
@@ -378,6 +381,10 @@ def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]
 
 
 def _bars(axes: Axes, chart: Chart) -> None:
+    from matplotlib.container import BarContainer
+
+    # A user's axes may already have bars, such as another histogram, which must remain visible.
+    n_earlier = sum(isinstance(container, BarContainer) for container in axes.containers)
     count = len(chart.categories)
     width = 0.8 if chart.stacked else 0.8 / len(chart.series)
     base = [0.0] * count
@@ -393,7 +400,8 @@ def _bars(axes: Axes, chart: Chart) -> None:
         at = [x + offset for x in s.x]
         heights = [y if math.isfinite(y) else 0.0 for y in s.y]
         style = {
-            "color": COLOURS[i % len(COLOURS)],
+            "color": COLOURS[(n_earlier + i) % len(COLOURS)],
+            "alpha": 0.6 if n_earlier else None,
             "label": _escape_math(s.name) or "_",
             "edgecolor": "white",
             "linewidth": 0.5,
@@ -402,7 +410,7 @@ def _bars(axes: Axes, chart: Chart) -> None:
             at,
             heights,
             width,
-            hatch=_get_symbol(HATCHES, i),
+            hatch=_get_symbol(HATCHES, n_earlier + i),
             **{towards: [base[int(x)] for x in s.x]},
             **style,
         )

@@ -199,3 +199,20 @@ def test_an_overloaded_bar_does_not_look_like_zero() -> None:
     grid = {"service": ["exp(mean = 0.5 s)", "exp(mean = 2 s)"]}
     (axes,) = spn.plot(spn.sweep(spn.parse(OPEN_QUEUE), grid, seed=1, n_jobs=1)).figure.axes
     assert [(x.get_text(), x.get_position()) for x in axes.texts] == [(" no result", (0, 1))]
+
+
+def test_two_histograms_on_one_axes_stay_apart():
+    first = spn.plot(spn.histogram("sgd/async_ps.spn", "staleness", seed=1))
+    (axes,) = first.figure.axes
+    spn.plot(spn.histogram("sgd/k_async.spn", "staleness", seed=1), ax=axes)
+    *lower, _ = axes.patches[0].get_facecolor()
+    *upper, opacity = axes.patches[-1].get_facecolor()
+    assert upper != lower
+    assert opacity < 1
+
+
+def test_a_pdf_has_truetype_fonts():
+    table = spn.sweep("sgd/async_ps.spn", {"workers": [1, 2]}, n_jobs=1)
+    pdf = spn.plot(table, y="steps").render("pdf")
+    assert b"/FontFile2" in pdf
+    assert b"/Type3" not in pdf

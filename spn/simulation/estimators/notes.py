@@ -47,7 +47,12 @@ def explain_missed_target(assessment: Assessment, sample: Outcome) -> str:
             f"only {sample.replications} replications finished, too few to show unusual "
             f"outcomes; allow time for {planned}, or set their number"
         )
-    return "the intervals are still too wide; allow a longer run (--max-seconds), or ask for less precision"
+    advice = "allow a longer run (--max-seconds), or ask for less precision"
+    wide = [name for name in assessment.relevant() if assessment.excess(name) > 1]
+    if not wide:
+        return f"the run ended before its intervals were confirmed; {advice}"
+    widest = max(wide, key=assessment.excess)
+    return f"the interval of {widest} is still too wide; {advice}"
 
 
 def describe_certain_deadlock(graph: MarkingGraph | None) -> str:
