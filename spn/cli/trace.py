@@ -47,6 +47,7 @@ class ShowTrace(TraceCommand):
         from spn.sgd.reading.recording import read_recording
         from spn.traces.export import write_records
         from spn.traces.files import list_files
+        from spn.traces.fitting.inputs import require_durations
         from spn.traces.readers.registry import read, sound
         from spn.traces.records import Problem
         from spn.traces.summary import summary
@@ -54,6 +55,7 @@ class ShowTrace(TraceCommand):
         paths = list_files(map(trace_path, self.files))
         recording = read_recording(paths)
         trace = read(paths[0] if len(paths) == 1 else paths, **self.reader_options())
+        require_durations(trace)
         if self.strict:
             sound(trace)
         if self.output:

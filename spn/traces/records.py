@@ -260,8 +260,14 @@ class Trace(Tabular):
         ]
 
     def select(self, operation: str) -> Flags:
-        """Return a mask of an operation's records that have a positive duration."""
-        return np.asarray(self.named(operation) & (self.duration_ns > 0))
+        """Return a mask of an operation's executions that have a positive duration.
+
+        ``torch.compile`` gives a Triton kernel and its launch on the host the same name. If a name
+        occurs on a device, only the records of the device are therefore selected.
+        """
+        chosen = self.named(operation) & (self.duration_ns > 0)
+        on_device = chosen & (self.layer == Layer.DEVICE)
+        return np.asarray(on_device if on_device.any() else chosen)
 
     def counts(self) -> dict[str, int]:
         """Count the records of each operation, most frequent first."""

@@ -10,6 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+import spn
+from spn.cli.main import main
 from spn.core.errors import DataError
 from spn.traces import Kind, Layer, Trace, busy, read, steps
 from tests.traces.writing import Event, event, mark, write
@@ -168,6 +170,16 @@ def test_an_empty_list_of_events_is_a_trace_with_a_problem(tmp_path: Path) -> No
     assert len(trace) == 0
     assert problems(trace) == {"trace without any events": 1}
     assert trace.span_ns() == 0
+    assert main(["trace", trace.origin.path]) == 2
+
+
+def test_a_kernel_is_fitted_without_its_launches_of_the_same_name(tmp_path: Path) -> None:
+    name = "triton_poi_fused_relu_0"
+    launches = [event(name, 0, 3000), event(name, 3000, 1000)]
+    kernels = [event(name, 2000, 7000), event(name, 9000, 3000)]
+    on_device = {"cat": "kernel", "pid": 0, "tid": 7}
+    file = write(tmp_path, [*launches, *(kernel | on_device for kernel in kernels)])
+    assert spn.fit(file, name=name, family="det").distribution.mean() == pytest.approx(0.005)
 
 
 @pytest.mark.parametrize("word", ["inf", "-inf", "nan", "-nan", "N/A"])
