@@ -183,6 +183,13 @@ def _front_chart(plans: Recommendation) -> Chart:
     )
 
 
+def _name_bandwidth(prediction: Prediction) -> str:
+    """Return the end of a title, which names the explained bandwidth if there are several."""
+    if "bandwidth" not in prediction.varying or isinstance(prediction, Recommendation):
+        return ""
+    return f" at {prediction.label({'bandwidth': prediction.rows[0]['bandwidth']})}"
+
+
 def _breakdown_chart(prediction: Prediction) -> Chart:
     bars = prediction.breakdowns
     x = tuple(range(len(bars)))
@@ -191,7 +198,7 @@ def _breakdown_chart(prediction: Prediction) -> Chart:
         for name in dict.fromkeys(name for b in bars for name in b.parts)
     ]
     return Chart(
-        title="Where the time goes",
+        title=f"Where the time goes{_name_bandwidth(prediction)}",
         x=Axis(title=""),
         y=Axis(title="time per step [ms]"),
         series=tuple(series),
@@ -228,6 +235,7 @@ def _timelines(prediction: Prediction) -> Iterator[Chart]:
     if can_unfold(focus):
         horizon = steps * _focus_time(prediction)
         title = f"Predicted for {focus.mechanism} with {count(focus.workers, 'worker')}"
+        title += _name_bandwidth(prediction)
         yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
 
 

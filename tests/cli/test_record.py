@@ -144,6 +144,9 @@ def test_another_batch_than_the_confirmed_one_needs_its_time(tmp_path):
     assert ask(params={"batch": 8})["global_batch"] == [16]
     larger = ask(params={"batch": 32, "compute": 0.2})
     assert larger["tokens_per_second"][0] * larger["step_time"][0] == pytest.approx(2 * 32 * 10)
+    fitted = ask(params={"batch": 32, "compute": "fit"}, measured="1=0.4s")
+    assert fitted["tokens_per_second"] == pytest.approx([2 * 32 * 10 / 0.4], rel=0.01)
+    assert not fitted.count.disagreement
     # Without a loader, the first dimension of the input may be the time instead of the batch.
     ask = count_steps(tmp_path, [0.1] * 30, input_size=8)
     assert ask(params={"batch": 32})["global_batch"] == [64]

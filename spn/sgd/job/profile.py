@@ -109,6 +109,12 @@ class Recording:
         """Whether the recorder counted whole steps and their samples, which spn 0.3 did not."""
         return "format" in self.facts
 
+    @property
+    def is_batch_confirmed(self) -> bool:
+        """Whether the model's input has the batch that a data loader or the framework reports."""
+        has_second_source = not self.facts.keys().isdisjoint({"dataset_size", "batch_size"})
+        return has_second_source and self.batch == self.facts.get("input_size", 0)
+
     def list_facts(self) -> Iterator[tuple[str, float | str, str, str]]:
         """Yield the name, value in base units, text and note of each fact."""
         if self.step_time and self.profiled_time:

@@ -165,6 +165,8 @@ def check_count(
     # A given batch alone claims to be the recorded one, and is checked. Together with another time,
     # it describes another job.
     is_restated = inputs.settings.compute is None and not inputs.terms.counts_tokens
+    if fits_time and recording.is_batch_confirmed:
+        is_restated = False
     batch = inputs.batch if is_restated else recording.batch
     passes = job.settings["accumulation"]
     samples = recording.samples or recording.batch * passes

@@ -226,20 +226,15 @@ def _require_recorded_batch(inputs: Inputs) -> None:
     batch = inputs.given_terms.batch
     if batch in (None, recording.batch) or inputs.terms.counts_tokens:
         return
-    # Without a loader or a setting, the count is only the first dimension of the model's input.
-    has_second_source = recording.facts.keys() & {"dataset_size", "batch_size"}
-    if (
-        has_second_source
-        and recording.batch
-        and recording.batch == recording.facts.get("input_size")
-    ):
+    if recording.is_batch_confirmed:
         message = (
             f"the job was recorded with a batch of {recording.batch:g} per device and pass, so its "
             f"speed with a batch of {batch:g} is unknown"
         )
         help = (
             "record the job with that batch, or give the time of its forward and backward pass as "
-            "-p compute=TIME. The memory estimate does not depend on that time"
+            "-p compute=TIME, or -p compute=fit with a --measured run of that batch. The memory "
+            "estimate does not depend on that time"
         )
         raise make_error(DataError, "E0840", message, help=help)
 
