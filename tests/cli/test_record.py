@@ -126,13 +126,15 @@ def test_a_single_pause_is_in_doubt_until_its_period_is_given(tmp_path, params):
 
 
 @pytest.mark.parametrize(("untimed", "pauses"), [(range(26, 42), 300), (range(26, 36), 150)])
-def test_the_profile_may_hide_the_pause_after_the_first_epoch(tmp_path, untimed, pauses):
+@pytest.mark.parametrize("gpus", [1, 4])
+def test_the_profile_may_hide_the_pause_after_the_first_epoch(tmp_path, untimed, pauses, gpus):
     """An epoch has 40 steps, and a pause follows step 80. Step 41 shows whether each epoch has one."""
-    ask = count_steps(tmp_path, [0.1] * 79 + [3.1] + [0.1] * 39, dataset_size=640)
+    facts = {"dataset_size": 640, "process_devices": gpus, "process_replicas": gpus}
+    ask = count_steps(tmp_path, [0.1] * 79 + [3.1] + [0.1] * 39, **facts)
     file = tmp_path / "rank0.steps.csv"
     lines = enumerate(file.read_text().splitlines(), start=1)
     file.write_text("\n".join(line for step, line in lines if step not in untimed))
-    prediction = ask(workers=8, params={"epochs": 300})
+    prediction = ask(workers=8 * gpus, params={"epochs": 300})
     assert prediction["pauses"] == pytest.approx([3 * pauses])
     assert f"one every {300 * 5 // pauses} steps" in str(prediction)
 

@@ -106,7 +106,8 @@ class Replay:
         error = self.on_given_network / self.measured - 1
         text += (
             f" The replay uses the traced {number(self.bandwidth / 125e6, 3)} Gbit/s. Before any "
-            f"overhead of collectives, the given network yields {quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
+            "overhead of collectives, the given network yields "
+            f"{quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
         )
         if abs(error) > self.tolerance:
             return f"{text}, so it is not the network of the trace."

@@ -52,6 +52,7 @@ from spn.sgd.reading.recording import (
     apply_recording,
     divide_among_devices,
     read_recording,
+    relate_pauses_to_epochs,
     select_steps,
 )
 from spn.sgd.reading.servers import detect_server
@@ -189,6 +190,7 @@ def _analyse(
     size = size or recording.sizes.get("trainable_bytes")
     job = apply_recording(_detect_job(trace, mark, warmup, size, stated, recording), trace)
     job = divide_among_devices(job)
+    job = replace(job, recording=relate_pauses_to_epochs(job.recording, job.replicas))
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
     return replace(job, notes=(*warnings, *job.notes))
 

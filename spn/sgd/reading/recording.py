@@ -293,7 +293,7 @@ def _find_batch(recording: Recording, passes: float) -> float | None:
     return counted or None
 
 
-def _relate_pauses_to_epochs(recording: Recording, replicas: int) -> Recording:
+def relate_pauses_to_epochs(recording: Recording, replicas: int) -> Recording:
     """Count the epochs between two pauses, if the pauses came after whole epochs.
 
     An evaluation after each epoch comes after fewer steps with more workers. The steps around the
@@ -320,7 +320,6 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
     if recording.facts and not recording.is_counted:
         recording = _complete_old_recording(job, recording, trace)
     recording = replace(recording, batch=_find_batch(recording, job.settings["accumulation"]))
-    recording = _relate_pauses_to_epochs(recording, job.replicas)
     job = replace(job, recording=recording, notes=(*recording.notes, *job.notes))
     # For one unsharded worker, the recorder's count is better than the trace's, in which the
     # gradient of an input looks like that of a parameter.
