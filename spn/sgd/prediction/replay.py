@@ -166,6 +166,7 @@ def check_count(
     # A given batch alone claims to be the recorded one, and is checked. Together with another time,
     # it describes another job.
     is_restated = inputs.settings.compute is None and not inputs.terms.counts_tokens
+    # A confirmed batch needs no correction, so a fitted time belongs to another job too.
     if fits_time and recording.is_batch_confirmed:
         is_restated = False
     batch = inputs.batch if is_restated else recording.batch

@@ -220,7 +220,7 @@ def _require_recorded_batch(inputs: Inputs) -> None:
     """Ask for the time of a pass if the given batch is certainly not the recorded one.
 
     A batch without a time corrects the recorder's count, and keeps the recorded times and memory.
-    If two sources agree on that count, the user must mean another job, which needs more or less.
+    If two sources agree on that count, the user must mean another job, whose time is unknown.
     """
     recording = inputs.recording
     batch = inputs.given_terms.batch

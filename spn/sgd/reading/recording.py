@@ -297,7 +297,7 @@ def relate_pauses_to_epochs(recording: Recording, replicas: int) -> Recording:
     """Count the epochs between two pauses, if the pauses came after whole epochs.
 
     An evaluation after each epoch comes after fewer steps with more workers. The steps around the
-    profile are not timed, so in a job with epochs of 40 steps, the first pause seen follows step 80.
+    profile are not timed, so with epochs of 40 steps, the first pause seen may follow step 80.
     Unless an epoch was seen to end without a pause, each epoch is therefore taken to have one.
     """
     epoch = recording.facts.get("dataset_size", 0)
