@@ -123,7 +123,7 @@ def _from_text(text: str, p: ast.Param, evaluate: Evaluate, report: Report, scop
     except ModelError as e:
         errors = list(e.diagnostics)
         if "," in text and "(" not in text:
-            help = "give one value, without commas; in `spn compare`, --over takes a list of values"
+            help = "give one value, without commas; `spn compare --over` takes a list of values"
             errors = [replace(error, help=error.help or help) for error in errors]
         report.errors.extend(errors)
         raise EvaluationError from None

@@ -77,7 +77,7 @@ def test_a_second_crew_does_not_delay_the_first_outage():
 
 
 def test_a_list_for_one_value_points_to_a_comparison():
-    with pytest.raises(spn.ModelError, match="--over takes a list"):
+    with pytest.raises(spn.ModelError, match="--over` takes a list"):
         spn.parse(PUMPS, params={"crews": "1,2"})
 
 
