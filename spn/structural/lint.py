@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 import random
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
 from itertools import accumulate, chain, pairwise
 from operator import sub
+from typing import TypeVar
 
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import columns_of
@@ -46,6 +46,8 @@ from spn.structural.restarts import check_restarted_races, check_restarted_steps
 from spn.structural.token_identity import check_inherited_clocks, check_token_order
 
 MAX_STEPS = 20_000  # transitions examined per search
+
+T = TypeVar("T", bound=Transition)
 
 
 @immutable(kw_only=True)
@@ -494,11 +496,16 @@ def _check_duplicates(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
 
 def _check_confusion(net: Net) -> Iterator[Diagnostic]:
     """Warn about concurrent immediates whose firing order affects a conflict."""
+    candidates = list(_find_confusions(net))
+    if not candidates:
+        return
     spans = {t.name: t.span for t in immediate_transitions(net)}
-    find_triggers = cache(partial(_find_triggers, net))
-    for u, v, w in _find_confusions(net):
+    triggers = _TriggerSearch(net)
+    for u, v, w in candidates:
+        if triggers.steps > MAX_STEPS:
+            return
         # For example, one client's request for a lock never coincides with another's turn.
-        if find_triggers(u).isdisjoint(find_triggers(v)):
+        if not triggers.may_coincide(u, v):
             continue
         yield _warning(
             "W0305",
@@ -510,31 +517,54 @@ def _check_confusion(net: Net) -> Iterator[Diagnostic]:
         )
 
 
-def _find_triggers(net: Net, name: str) -> set[str]:
-    """Return the transitions whose firing may enable an immediate one before any time passes.
+class _TriggerSearch:
+    """Finds the immediate transitions that are never enabled together.
 
-    The empty name stands for the start of the net. Two immediate transitions without a common
-    trigger are never enabled together.
+    The *triggers* of an immediate transition are the transitions whose firing may enable it before
+    any time passes. The empty name stands for the start of the net. In a ring of workers, each
+    search visits the whole ring, so `steps` counts the triggers found and lets the caller stop.
     """
-    initial = {p.name: p.initial for p in net.places}
-    triggers = {name}
-    latest = [t for t in immediate_transitions(net) if t.name == name]
-    while latest:
-        for t in latest:
+
+    def __init__(self, net: Net) -> None:
+        self.net = net
+        self.steps = 0
+        self._initial = {p.name: p.initial for p in net.places}
+        self._has_capacities = any(p.capacity for p in net.places)
+        self._resetting = [t for t in net.transitions if t.resets]
+        self._producers = _by_place(net.transitions, (ArcKind.OUTPUT,))
+        self._known: dict[str, set[str] | None] = {}
+
+    def may_coincide(self, u: str, v: str) -> bool:
+        """Return whether two immediate transitions may have a common trigger."""
+        for name in (u, v):
+            if name not in self._known:
+                self._known[name] = self._find_triggers(name)
+        first = self._known[u]
+        second = self._known[v]
+        return first is None or second is None or not first.isdisjoint(second)
+
+    def _find_triggers(self, name: str) -> set[str] | None:
+        """Return the names of the triggers, or None if the arcs alone do not determine them."""
+        triggers: set[str] = set()
+        visited_places: set[str] = set()
+        pending = [self.net.transitions[transition_index(self.net)[name]], *self._resetting]
+        while pending:
+            t = pending.pop()
+            if t.name in triggers:
+                continue
+            triggers.add(t.name)
+            self.steps += 1
+            if not isinstance(t, Immediate):
+                continue
             is_plain = all(a.kind in (*NEEDS, ArcKind.OUTPUT) and constant(a) for a in t.arcs)
-            if not is_plain or t.guard is not None or any(p.capacity for p in net.places):
-                return {"", *(other.name for other in net.transitions)}
-            if all(initial[p] >= n for p, n in _required_tokens(t).items()):
+            if not is_plain or t.guard is not None or self._has_capacities:
+                return None
+            if all(self._initial[p] >= n for p, n in _required_tokens(t).items()):
                 triggers.add("")
-        needed = {p for t in latest for p in _places(t, NEEDS)}
-        feeders = [
-            t
-            for t in net.transitions
-            if t.name not in triggers and (t.resets or needed & _places(t, (ArcKind.OUTPUT,)))
-        ]
-        triggers.update(t.name for t in feeders)
-        latest = [t for t in feeders if isinstance(t, Immediate)]
-    return triggers
+            for place in sorted(_places(t, NEEDS) - visited_places):
+                visited_places.add(place)
+                pending += self._producers.get(place, ())
+        return triggers
 
 
 def confusions(net: Net) -> Iterator[tuple[str, str, str]]:
@@ -544,9 +574,9 @@ def confusions(net: Net) -> Iterator[tuple[str, str, str]]:
 
 def _find_confusions(net: Net) -> Iterator[tuple[str, str, str]]:
     immediates = {t.name: t for t in immediate_transitions(net)}
-    takes = _by_place(immediates, (ArcKind.INPUT,))
-    reads = _by_place(immediates, NEEDS)
-    gives = _by_place(immediates, (ArcKind.OUTPUT,))
+    takes = _by_place(immediates.values(), (ArcKind.INPUT,))
+    reads = _by_place(immediates.values(), NEEDS)
+    gives = _by_place(immediates.values(), (ArcKind.OUTPUT,))
     reported: set[frozenset[str]] = set()
     steps = 0
     for v in immediates.values():
@@ -583,11 +613,9 @@ def _can_enable(u: Transition, w: Transition, *, beside: Transition) -> bool:
     )
 
 
-def _by_place(
-    immediates: Mapping[str, Immediate], kinds: tuple[ArcKind, ...]
-) -> dict[str, list[Immediate]]:
-    by_place: dict[str, list[Immediate]] = {}
-    for t in immediates.values():
+def _by_place(transitions: Iterable[T], kinds: tuple[ArcKind, ...]) -> dict[str, list[T]]:
+    by_place: dict[str, list[T]] = {}
+    for t in transitions:
         for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds):
             by_place.setdefault(place, []).append(t)
     return by_place

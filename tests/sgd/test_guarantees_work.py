@@ -1,5 +1,7 @@
 """The guarantees of a comparison follow its measures, and share one allowance of work."""
 
+import cProfile
+import pstats
 import signal
 
 import pytest
@@ -93,3 +95,16 @@ def test_solve_leaves_a_hard_property_of_a_large_net_to_prove(monkeypatch):
     found, work = count_work(verdicts.check_briefly, model, Limits())
     assert work <= 100_001
     assert found["one_round"].limit == "work" and "`spn prove`" in found["one_round"].reason
+
+
+def count_calls_to_load(workers):
+    profile = cProfile.Profile()
+    profile.runcall(spn.parse, ROUND_ROBIN, workers=workers)
+    return pstats.Stats(profile).total_calls
+
+
+@pytest.mark.heavy
+def test_loading_a_ring_takes_at_most_quadratic_work():
+    """The check for confusion once searched the whole net for each step around the ring."""
+    spn.parse(ROUND_ROBIN)  # The library is parsed only once.
+    assert count_calls_to_load(48) <= 4 * count_calls_to_load(24)
