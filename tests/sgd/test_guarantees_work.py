@@ -104,7 +104,8 @@ def count_calls_to_load(workers):
 
 
 @pytest.mark.heavy
-def test_loading_a_ring_takes_at_most_quadratic_work():
-    """The check for confusion once searched the whole net for each step around the ring."""
-    spn.parse(ROUND_ROBIN)  # The library is parsed only once.
-    assert count_calls_to_load(48) <= 4 * count_calls_to_load(24)
+def test_loading_a_ring_takes_at_most_linear_work():
+    """Without its limit, the check for confusion walks around the ring once for each worker."""
+    # Only the first call imports modules and parses the library, so it is not counted.
+    spn.parse(ROUND_ROBIN, workers=24)
+    assert count_calls_to_load(96) <= 4 * count_calls_to_load(24)
