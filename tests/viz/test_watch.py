@@ -18,13 +18,14 @@ expect = pytest.importorskip("playwright.sync_api").expect
 expect.set_options(timeout=60_000)
 pytestmark = pytest.mark.heavy
 
-# Queues at a load of almost 1 are simulated until the time limit.
+# One replication takes about 10^11 firings, so the simulation runs until its time limit. A queue
+# that merely converges slowly would not do, because the simulator gives up on it within seconds.
 ENDLESS = """
 place queue, served
 timed arrive : -> queue ~ uniform(0 s, 2 s)
-timed serve  : queue -> served ~ uniform(0 s, 1.99999 s)  servers 1
-timed leave  : served -> ~ uniform(0 s, 1.99999 s)  servers 1
-measure length = E(#queue + #served)
+timed serve  : queue -> served ~ uniform(0 s, 1.9 s)  servers 1
+timed leave  : served -> ~ uniform(0 s, 1.9 s)  servers 1
+measure length = E(#queue + #served) over 0 s..1000 years
 """
 
 
