@@ -27,7 +27,8 @@ COMMANDS = [
     f"solve {{}} --verify {QUICK}",
     f"solve {{}} --transient 1s {QUICK}",
     f"solve {{}} --histogram '#{{}}' {QUICK}",
-    f"solve {{}} --cdf 'time until #{{}} == 1' {QUICK}",
+    # A relative precision is out of reach for the first probabilities, which are almost 0.
+    "solve {} --cdf 'time until #{} == 1' --seed 1 -O n_jobs=1",
     f"solve {{}} -o report.html {QUICK}",
     f"simulate {{}} {QUICK}",
     f"simulate {{}} --horizon 5s {QUICK}",
