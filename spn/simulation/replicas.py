@@ -14,7 +14,17 @@ from typing import Any
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column, columns_of, map_columns
-from spn.core.expr.nodes import BinaryOp, Node, Number, Tokens, places_of, rebuild_expression, walk
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    as_node,
+    places_of,
+    rebuild_expression,
+    walk,
+)
 from spn.core.measure import Throughput, Utilisation, atoms
 from spn.core.model import Model
 from spn.core.net.folding import Aggregate, attach_folded
@@ -82,16 +92,26 @@ class _Copier:
 
         Both have the same long-run value, but the mean has a smaller variance.
         """
-        terms: list[Node]
-        if isinstance(node, Throughput):
-            terms = [replace(node, transition=name) for name in self._list_names(node.transition)]
-        elif isinstance(node, Utilisation):
-            terms = [replace(node, target=name) for name in self._list_names(node.target)]
-        else:
+        if isinstance(node, Binary) and node.op is BinaryOp.MUL:
+            # The size of a class times its mean is its total. The estimator evaluates a plain sum
+            # in one step, which matters for a net such as Gaia with 128 sites of two workers.
+            terms = self._copy_atom(node.right)
+            if terms and node.left == as_node(len(terms)):
+                return combine(BinaryOp.ADD, terms)
+        terms = self._copy_atom(node)
+        if not terms:
             return rebuild_expression(node, self.average_replicas)
         if len(terms) == 1:
             return terms[0]
         return combine(BinaryOp.ADD, terms) / len(terms)
+
+    def _copy_atom(self, node: Node) -> list[Node]:
+        """Return a throughput or utilisation for each replica, or [] for any other node."""
+        if isinstance(node, Throughput):
+            return [replace(node, transition=name) for name in self._list_names(node.transition)]
+        if isinstance(node, Utilisation):
+            return [replace(node, target=name) for name in self._list_names(node.target)]
+        return []
 
     def _list_names(self, name: str, replica: int | None = None) -> list[str]:
         if name not in self.copies:

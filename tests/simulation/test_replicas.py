@@ -8,6 +8,8 @@ import pytest
 
 import spn
 from spn.core.expr.evaluate import UndefinedError, evaluate
+from spn.core.expr.nodes import Binary, BinaryOp, walk
+from spn.core.measure import evaluate_measure
 from spn.core.model import get_folded
 from spn.core.net.components import list_expressions, map_expressions
 from spn.core.net.model import Timed
@@ -76,3 +78,21 @@ def test_copies_are_the_nodes_of_the_file(name):
     markings = [{p.name: int(random.integers(3)) for p in written.places} for _ in range(20)]
     expected = {t.name: describe(t, markings) for t in written.transitions}
     assert {t.name: describe(t, markings) for t in copied.transitions} == expected
+
+
+@pytest.mark.parametrize(
+    ("measure", "expected", "is_plain_sum"),
+    [
+        ("sum(throughput(a[i].send) for i in 1..fast)", 1 + 2 + 6, True),
+        ("2 * throughput(a[1].send)", 2 * (1 + 2 + 6) / 3, False),
+        ("2 * throughput(b[1].send) + 3 * throughput(a[1].send)", 10 + 20 + 1 + 2 + 6, True),
+    ],
+)
+def test_a_total_over_replicas_is_a_plain_sum(measure, expected, is_plain_sum):
+    """Each replica counts as the mean of its class. A plain sum is much cheaper to estimate."""
+    rates = {"a[1].send": 1, "a[2].send": 2, "a[3].send": 6, "b[1].send": 10, "b[2].send": 20}
+    model = spn.parse(f"{TWO_RANGES}measure sent = {measure}")
+    body = copy_replicas(get_folded(model)).measures[-1].body
+    assert evaluate_measure(body, lambda atom: rates[atom.transition]) == pytest.approx(expected)
+    operators = {node.op for node in walk(body) if isinstance(node, Binary)}
+    assert (operators == {BinaryOp.ADD}) == is_plain_sum
