@@ -16,6 +16,8 @@ from .core.measure import Utilisation as Utilisation
 from .core.model import Model as Model
 from .core.net.builder import NetBuilder as NetBuilder
 from .core.net.model import Net as Net
+from .core.note import Note as Note
+from .core.note import NoteKind as NoteKind
 from .core.result import Estimate as Estimate
 from .core.result import Result as Result
 from .core.result import Verdict as Verdict

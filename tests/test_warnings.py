@@ -167,7 +167,7 @@ def test_input_uncertainty_names_the_models_without_data(tmp_path):
         "constant": spn.parse(text.format("det(2 s)")),
     }
     table = spn.compare(models, uncertainty=20, seed=1, n_jobs=1)
-    assert table.complete and "constant reads no durations" in " ".join(table.notes)
+    assert table.complete and "constant reads no durations" in " ".join(map(str, table.notes))
 
 
 @pytest.mark.parametrize("analysis", [spn.solve, spn.simulate])
@@ -228,7 +228,9 @@ def test_only_a_property_that_holds_is_true():
 def test_parameter_without_effect_on_one_of_two_models():
     fixed = spn.parse(TEXT.replace("~ work", "~ if(on, work, extra)"))
     table = spn.compare({"free": spn.parse(TEXT), "fixed": fixed}, {"mean": [0.5, 2]}, n_jobs=1)
-    assert "parameter mean has no effect with these settings in fixed" in "".join(table.notes)
+    assert "parameter mean has no effect with these settings in fixed" in "".join(
+        map(str, table.notes)
+    )
     assert unused(table) == ["mean"]
 
 

@@ -30,6 +30,7 @@ from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.files import writable, write
+from spn.core.note import Note
 from spn.solvers.auto.methods import METHODS
 
 if TYPE_CHECKING:
@@ -184,7 +185,7 @@ class ModelCommand(Command):
         str | None, option("File of param statements; -p overrides them.", "FILE")
     ] = None
     # The notes of a result that would repeat a warning on stderr.
-    _printed: set[str] = field(init=False, default_factory=set)
+    _printed: set[Note] = field(init=False, default_factory=set)
 
     def __post_init__(self) -> None:
         # These are usage errors, not errors in one of the models.
@@ -243,7 +244,7 @@ class ModelCommand(Command):
             model = model if self.sweeps(model) else check_overrides(model, is_tested=is_tested)
         if warn:
             print_diagnostics(*model.warnings)
-            self._printed |= {w.headline() for w in model.warnings}
+            self._printed |= set(map(Note.from_warning, model.warnings))
         return model
 
     def sweeps(self, model: Model) -> bool:
@@ -364,7 +365,7 @@ class AnalysisCommand(ModelCommand):
             print_note(f"{model.name} has no measures; showing mean token counts and throughputs")
         return with_default_measures(model)
 
-    def describe_inputs(self, model: Model) -> Iterator[str]:
+    def describe_inputs(self, model: Model) -> Iterator[str | Note]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
         from spn.core.model import describe_layers
         from spn.structural.gradient_flow import describe_missing_roles
@@ -410,7 +411,7 @@ class AnalysisCommand(ModelCommand):
             print_json(data or result.to_dict())
         else:
             blocks = result.blocks(self.verbose) if blocks is None else blocks
-            print_blocks(b for b in blocks if not (isinstance(b, str) and b in self._printed))
+            print_blocks(b for b in blocks if not (isinstance(b, Note) and b in self._printed))
         records = result.to_records()
         is_random = any(record.get("confidence") for record in records)
         command = self.command_line(result.seed if is_random else None)

@@ -12,9 +12,9 @@ from spn.cli.command import AnalysisCommand, MaxStates, Method, flag, option
 from spn.cli.inputs import model_file, parse_assignments, parse_values
 from spn.cli.terminal import echo, print_blocks, status
 from spn.core import budget
+from spn.core.display import ResultBlock
 from spn.core.errors import ModelError, make_error
 from spn.core.result_table import MODEL, ResultTable
-from spn.core.table import Table
 
 
 @dataclass(kw_only=True)
@@ -100,7 +100,7 @@ class Compare(AnalysisCommand):
             options["staleness"] = True
         elif has_report:
             options["staleness"] = None
-        shown: list[str | Table] = []
+        shown: list[ResultBlock] = []
 
         def print_measures(table: ResultTable) -> None:
             shown.extend(table.measure_blocks())

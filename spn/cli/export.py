@@ -31,12 +31,13 @@ class Export(ModelCommand):
     ] = False
 
     def run(self) -> int:
-        from spn.io.loading import serialize_model
+        from spn.io.loading import serialize_model, warn_needless_lossy
 
         model = self.load(self.file, warn=False)
         exported = serialize_model(model, self.to or "", self.output, lossy=self.lossy)
         # --lossy is not without effect on a .spn file if the export needs it.
-        own = (w for w in model.warnings if not (exported.losses and w.message.startswith("lossy")))
+        needless = warn_needless_lossy(model) if exported.losses else None
+        own = (warning for warning in model.warnings if warning != needless)
         print_diagnostics(*own, *exported.warnings)
         if self.output == "-":
             if others := ", ".join(filter(None, exported.files)):

@@ -15,6 +15,7 @@ from spn.cli.codes import Code
 from spn.cli.command import TraceCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
+from spn.core.display import ResultBlock
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import count, number
 from spn.core.table import Align, Column, Table
@@ -107,7 +108,7 @@ class FitDurations(TraceCommand):
         values, _ = durations(read(Path(self.file), **self.reader_options()), self.name, self.mark)
         return list(values[(values > 0) | bool(fit.zeros)].tolist())
 
-    def _describe(self, fit: Fit) -> Iterator[str | Table]:
+    def _describe(self, fit: Fit) -> Iterator[ResultBlock]:
         options = {n: getattr(self, n) for n in FILE_OPTIONS["fit"] if n in {"name", *self.typed}}
         arguments = [f'"{self.file}"', *(f'{n} = "{value}"' for n, value in options.items())]
         is_quotable = all(text.count('"') == 2 for text in arguments)

@@ -23,8 +23,8 @@ from spn.cli.command import (
 from spn.cli.inputs import parse_assignments, parse_fraction, parse_values
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
+from spn.core.display import ResultBlock
 from spn.core.errors import DataError, make_error
-from spn.core.table import Table
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.result import Prediction
@@ -131,14 +131,14 @@ class PredictionCommand(TraceCommand):
         has_document = bool(suffixes - {*IMAGE_FORMATS, "spn"})
         return self.verbose or self.json or has_document
 
-    def present(self, prediction: Prediction, shown: Sequence[str | Table] = ()) -> int:
+    def present(self, prediction: Prediction, shown: Sequence[ResultBlock] = ()) -> int:
         """Print what has not been `shown`, write the output files and return the exit code."""
         from spn.sgd.prediction.result import MAX_WARNINGS
 
         if self.json:
             print_json(data := prediction.to_dict())
             for warning in data["warnings"][:MAX_WARNINGS]:
-                print_note(f"warning: {warning}")
+                print_note(warning, label="warning")
         else:
             print_blocks(block for block in prediction.blocks(self.verbose) if block not in shown)
         status.finishing = True
@@ -184,7 +184,7 @@ class Predict(PredictionCommand):
 
     def run(self) -> int:
         options = self.collect_options() | self.values("validate")
-        shown: list[str | Table] = []
+        shown: list[ResultBlock] = []
 
         def print_table(prediction: Prediction) -> None:
             shown.extend(prediction.leading_blocks(self.verbose))

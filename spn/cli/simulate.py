@@ -13,8 +13,9 @@ from spn.cli.command import AnalysisCommand, Histogram, ModelFile, option
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.errors import AnalysisError, make_error
-from spn.core.formatting import count, label_note, number
+from spn.core.formatting import count, number
 from spn.core.keywords import UnknownOptionError
+from spn.core.note import Note
 from spn.core.table import Align, Column, Table
 
 if TYPE_CHECKING:
@@ -149,5 +150,5 @@ class Simulate(AnalysisCommand):
                 run.ending
             ]
             summary = f"{run.path}: {count(run.firings, 'firing')} up to {number(run.time)} s ({end}), seed {run.seed}"
-            print_blocks([summary, *map(label_note, run.notes)])
+            print_blocks([summary, *map(Note, run.notes)])
         return exit_code(converged=run.complete, interrupted=run.interrupted)

@@ -22,7 +22,7 @@ from spn.cli.command import (
 from spn.cli.draw import Theme
 from spn.cli.inputs import parse_fraction
 from spn.cli.terminal import print_blocks, print_json, print_note, status
-from spn.core.formatting import label_note
+from spn.core.note import Note
 
 MAX_PLACES = 10  # that are printed by default
 MOST_PROBABLE = 20  # markings that are printed by default
@@ -129,7 +129,7 @@ class CountStates(ModelCommand):
                 tables.insert(0, never_left_grid(summary))
             if self.listed:
                 tables.append(markings_grid(summary, self.listed))
-            notes = map(label_note, states_notes(summary, self.listed))
+            notes = map(Note, states_notes(summary, self.listed))
             print_blocks([states_headline(summary), *(t for t in tables if t.rows), *notes])
         if self.draw:
             draw(summary, self.draw, theme=self.theme)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, flag, option
 from spn.cli.terminal import print_blocks, print_json, status
-from spn.core.table import Table
+from spn.core.display import ResultBlock
 
 if TYPE_CHECKING:
     from spn.core.model import Model
@@ -73,7 +73,7 @@ class ShowStructure(ModelCommand):
             )
         return Code.OK
 
-    def _bound_throughputs(self, model: Model) -> tuple[dict[str, Any], list[str | Table]]:
+    def _bound_throughputs(self, model: Model) -> tuple[dict[str, Any], list[ResultBlock]]:
         from spn.core.result import record_to_json
         from spn.structural.analysis import bounds
         from spn.structural.summary_format import throughput_grid

@@ -20,10 +20,8 @@ from typing import Any, TextIO
 
 from spn.cli.codes import Code
 from spn.core import budget
-from spn.core.display import format_blocks, format_json
+from spn.core.display import ResultBlock, format_blocks, format_json
 from spn.core.errors import Diagnostic, render
-from spn.core.formatting import label_note
-from spn.core.table import Table
 
 REFRESH = 0.1  # seconds between updates of the progress line
 FIRST_UPDATE = 0.5  # seconds until a terminal shows progress
@@ -168,7 +166,7 @@ def _wrap_line(line: str, width: int) -> str:
     return wrapped.replace("\0", " ")
 
 
-def print_blocks(blocks: Iterable[str | Table]) -> None:
+def print_blocks(blocks: Iterable[ResultBlock]) -> None:
     """Print sentences, wrapped to the terminal, and tables."""
     echo(format_blocks(blocks, lambda text: wrap_prose(text, sys.stdout)))
 
@@ -194,9 +192,9 @@ def print_error(message: str, help: str = "") -> None:
     _print_message(f"error: {message}{advice}")
 
 
-def print_note(text: str) -> None:
+def print_note(text: str, label: str = "note") -> None:
     """Print a remark on stderr."""
-    _print_message(label_note(text))
+    _print_message(f"{label}: {text}")
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from spn.cli.codes import Code
 from spn.cli.command import Strict, TraceCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
+from spn.core.display import ResultBlock
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
 from spn.core.table import Align, Column, Table
@@ -84,7 +85,7 @@ class ShowTrace(TraceCommand):
         return Code.OK
 
 
-def _overview(data: dict[str, Any]) -> Iterator[str | Table]:
+def _overview(data: dict[str, Any]) -> Iterator[ResultBlock]:
     files = data["files"]
     name = files[0]["path"] if len(files) == 1 else count(len(files), "file")
     steps = data["steps"]
@@ -98,7 +99,7 @@ def _overview(data: dict[str, Any]) -> Iterator[str | Table]:
     yield from (f"read as {f['matched']}" for f in files[:MAX_LISTED] if "matched" in f)
 
 
-def _records(data: dict[str, Any]) -> Iterator[str | Table]:
+def _records(data: dict[str, Any]) -> Iterator[ResultBlock]:
     files = data["files"]
     if data["span"]:
         span = _time(data["span"])
@@ -136,7 +137,7 @@ def _records(data: dict[str, Any]) -> Iterator[str | Table]:
         )
 
 
-def _steps(steps: dict[str, Any]) -> Iterator[str | Table]:
+def _steps(steps: dict[str, Any]) -> Iterator[ResultBlock]:
     if not steps["count"]:
         yield f"no steps: {steps['why']}" if "why" in steps else "no complete step"
         return
@@ -168,7 +169,7 @@ def _steps(steps: dict[str, Any]) -> Iterator[str | Table]:
         yield f"A step transfers {round(size['mean']):,} bytes{spread}."
 
 
-def _communication(data: dict[str, Any]) -> Iterator[str | Table]:
+def _communication(data: dict[str, Any]) -> Iterator[ResultBlock]:
     collectives = data["collectives"]
     if collectives["matched"]:
         wait, rank = max(zip(collectives["wait"], collectives["ranks"], strict=True))

@@ -10,7 +10,11 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Any, ClassVar
 
+from spn.core.latex import ResultOrigin, format_document
+from spn.core.note import Note
 from spn.core.table import Table, format_markdown, format_table
+
+ResultBlock = str | Note | Table  # Results are presented as sentences, notes and tables.
 
 
 class NotebookDisplay:
@@ -40,7 +44,7 @@ class Tabular(NotebookDisplay, ABC):
     def to_dict(self) -> dict[str, Any]:
         """Return everything as JSON-compatible data."""
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the sentences and tables that present the result.
 
         A subclass overrides this or ``__repr__``.
@@ -48,7 +52,7 @@ class Tabular(NotebookDisplay, ABC):
         yield from repr(self).splitlines()
         yield self.to_table().head(None if verbose else 25)
 
-    def document_blocks(self) -> Iterator[str | Table]:
+    def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks for a report or a paper, which need not fit on one screen."""
         return self.blocks()
 
@@ -65,7 +69,8 @@ class Tabular(NotebookDisplay, ABC):
     def to_markdown(self) -> str:
         """Return the sentences and tables of the result as Markdown."""
         return "\n\n".join(
-            b if isinstance(b, str) else format_markdown(b) for b in self.document_blocks()
+            format_markdown(b) if isinstance(b, Table) else format_sentence(b)
+            for b in self.document_blocks()
         )
 
     def to_latex(self, command: str = "") -> str:
@@ -75,14 +80,12 @@ class Tabular(NotebookDisplay, ABC):
         they do not fit there, the version of spn and `command`, which for a sweep or a comparison
         defaults to the Python call.
         """
-        from spn.core.latex import format_document
+        origin = self._describe_origin()
+        return format_document(self.document_blocks(), origin, command or origin.call)
 
-        parameters, call = self._describe_origin()
-        return format_document(self.document_blocks(), parameters, command or call)
-
-    def _describe_origin(self) -> tuple[str, str]:
-        """Return a sentence with the parameter values, and the Python call; empty if unknown."""
-        return "", ""
+    def _describe_origin(self) -> ResultOrigin:
+        """Return the parameter values and the Python call, as far as they are known."""
+        return ResultOrigin()
 
     def to_pandas(self) -> Any:
         """Return :meth:`to_records` as a ``pandas.DataFrame``. Requires ``spn[pandas]``."""
@@ -101,13 +104,18 @@ def make_data_frame(data: object) -> Any:
     return pandas.DataFrame(data)
 
 
-def format_blocks(blocks: Iterable[str | Table], wrap: Callable[[str], str] = str) -> str:
+def format_sentence(block: str | Note) -> str:
+    """Return a sentence as it is, and a note with its label."""
+    return block.headline() if isinstance(block, Note) else block
+
+
+def format_blocks(blocks: Iterable[ResultBlock], wrap: Callable[[str], str] = str) -> str:
     """Render sentences and tables as text, with a blank line around each table."""
     return "\n\n".join(
         ("\n" if is_text else "\n\n").join(
-            wrap(b) if isinstance(b, str) else format_table(b) for b in group
+            format_table(b) if isinstance(b, Table) else wrap(format_sentence(b)) for b in group
         )
-        for is_text, group in groupby(blocks, lambda b: isinstance(b, str))
+        for is_text, group in groupby(blocks, lambda b: not isinstance(b, Table))
     )
 
 

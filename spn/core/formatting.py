@@ -117,13 +117,6 @@ def percent(share: float, digits: int = 3) -> str:
     return f"{number(100 * share, digits)} %"
 
 
-def label_note(text: str) -> str:
-    """Prefix a remark with ``note:``, unless it is already labelled."""
-    return (
-        text if text.startswith(("note: ", "warning: ", "warning[", "error[")) else f"note: {text}"
-    )
-
-
 def count(n: int, noun: str, plural: str = "") -> str:
     """Format a count with its noun, such as ``1 place`` or ``1,771 markings``."""
     return f"{n:,} {noun if n == 1 else plural or noun + 's'}"

@@ -6,7 +6,10 @@ import math
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
+from spn.core.immutable import immutable
+from spn.core.note import Note
 from spn.core.table import Align, Table, drop_empty_columns
 from spn.core.version import __version__
 
@@ -95,14 +98,38 @@ def _format_code(code: str) -> str:
     return rf"\texttt{{{breakable}}}"
 
 
-def format_document(blocks: Iterable[str | Table], parameters: str, command: str) -> str:
+@immutable()
+class ResultOrigin:
+    """What a document says about the inputs of a result.
+
+    `shared` holds the settings of all models, such as "workers = 8", and `specific` has a clause
+    for each group of models with further ones. `remarks` are sentences, and `call` is Python code.
+    """
+
+    shared: Sequence[str] = ()
+    specific: Sequence[str] = ()
+    remarks: Sequence[str] = ()
+    heading: str = "Parameters"
+    call: str = ""
+
+    def __str__(self) -> str:
+        values = "; ".join(filter(None, [", ".join(self.shared), *self.specific]))
+        sentences = [f"{self.heading}: {values}."] if values else []
+        return " ".join([*sentences, *self.remarks])
+
+
+def format_document(
+    blocks: Iterable[str | Note | Table], parameters: ResultOrigin, command: str
+) -> str:
     """Render each table as a float, with the sentences next to it as its notes."""
     tables: list[Table] = []
     notes: list[list[str]] = [[]]
     for block in blocks:
+        if isinstance(block, Note):  # It qualifies the values in the first table.
+            notes[0].append(format_text(block.headline()))
+            continue
         if isinstance(block, str):
-            is_caveat = block.startswith(("warning", "note"))  # on the values in the first table
-            notes[0 if is_caveat else -1].append(format_text(block))
+            notes[-1].append(format_text(block))
             continue
         if tables:
             notes.append([])
@@ -111,26 +138,27 @@ def format_document(blocks: Iterable[str | Table], parameters: str, command: str
     if command:
         origin += f" with {_format_code(command)}"
     origin += "."
-    parts = [] if tables else [*notes[0], format_text(parameters), origin]
+    parts = [] if tables else [*notes[0], format_text(str(parameters)), origin]
     for table, sentences in zip(tables, notes, strict=False):
         caption, rest = _split_caption(parameters, MAX_CAPTION - len(table.title))
         remarks = [*sentences, *map(format_text, rest), origin]
         parts += _format_floats(table, format_text(caption), remarks)
-        if parameters:
-            parameters = "Parameters as in the previous table."
+        if str(parameters):
+            parameters = ResultOrigin(remarks=["Parameters as in the previous table."])
     return "\n\n".join([_OPENING, *parts, r"\spnend"])
 
 
-def _split_caption(parameters: str, room: int) -> tuple[str, list[str]]:
+def _split_caption(parameters: ResultOrigin, room: int) -> tuple[str, list[str]]:
     """Return the parameters that fit into a caption, and a note with the others if there are any."""
-    if len(parameters) <= room:
-        return parameters, []
-    # A semicolon begins the values of particular models, which must stay with their names.
-    shared, _, _ = parameters[:room].partition("; ")
-    ends = [match.start() for match in re.finditer(r", (?=\w+ = )", shared)]
-    if not ends or ": in " in shared:
-        return "", [parameters]
-    return f"{parameters[: ends[-1]]}.", [f"Further parameters: {parameters[ends[-1] + 2 :]}"]
+    if len(str(parameters)) <= room:
+        return str(parameters), []
+    # Only the shared values are divided, since the others must stay with the names of their models.
+    for n in range(len(parameters.shared) - 1, 0, -1):
+        caption = str(ResultOrigin(parameters.shared[:n], heading=parameters.heading))
+        if len(caption) <= room:
+            rest = replace(parameters, shared=parameters.shared[n:], heading="Further parameters")
+            return caption, [str(rest)]
+    return "", [str(parameters)]
 
 
 def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator[str]:

@@ -19,6 +19,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
 from spn.core.net.folding import Unfoldable
 from spn.core.net.model import Net, describe_size
+from spn.core.note import Note
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
@@ -279,19 +280,20 @@ def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
     return [warning]
 
 
-def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> list[str]:
-    """Return the headlines of :func:`override_warnings` for some models, given by name.
+def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> list[Note]:
+    """Return the :func:`override_warnings` of some models, given by name, as notes.
 
-    A headline names its models unless it concerns all of them.
+    A note names its models unless it concerns all of them.
     """
-    owners: dict[str, list[str]] = {}
+    owners: dict[Note, list[str]] = {}
     for name, groups in models.items():
         for warning in override_warnings(groups):
-            owners.setdefault(warning.headline(), []).append(name)
-    return [
-        headline if len(names) == len(models) else f"{headline} in {join_names(names)}"
-        for headline, names in owners.items()
-    ]
+            owners.setdefault(Note.from_warning(warning), []).append(name)
+    notes = []
+    for note, names in owners.items():
+        where = "" if len(names) == len(models) else f" in {join_names(names)}"
+        notes.append(replace(note, message=note.message + where))
+    return notes
 
 
 def check_overrides(model: Model, *, is_tested: bool = False) -> Model:
@@ -366,10 +368,10 @@ def describe_layers(models: Mapping[str, Model]) -> list[str]:
     ]
 
 
-def shadowing_notes(model: Model, options: Mapping[str, Any]) -> list[str]:
+def shadowing_notes(model: Model, options: Mapping[str, Any]) -> list[Note]:
     """Return a note for each given option that has the name of a parameter of the model."""
     return [
-        f"{name} sets the option of the analysis, not the model's parameter {name}"
+        Note(f"{name} sets the option of the analysis, not the model's parameter {name}")
         for name, value in options.items()
         if value is not None and name in model.overridable
     ]

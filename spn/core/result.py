@@ -8,7 +8,7 @@ from dataclasses import field, fields, is_dataclass, replace
 from numbers import Real
 from typing import Any, Literal
 
-from spn.core.display import Tabular
+from spn.core.display import ResultBlock, Tabular
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.expr.dimensions import TIME
 from spn.core.expr.units import name_base_unit
@@ -18,7 +18,6 @@ from spn.core.formatting import (
     duration,
     estimate,
     join_names,
-    label_note,
     label_with_unit,
     number,
     percent,
@@ -27,6 +26,8 @@ from spn.core.formatting import (
     with_unit,
 )
 from spn.core.immutable import immutable
+from spn.core.latex import ResultOrigin
+from spn.core.note import Note, NoteKind, merge_notes
 from spn.core.table import Align, Column, Table
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
@@ -66,7 +67,11 @@ class Estimate:
     samples : int or None
         Number of batches or replications.
     note : str
-        A remark on this value.
+        A few words that tables show beside this value.
+    is_provisional : bool
+        Whether a simulation broke a convergence rule, so that the interval proves nothing.
+    is_lower_bound : bool
+        Whether the value omits an unknown part, as a peak of memory without activations does.
     digits : int
         Significant digits to display if the error does not determine them.
     failure : Diagnostic or None
@@ -88,6 +93,8 @@ class Estimate:
     method: str = field(default="", compare=False)
     samples: int | None = None
     note: str = ""
+    is_provisional: bool = field(default=False, repr=False)
+    is_lower_bound: bool = field(default=False, repr=False)
     digits: int = field(default=DIGITS, repr=False)
     failure: Diagnostic | None = field(default=None, repr=False)
 
@@ -105,11 +112,6 @@ class Estimate:
     def high(self) -> float:
         """The upper end of the interval."""
         return self.interval[1] if self.interval else self.value + (self.error or 0.0)
-
-    @property
-    def is_provisional(self) -> bool:
-        """Whether a simulation broke a convergence rule, so that the interval proves nothing."""
-        return self.note == NOT_CONVERGED
 
     @property
     def half_width(self) -> float | None:
@@ -193,6 +195,10 @@ class Verdict:
         True if proved for the timed net, False if refuted, and None if undecided.
     claim, reason : str
         The property as written, and how it was decided or why it was not.
+    obstacle : str
+        If a limit left it undecided, what else stood in the way of a proof.
+    is_structural : bool
+        Whether it follows from the structure of the net, without a search.
     limit : {"work", "time"} or None
         The limit that left it undecided, if any. Only "time" depends on the machine.
     untimed : bool or None
@@ -224,6 +230,8 @@ class Verdict:
     holds: bool | None
     claim: str = ""
     reason: str = ""
+    obstacle: str = ""
+    is_structural: bool = False
     limit: str | None = None
     untimed: bool | None = None
     invariants: tuple[str, ...] = ()
@@ -250,11 +258,7 @@ class Verdict:
 
     def summarise_reason(self) -> str:
         """Return `reason`, without the equations that a structural proof lists if they are long."""
-        if (
-            self.holds
-            and self.reason.startswith("by the structure")
-            and len(self.reason) > MAX_REASON
-        ):
+        if self.is_structural and len(self.reason) > MAX_REASON:
             return "follows from the structure of the net"
         return self.reason
 
@@ -308,8 +312,8 @@ class Result(Tabular):
         The verdict on each declared property.
     details : mapping
         Statistics of the method, such as numbers of states or firings.
-    notes : tuple of str
-        Caveats on the values.
+    notes : tuple of Note
+        Caveats on the values. :meth:`list_notes` adds those that follow from the other attributes.
     seconds : float
         Duration of the analysis.
     provenance : Provenance or None
@@ -334,7 +338,7 @@ class Result(Tabular):
     classes: tuple[RecurrentClass, ...] = ()
     properties: Mapping[str, Verdict] = field(default_factory=dict)
     details: Mapping[str, Any] = field(default_factory=dict)
-    notes: tuple[str, ...] = ()
+    notes: tuple[Note, ...] = ()
     seconds: float = 0.0
     provenance: Provenance | None = None
 
@@ -396,6 +400,8 @@ class Result(Tabular):
         """
         data = record_to_json(self)
         data["measures"] = {name: value_to_json(v.to_record()) for name, v in self.measures.items()}
+        data["notes"] = [str(note) for note in self.notes]
+        data["diagnostics"] = [note.to_dict() for note in self.list_notes()]
         return data
 
     def to_records(self) -> list[dict[str, Any]]:
@@ -426,12 +432,12 @@ class Result(Tabular):
             ),
         )
 
-    def _describe_origin(self) -> tuple[str, str]:
+    def _describe_origin(self) -> ResultOrigin:
         parameters = self.provenance.parameters if self.provenance else {}
-        values = ", ".join(f"{name} = {number(value)}" for name, value in parameters.items())
-        return (f"Parameters in base units: {values}." if values else ""), ""
+        settings = [f"{name} = {number(value)}" for name, value in parameters.items()]
+        return ResultOrigin(settings, heading="Parameters in base units")
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the measures, properties and caveats; if `verbose`, also solver statistics."""
         yield from self.measure_blocks()
         yield from self.closing_blocks(verbose)
@@ -443,7 +449,7 @@ class Result(Tabular):
         if self.classes:
             yield self._class_table()
 
-    def closing_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def closing_blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield everything that follows :meth:`measure_blocks`."""
         if self.properties:
             yield Table(
@@ -463,11 +469,12 @@ class Result(Tabular):
             )
         for name, p in self.properties.items():
             if not (p.holds or p.counterexample() or verbose) and len(p.reason) > MAX_REASON:
-                yield f"note: {name} {'is undecided' if p.holds is None else 'fails'}: {p.reason}"
+                outcome = "is undecided" if p.holds is None else "fails"
+                yield Note(f"{name} {outcome}: {p.reason}", NoteKind.PROPERTY)
             if p.holds and p.assumptions:
-                yield f"note: {name} assumes {join_names(p.assumptions)}"
-        yield from map(label_note, self.warnings())
-        yield from map(label_note, self.explain_wide_intervals(self.measures))
+                yield Note(f"{name} assumes {join_names(p.assumptions)}", NoteKind.PROPERTY)
+        yield from self.list_notes()
+        yield from self.explain_wide_intervals(self.measures)
         if accuracy := describe_accuracy(self.measures.values(), self.seed):
             yield accuracy
         if simulated_time := self.details.get("simulated_time"):
@@ -491,7 +498,7 @@ class Result(Tabular):
             return quantity(seconds, TIME, digits)
         return f"{float(seconds):.{digits}g} s"
 
-    def explain_wide_intervals(self, names: Iterable[str]) -> Iterator[str]:
+    def explain_wide_intervals(self, names: Iterable[str]) -> Iterator[Note]:
         """Say why a finished simulation left these measures imprecise, and what to do about it."""
         if not (self.converged and self.provenance):
             return  # The notes say why the simulation stopped early.
@@ -515,31 +522,39 @@ class Result(Tabular):
                 continue
             by_reason.setdefault(reason, []).append(name)
         for reason, wide in by_reason.items():
-            yield f"the interval is wide for {join_names(wide)}, because {reason}"
+            message = f"the interval is wide for {join_names(wide)}, because {reason}"
+            yield Note(message, NoteKind.ROUGH_INTERVAL, tuple(wide))
 
     def warnings(self) -> Iterator[str]:
+        """Yield the texts of :meth:`list_notes`."""
+        return map(str, self.list_notes())
+
+    def list_notes(self) -> Iterator[Note]:
         """Yield what a reader must know before using the values."""
         failed: dict[Diagnostic, list[str]] = {}
         for name, failure in self.failures.items():
             failed.setdefault(failure, []).append(name)
         for failure, names in failed.items():
             reason = "; ".join(filter(None, (failure.message, failure.help)))
-            yield f"error[{failure.code}]: {join_names(names)} failed: {reason}"
+            message = f"{join_names(names)} failed: {reason}"
+            yield Note(message, NoteKind.FAILED_MEASURE, tuple(names), code=failure.code)
         if not self.converged:
-            yield f"NOT CONVERGED: {self._imprecise_measures()} did not reach the requested accuracy"
+            yield from self._note_missed_accuracy()
         first_with: dict[str, str] = {}
         for name, p in self.properties.items():
             if run := p.counterexample():
                 first = first_with.setdefault(run, name)
-                yield (
-                    f"{name} {run}" if first == name else f"{name} fails in the same run as {first}"
-                )
+                outcome = run if first == name else f"fails in the same run as {first}"
+                yield Note(f"{name} {outcome}", NoteKind.PROPERTY, subjects=(name,))
         yield from self.notes
+
+    def with_notes(self, *notes: Note) -> Result:
+        """Return the result with further notes, once each."""
+        return replace(self, notes=merge_notes([*self.notes, *notes])) if notes else self
 
     def with_warnings(self, warnings: Iterable[Diagnostic]) -> Result:
         """Return the result with the warnings about its model among the notes, once each."""
-        notes = dict.fromkeys((*self.notes, *(w.headline() for w in warnings)))
-        return replace(self, notes=tuple(notes))
+        return self.with_notes(*map(Note.from_warning, warnings))
 
     def statistics(self) -> str:
         """Format the scalar details and the residual."""
@@ -549,7 +564,7 @@ class Result(Tabular):
             if isinstance(value, int | float | str) and value
         )
 
-    def _imprecise_measures(self) -> str:
+    def _note_missed_accuracy(self) -> Iterator[Note]:
         options = self.provenance.options if self.provenance else {}
         relative = options.get("precision") or 0.0
         absolute = options.get("absolute") or 0.0
@@ -560,7 +575,9 @@ class Result(Tabular):
             and name in (options.get("precise_for") or self.measures)
             and (e.is_provisional or not (e.error or 0.0) <= max(relative * abs(e.value), absolute))
         ]
-        return ", ".join(names) if 0 < len(names) < len(self.measures) else "the values"
+        subject = ", ".join(names) if 0 < len(names) < len(self.measures) else "the values"
+        message = f"NOT CONVERGED: {subject} did not reach the requested accuracy"
+        yield Note(message, NoteKind.NOT_CONVERGED, tuple(names))
 
     def _class_table(self) -> Table:
         columns = (
@@ -641,7 +658,8 @@ def value_to_json(data: object) -> Any:
 def with_missing(result: Result, names: Sequence[str]) -> Result:
     """Give a result the named measures in order, with NaN where a run had no estimate."""
     if unfinished := [name for name in names if name not in result.measures]:
-        note = f"{join_names(unfinished)}: the run was stopped before the first estimate"
+        message = f"{join_names(unfinished)}: the run was stopped before the first estimate"
+        note = Note(message, NoteKind.NOT_CONVERGED, tuple(unfinished))
         result = replace(result, converged=False, notes=(*result.notes, note))
     confidence = next(iter(result.measures.values())).confidence
     missing = Estimate(

@@ -3,24 +3,18 @@
 from __future__ import annotations
 
 import math
-import re
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Any, overload
 
-from spn.core.display import Tabular, make_data_frame
+from spn.core.display import ResultBlock, Tabular, make_data_frame
 from spn.core.errors import SpnError
 from spn.core.expr.units import name_base_unit
-from spn.core.formatting import (
-    duration,
-    join_names,
-    label_note,
-    label_with_unit,
-    number,
-    percent,
-    with_unit,
-)
+from spn.core.formatting import duration, join_names, label_with_unit, number, percent, with_unit
 from spn.core.immutable import immutable
+from spn.core.latex import ResultOrigin
+from spn.core.note import Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
 
@@ -105,8 +99,10 @@ class ResultTable(Tabular):
         A second measure, if any, against which plots show the main one.
     units : mapping of str to (str, float)
         Display unit of a coordinate, and its size in base units.
-    summary, notes : tuple of str
-        Conclusions and caveats.
+    summary : tuple of str
+        Conclusions.
+    notes : tuple of Note
+        Caveats on the whole table. :meth:`list_notes` adds those of its rows.
     details : mapping
         Conclusions as data, such as ``crossings``. They become top-level JSON keys.
     appendix : tuple of str or Table
@@ -137,10 +133,10 @@ class ResultTable(Tabular):
     x: str = ""
     units: Mapping[str, tuple[str, float]] = field(default_factory=dict)
     summary: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()
+    notes: tuple[Note, ...] = ()
     details: Mapping[str, Any] = field(default_factory=dict)
-    appendix: tuple[str | Table, ...] = ()
-    abridged: Mapping[str | Table, str | Table] = field(default_factory=dict)
+    appendix: tuple[ResultBlock, ...] = ()
+    abridged: Mapping[ResultBlock, ResultBlock] = field(default_factory=dict)
     seed: int | None = None
     complete: bool = True
     interrupted: bool = False
@@ -226,7 +222,7 @@ class ResultTable(Tabular):
             self, summary=(*self.summary, *sentences), details={**self.details, **details}
         )
 
-    def abridge(self, short_forms: Mapping[Any, str | Table]) -> ResultTable:
+    def abridge(self, short_forms: Mapping[Any, ResultBlock]) -> ResultTable:
         """Return a copy with further entries in :attr:`abridged`."""
         return replace(self, abridged={**self.abridged, **short_forms})
 
@@ -305,39 +301,42 @@ class ResultTable(Tabular):
             yield Column(name), [own[name].cell() if name in own else "" for own in verdicts]
 
     def warnings(self) -> Iterator[str]:
-        """Yield each caveat once, with the points that it concerns."""
+        """Yield the texts of :meth:`list_notes`."""
+        return map(str, self.list_notes())
+
+    def list_notes(self) -> Iterator[Note]:
+        """Yield each caveat once, with the points that it concerns as its scope."""
         if self.interrupted:
-            yield "interrupted; only what was finished is shown"
+            yield Note("interrupted; only what was finished is shown", NoteKind.MISSING_POINT)
         yield from self.notes
-        affected: dict[str, list[Row]] = {}
-        examples: dict[str, str] = {}
+        examples: dict[Hashable, Note] = {}
+        occurrences: dict[Note, list[tuple[Row, Note]]] = {}
         for row in self.rows:
-            messages = [*row.result.warnings()] if row.result else [f"failed: {_reason(row)}"]
-            for message in dict.fromkeys(messages):
-                # A warning about the model is given once, although its figures vary.
-                is_warning = message.startswith("warning[")
-                kind = re.sub(r" \d[\d.,]*", "", message) if is_warning else message
-                affected.setdefault(examples.setdefault(kind, message), []).append(row)
-        for message, rows in affected.items():
+            for identity, found in _identify_notes(row):
+                note = examples.setdefault(identity, found)
+                occurrences.setdefault(replace(note, measures=()), []).append((row, note))
+        for pairs in occurrences.values():
+            rows, notes = zip(*pairs, strict=True)
+            (note,) = merge_notes(notes)
             where = "; ".join(self.label(row.coordinates) for row in rows[:2])
             more = f"; {len(rows) - 2} more" if len(rows) > 2 else ""
-            yield message if len(rows) == len(self.rows) else f"{message} ({where}{more})"
+            yield note if len(rows) == len(self.rows) else replace(note, scope=where + more)
 
-    def measure_blocks(self) -> Iterator[str | Table]:
+    def measure_blocks(self) -> Iterator[ResultBlock]:
         """Yield the conclusions and the table, with which :meth:`blocks` begins."""
         yield from self.summary
         if self.rows:
             yield self.to_table()
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the conclusions, table and caveats; if `verbose`, also each point's method."""
-        for block in (*self.measure_blocks(), *self.appendix, *map(label_note, self.warnings())):
+        for block in (*self.measure_blocks(), *self.appendix, *self.list_notes()):
             if shown := block if verbose else self.abridged.get(block, block):
                 yield shown
         # In a histogram or a curve over time, which have no `call`, small values need no relative
         # precision.
         if self.call:
-            yield from map(label_note, dict.fromkeys(self._explain_wide_intervals()))
+            yield from merge_notes(self._explain_wide_intervals())
         for row in self.rows:
             if verbose and (r := row.result):
                 yield f"{self.label(row.coordinates)}: {r.method}: {r.reason} ({r.statistics()})"
@@ -347,17 +346,17 @@ class ResultTable(Tabular):
         if verbose:
             yield f"The analysis took {duration(self.seconds)}."
 
-    def document_blocks(self) -> Iterator[str | Table]:
+    def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks in their full forms."""
         return (replace(self, abridged={}) if self.abridged else self).blocks()
 
-    def _explain_wide_intervals(self) -> Iterator[str]:
+    def _explain_wide_intervals(self) -> Iterator[Note]:
         for row in self.rows:
             if row.result:
                 names = [name for name in row.measures if self.measure in ("", name)]
                 yield from row.result.explain_wide_intervals(names)
 
-    def _describe_origin(self) -> tuple[str, str]:
+    def _describe_origin(self) -> ResultOrigin:
         variants: dict[tuple[str, str], dict[str, str]] = {}  # by model and name
         for row in self.rows:
             if MODEL not in row.coordinates:
@@ -375,11 +374,11 @@ class ResultTable(Tabular):
         for setting, models in sorted(owners.items(), key=lambda item: -len(item[1])):
             scope = "" if {*models} == {*self[MODEL]} else f"in {join_names(models)}, "
             groups.setdefault(scope, []).append(setting)
-        values = "; ".join(scope + ", ".join(settings) for scope, settings in groups.items())
-        sentences = [f"Parameters: {values}."] if values else []
+        shared = groups.pop("", [])
+        specific = [scope + ", ".join(settings) for scope, settings in groups.items()]
         levels = {e.confidence for row in self.rows for e in row.measures.values() if e.confidence}
-        sentences += (f"± gives a {percent(x, 5)} confidence interval." for x in sorted(levels))
-        return " ".join(sentences), self.call
+        remarks = [f"± gives a {percent(x, 5)} confidence interval." for x in sorted(levels)]
+        return ResultOrigin(shared, specific, remarks, call=self.call)
 
     def to_pandas(self) -> Any:
         """Return a ``pandas.DataFrame`` with one row per point. Requires ``spn[pandas]``.
@@ -459,6 +458,7 @@ class ResultTable(Tabular):
             "rows": rows,
             "failures": failures,
             "notes": list(self.warnings()),
+            "diagnostics": [note.to_dict() for note in self.list_notes()],
             "seed": self.seed,
             "complete": self.complete,
             "converged": self.converged,
@@ -479,6 +479,26 @@ def split_result(result: Result, measure: str, points: Mapping[str, Coordinates]
         interrupted=result.interrupted,
         seconds=result.seconds,
     )
+
+
+def _identify_notes(row: Row) -> Iterator[tuple[Hashable, Note]]:
+    """Yield each note of a row, after a key that the same finding has in other rows.
+
+    The figures in a warning about the model vary from point to point. Such a warning is therefore
+    identified by its code, its subject and its position among those that share them.
+    """
+    if row.result is None:
+        failure = Note(f"failed: {_reason(row)}", NoteKind.MISSING_POINT)
+        yield failure, failure
+        return
+    seen = Counter[Hashable]()
+    for note in merge_notes(row.result.list_notes()):
+        if note.kind is NoteKind.MODEL_WARNING:
+            key = row.coordinates.get(MODEL), note.code, note.subjects
+            seen[key] += 1
+            yield (key, seen[key]), note
+        else:
+            yield note, note
 
 
 def _is_converged(row: Row) -> bool:

@@ -17,6 +17,7 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error
 from spn.core.formatting import with_unit
+from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.paired import significant_difference
 from spn.experiments.runner import Context, Point, run
@@ -140,7 +141,7 @@ def add_crossovers(
                 raise
             except SpnError as error:
                 note = f"the search for a crossing stopped early: {error.diagnostics[0].message}"
-                table = replace(table, complete=False, notes=(*table.notes, note))
+                table = replace(table, complete=False, notes=(*table.notes, Note(note)))
             below, above = names if bracket.rising else names[::-1]
             low, high = (table.format_coordinate(over, x) for x in (bracket.low, bracket.high))
             location = f"at {over} = {low}" if low == high else f"between {over} = {low} and {high}"

@@ -9,6 +9,7 @@ from numbers import Real
 
 from spn.core.errors import ModelError, make_error, suggest
 from spn.core.formatting import join_names, percent
+from spn.core.note import Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.paired import linear_combination
@@ -66,9 +67,14 @@ def add_differences(table: ResultTable, along: str) -> ResultTable:
                     }
                 )
                 sentences.append(f"{describe_gap(table.measure, gap, label, baseline)}.")
-    table = replace(
-        table, notes=(*table.notes, *{c["difference"].note for c in columns.values()} - {""})
-    )
+    gaps = [column["difference"] for column in columns.values()]
+    # The rows already have a note if a value did not converge.
+    doubts = [
+        Note(gap.note, NoteKind.ROUGH_INTERVAL)
+        for gap in gaps
+        if gap.note and not gap.is_provisional
+    ]
+    table = replace(table, notes=merge_notes([*table.notes, *doubts]))
     if len(sentences) != 1:
         sentences = [f"Differences and ratios are relative to {baseline}."]
     return _add_columns(table, lambda row: columns.get(id(row), {})).annotate(*sentences)
@@ -125,7 +131,7 @@ def add_cost(table: ResultTable, prices: Mapping[str, float]) -> ResultTable:
             note = (
                 f"there is no {name} in {join_names(models)}, whose cost therefore omits its price"
             )
-            table = replace(table, notes=(*table.notes, note))
+            table = replace(table, notes=(*table.notes, Note(note)))
     return _add_columns(table, cost)
 
 

@@ -94,7 +94,7 @@ def check_expectations(
             [replace(o, is_tested=True)] for o in variant.overrides if o.name in dict(where)
         )
         warnings = (*(w for w in variant.warnings if w not in model.warnings), *unused)
-        notes = result.notes if result.method == simulation.NAME else ()
+        notes = tuple(map(str, result.notes)) if result.method == simulation.NAME else ()
         for i, e in members.items():
             results[i] = replace(
                 _evaluate(e, i, result.measures, result.method), warnings=warnings, notes=notes
@@ -159,7 +159,7 @@ def _solve_sides(
             "E0906",
             "the exact method did not converge",
             help="try --method simulate",
-            notes=result.notes,
+            notes=[str(note) for note in result.notes],
         )
     return result
 

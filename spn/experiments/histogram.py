@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import partial
@@ -20,6 +19,7 @@ from spn.core.formatting import number
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Measure, Staleness
 from spn.core.model import Model, validate_model
+from spn.core.note import Note, NoteKind, separate_point_notes
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
 from spn.io.loading import ModelSource, load_if_path
@@ -161,9 +161,11 @@ def solve_shares(model: Model, method: str, precision: float, options: Mapping[s
         result = solve(model, method, **options)
     result.require_all_measures()
     # Rare values are expected in a distribution, and each would get a note.
-    notes = [note for note in result.notes if not re.search(r"\bbin \d", note)]
-    if any(" dominate bin " in note for note in result.notes):
-        notes.append("some probabilities rest on a few episodes, so their intervals are rough")
+    bins = {f"bin {k}" for k in range(len(model.measures))}
+    notes, on_bins = separate_point_notes(result.notes, bins)
+    if any(note.kind is NoteKind.UNRELIABLE_INTERVAL for note in on_bins):
+        message = "some probabilities rest on a few episodes, so their intervals are rough"
+        notes.append(Note(message, NoteKind.UNRELIABLE_INTERVAL))
     return replace(result, notes=tuple(notes))
 
 

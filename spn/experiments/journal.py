@@ -11,6 +11,7 @@ from typing import Any
 
 from spn.core.errors import DataError, Diagnostic, make_error
 from spn.core.files import write
+from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
 
 HEADER = "spn experiment 1, seed "
@@ -56,5 +57,10 @@ def _restore_result(data: dict[str, Any]) -> Result:
     data["properties"] = {name: Verdict(**p) for name, p in data["properties"].items()}
     data["classes"] = tuple(RecurrentClass(**c) for c in data["classes"])
     data["provenance"] = data["provenance"] and Provenance(**data["provenance"])
-    data["notes"] = tuple(data["notes"])
+    data["notes"] = tuple(map(_restore_note, data["notes"]))
     return Result(**data)
+
+
+def _restore_note(data: dict[str, Any]) -> Note:
+    names = {key: tuple(data[key]) for key in ("measures", "subjects")}
+    return Note(**data | names | {"kind": NoteKind(data["kind"])})

@@ -12,6 +12,7 @@ from spn.core import budget
 from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic
 from spn.core.model import Model
+from spn.core.note import Note
 from spn.core.result import NOT_CONVERGED, Estimate, Result
 from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
 from spn.simulation.control import Control
@@ -76,7 +77,7 @@ class PairedSimulation(Solver):
             f"averages from {self.warmup:g} s to {self.horizon:g} s over {self.replications} "
             "replications with common random numbers"
         )
-        return replace(result, reason=self.title, notes=(note, *result.notes))
+        return replace(result, reason=self.title, notes=(Note(note), *result.notes))
 
 
 def linear_combination(
@@ -91,7 +92,7 @@ def linear_combination(
     weighted = [(weight, result.measures[measure]) for weight, result in terms]
     total = replace(weighted[0][1], value=sum(w * e.value for w, e in weighted), note="")
     if any(e.is_provisional for _, e in weighted):
-        total = replace(total, note=NOT_CONVERGED)
+        total = replace(total, note=NOT_CONVERGED, is_provisional=True)
     numerical = sum(abs(w) * (e.error or 0.0) for w, e in weighted if not e.confidence)
     confidence = next((e.confidence for _, e in weighted if e.confidence), None)
     if confidence is None:

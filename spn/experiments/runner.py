@@ -29,6 +29,7 @@ from spn.core.formatting import common_unit, quantity
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
 from spn.core.model import Model, Override, Parameter, describe_overrides, with_default_measures
+from spn.core.note import Note
 from spn.core.provenance import canonical, digest, digest_net
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
@@ -269,7 +270,9 @@ def run(
     )
 
 
-def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]] = ()) -> list[str]:
+def describe_unused(
+    points: Sequence[Point], nearby: Iterable[tuple[str, Point]] = ()
+) -> list[Note]:
     """Return notes on the given or varied parameters that have no effect at any point of a model.
 
     The points in `nearby` count only for the parameter that is named with them.
@@ -468,11 +471,13 @@ class _Batch:
         if self.context.progress:
             self.context.progress(len(self.outcomes), len(self.points))
 
-    def notes(self) -> Iterator[str]:
+    def notes(self) -> Iterator[Note]:
         if self.resumed:
-            yield f"resumed {self.resumed} of {len(self.points)} points from {self.context.checkpoint}"
+            yield Note(
+                f"resumed {self.resumed} of {len(self.points)} points from {self.context.checkpoint}"
+            )
         if self.backend:
-            yield from self.backend.notes
+            yield from map(Note, self.backend.notes)
 
 
 def _make_self_contained(task: _Task) -> _Task:

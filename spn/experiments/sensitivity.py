@@ -12,12 +12,13 @@ from typing import Any
 
 from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact, Node, Number
-from spn.core.formatting import join_names, label_note, number
+from spn.core.formatting import join_names, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
 from spn.core.net.model import Net, Timed, Transition, count_nodes, timed_transitions
+from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
@@ -31,9 +32,8 @@ from spn.solvers.auto.selection import without_replicas
 EXACT_STEP = Fraction(1, 1024)
 SIMULATED_STEP = Fraction(1, 20)
 FINE_OFFSETS = (-2, -1, 1, 2)  # steps at which exact results are computed
-NOT_VARIED = "cannot be varied"
 SKIPPED = "not varied (distributions, arrays, choices and zeros)"
-NOT_SMOOTH = "the measure is not smooth in the parameter"
+NOT_SMOOTH = Note("the measure is not smooth in the parameter", NoteKind.NOT_SMOOTH)
 HIDDEN = "the numerical error of the measure hides its change; avoid differences such as 1 - P(…)"
 NOISE = 1e-11  # relative rounding error of an exact value
 # Factors by which the step shrinks where a measure is strongly curved.
@@ -155,10 +155,13 @@ def sensitivity(
                     table = table.abridge({sentence: ""})
                 break
     if skipped := [n for n in model.overridable if n not in dict(nearby)]:
-        notes.append(f"{SKIPPED}: {', '.join(skipped)}")
+        message = f"{SKIPPED}: {', '.join(skipped)}"
+        notes.append(Note(message, NoteKind.NOT_VARIED, subjects=tuple(skipped)))
     if not context.paired and any(e.confidence for e in base.measures.values()):
         notes.append(
-            "the intervals are wide because they compare independent simulations; --horizon narrows them with common random numbers"
+            Note(
+                "the intervals are wide because they compare independent simulations; --horizon narrows them with common random numbers"
+            )
         )
     table = replace(
         table.annotate(bottleneck=bottlenecks, result=base.to_dict()),
@@ -173,10 +176,10 @@ def sensitivity(
 
 def _abridge(table: ResultTable, ranked: Sequence[Sequence[Row]]) -> ResultTable:
     """Show the first rows of each measure, and one note on all that could not be varied."""
-    openings = (NOT_VARIED, SKIPPED, "warning[W0202]: parameters")
-    reasons = [label_note(x) for x in table.warnings() if x.startswith(openings)]
+    reasons = [note for note in table.notes if note.code == "W0202"]
+    reasons += [note for note in table.list_notes() if note.kind is NoteKind.NOT_VARIED]
     if len(reasons) > 1:
-        note = "note: some parameters have no effect or were not varied; --verbose lists them"
+        note = Note("some parameters have no effect or were not varied; --verbose lists them")
         table = table.abridge(dict.fromkeys(reasons, "") | {reasons[0]: note})
     n_shown = max(2, MAX_ROWS // len(ranked))
     strongest = tuple(row for rows in ranked for row in _select_strongest(rows, n_shown))
@@ -389,7 +392,7 @@ def _differentiate(
         if not isinstance(error, ModelError | NotApplicableError):
             return Row(coordinates, error=error)
         estimates = [Estimate(value=math.nan)]
-        notes = (f"{NOT_VARIED}: {error.diagnostics[0].message}",)
+        notes = (Note(f"cannot be varied: {error.diagnostics[0].message}", NoteKind.NOT_VARIED),)
     derivative = replace(estimates[0], unit="", unit_factor=1.0, digits=4)
     if derivative.kind == "exact":
         noise = (derivative.error or 0.0) + NOISE * abs(base[measure] / step)
@@ -403,7 +406,7 @@ def _differentiate(
         has_error = math.isfinite(value) and (value or spread > noise or is_hidden)
         derivative = replace(derivative, value=value, error=spread + noise if has_error else None)
         if is_hidden:
-            notes += (HIDDEN,)
+            notes += (Note(HIDDEN, measures=(measure,)),)
     elif {-1, 1} <= results.keys() and _bends(results, factor, measure):
         derivative = replace(derivative, value=math.nan, error=None)
         notes = (*notes, NOT_SMOOTH)
@@ -412,6 +415,8 @@ def _differentiate(
     elasticity = derivative.scaled(
         float(factor.value or 1) / base[measure] if base[measure] else math.nan
     )
+    if derivative.note and not derivative.is_provisional:
+        notes += (Note(derivative.note, NoteKind.ROUGH_INTERVAL, (measure,)),)
     result = Result(
         method=base.method,
         reason="finite differences",
@@ -423,7 +428,7 @@ def _differentiate(
             "at": float(factor.value),
             "one_sided": factor.kind == "derivative" and len(results) == 2,
         },
-        notes=(*notes, derivative.note) if derivative.note else notes,
+        notes=notes,
     )
     return Row(coordinates, result)
 

@@ -11,6 +11,7 @@ from spn.core.expr.nodes import constant
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
 from spn.core.model import Model
+from spn.core.note import Note
 from spn.core.result import NEAR_ZERO, Estimate, Result
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.runner import Context, Point, run
@@ -59,7 +60,7 @@ def add_staleness(
         else:
             where = table.label(rows[k].coordinates)
             notes.append(f"{where} has no staleness: {outcome.diagnostics[0].message}")
-    table = replace(table, rows=tuple(rows), notes=(*table.notes, *dict.fromkeys(notes)))
+    table = replace(table, rows=tuple(rows), notes=(*table.notes, *map(Note, dict.fromkeys(notes))))
     if STALENESS_P99 not in table.measures:
         return table
     return replace(table, appendix=(*table.appendix, LEGEND))

@@ -23,6 +23,7 @@ from spn.core.expr.nodes import ONE, as_node, equal, tokens
 from spn.core.formatting import DIGITS, count, marking_text, number
 from spn.core.measure import Average, Measure
 from spn.core.model import Model, check_overrides, validate_model
+from spn.core.note import Note
 from spn.core.result import WIDE_INTERVAL, Estimate, Result
 from spn.core.result_table import ResultTable, split_result
 from spn.experiments.histogram import PILOT_SEED, solve_shares
@@ -127,7 +128,7 @@ def stationary(
             "small probabilities have wide intervals, because the precision is absolute "
             f"(± {number(precision)}); a smaller --precision narrows them"
         )
-        table = replace(table, notes=(*table.notes, note))
+        table = replace(table, notes=(*table.notes, Note(note)))
     return replace(table, seconds=time.monotonic() - start).annotate(
         summary,
         method=result.method,

@@ -16,6 +16,7 @@ from spn.core.errors import AnalysisError, ModelError, make_error, suggest
 from spn.core.formatting import shorten
 from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
+from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
@@ -86,7 +87,7 @@ def sweep(
     context = Context.from_options(method, options)
     measures = None if measures is None else list_names(measures)
     models = name_models(models)
-    points, notes = grid_points(models, convert_mapping(grid), convert_mapping(params))
+    points, remarks = grid_points(models, convert_mapping(grid), convert_mapping(params))
     if grid is None:
         points = [
             p.with_params(v) for p in points for own in declared_sweeps(p.load()) for v in own
@@ -99,7 +100,7 @@ def sweep(
         for p in points
     ]
     with context.session(len(points) * (uncertainty or 1)) as session:
-        notes += describe_unused(points)
+        notes = [*map(Note, remarks), *describe_unused(points)]
         table = run(points, method, session)
         if uncertainty is not None:
             table = add_input_uncertainty(table, points, method, session, uncertainty)

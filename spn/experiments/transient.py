@@ -36,6 +36,7 @@ from spn.core.formatting import common_unit, join_names, number, with_unit
 from spn.core.keywords import list_names
 from spn.core.measure import STALENESS, Average, Horizon, Measure, Passage, Throughput, atoms
 from spn.core.model import Model, validate_model, with_default_measures
+from spn.core.note import Note, NoteKind, merge_notes, separate_point_notes
 from spn.core.result import NEAR_ZERO, Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.io.loading import ModelSource, load_if_path
@@ -132,7 +133,9 @@ def transient(
 
     notes = []
     if of is None and (omitted := [m.name for m in model.measures if m.name not in curves]):
-        notes.append(f"not evaluated over time: {join_names(omitted)}")
+        notes.append(
+            Note(f"not evaluated over time: {join_names(omitted)}", measures=tuple(omitted))
+        )
     result = None
     has_rates = any(_is_rate(atom) for m in measures for atom in atoms(m.body))
     if has_rates and _may_solve_chain(model, method):
@@ -141,7 +144,7 @@ def transient(
     if result is None:
         result = evaluate(window=step)
         if has_rates:
-            notes.append(f"throughputs are averages over {labels[1]} around each time")
+            notes.append(Note(f"throughputs are averages over {labels[1]} around each time"))
     result = merge_point_notes(result, [name for curve in curves.values() for name in curve])
     coordinate = "time_" if "time" in curves else "time"
     rows = []
@@ -161,15 +164,15 @@ def transient(
 
 def merge_point_notes(result: Result, points: Sequence[str]) -> Result:
     """Replace the simulator's notes on single points, of which the foot of a curve gets dozens."""
-    notes = []
-    for note in result.notes:
-        if not any(name in note for name in points):
-            notes.append(note)
-        elif "undefined" in note:
-            notes.append("some values are undefined, for example by a division by zero")
+    notes, on_points = separate_point_notes(result.notes, set(points))
+    for note in on_points:
+        if note.kind is NoteKind.UNDEFINED:
+            message = "some values are undefined, for example by a division by zero"
+            notes.append(Note(message, NoteKind.UNDEFINED))
         else:
-            notes.append("values that seldom or never varied in the runs have only rough intervals")
-    return replace(result, notes=tuple(dict.fromkeys(notes)))
+            message = "values that seldom or never varied in the runs have only rough intervals"
+            notes.append(Note(message, NoteKind.ROUGH_INTERVAL))
+    return replace(result, notes=merge_notes(notes))
 
 
 def _may_solve_chain(model: Model, method: str) -> bool:

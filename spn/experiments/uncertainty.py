@@ -19,6 +19,7 @@ import numpy as np
 from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import join_names
 from spn.core.model import Model
+from spn.core.note import Note
 from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.runner import Context, Point, run
@@ -80,12 +81,14 @@ def add_input_uncertainty(
         for k in range(replicates)
     ]
     rows = []
+    complete = table.complete
     notes = [f"the intervals include input uncertainty ({replicates} bootstrap replicates)"]
     for i, row in enumerate(table.rows):
         results = [r for t in tables if (r := t.rows[i].result) and r.converged]
         computed = set(row.result or ())
         results = [r for r in results if computed.isdisjoint(r.failures)]
         if row.result and len(results) < replicates:
+            complete = False
             notes.append(
                 f"only {len(results)} replicates converged at {table.label(row.coordinates)}"
             )
@@ -100,7 +103,6 @@ def add_input_uncertainty(
             if name in computed
         }
         rows.append(_drop_confidence_note(row.with_measures(widened)))
-    complete = table.complete and len(notes) == 1
     if (reached := 1 - 2 / (replicates + 1)) < confidence:
         notes.append(f"{replicates} replicates give a confidence of only {reached:.1%}; use more")
     if held := dict.fromkeys(n for point in models.values() for n in point.load().fixed_fits):
@@ -113,8 +115,11 @@ def add_input_uncertainty(
         rows=tuple(rows),
         notes=(
             *table.notes,
-            *notes,
-            *(f"{x} reads no durations to resample, so it has no input uncertainty" for x in fixed),
+            *map(Note, notes),
+            *(
+                Note(f"{x} reads no durations to resample, so it has no input uncertainty")
+                for x in fixed
+            ),
         ),
         complete=complete,
         seconds=table.seconds + bootstrap.seconds,

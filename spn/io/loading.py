@@ -279,13 +279,17 @@ def _check_lossy(model: Model, lossy: bool | None) -> Model:
         raise TypeError("lossy is an option for imports; set the parameter with params=")
     if not lossy:
         return model
-    warning = Diagnostic(
+    return replace(model, warnings=(*model.warnings, warn_needless_lossy(model)))
+
+
+def warn_needless_lossy(model: Model) -> Diagnostic:
+    """Return the warning that a model was loaded with ``lossy`` although it is not imported."""
+    return Diagnostic(
         code="W0202",
         severity=Severity.WARNING,
         message=f"lossy has no effect on {model.name}, which is written in the model language",
         help="it applies only to the files of other tools",
     )
-    return replace(model, warnings=(*model.warnings, warning))
 
 
 def _import_model(

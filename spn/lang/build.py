@@ -206,7 +206,7 @@ class Builder:
             body = self._derive_mean_staleness()
         except UnsupportedError as error:
             if statement is not None:
-                self._report_missing_staleness(statement, str(error))
+                self._report_missing_staleness(statement, error.reason, error.advice)
             return
         if statement is not None:
             names.declared[Kind.MEASURE, STALENESS] = statement
@@ -224,8 +224,7 @@ class Builder:
         self.evaluator.count_applied = self._gradient_flow.count_applied
         return Staleness()
 
-    def _report_missing_staleness(self, statement: ast.Measure, explanation: str) -> None:
-        reason, _, advice = explanation.partition("; ")
+    def _report_missing_staleness(self, statement: ast.Measure, reason: str, advice: str) -> None:
         if (Kind.MEASURE, STALENESS) in self.scope.used:
             message = f"gradients cannot be followed, because {reason}"
             self.report.error("E0433", message, statement.span, help=advice)

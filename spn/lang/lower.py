@@ -212,9 +212,8 @@ class Lowering(Evaluator):
         try:
             return self.trace_gradients()
         except UnsupportedError as error:
-            reason, _, advice = str(error).partition("; ")
-            message = f"gradients cannot be followed, because {reason}"
-            raise InvalidValueError("E0433", message, node.span, advice) from None
+            message = f"gradients cannot be followed, because {error.reason}"
+            raise InvalidValueError("E0433", message, node.span, error.advice) from None
 
     def _passage(
         self, node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, frame: Frame

@@ -7,10 +7,8 @@ assumed and workers wait for 40 % of a step, the effect is 0.4.
 
 from __future__ import annotations
 
-import re
-
 from spn.core.errors import Diagnostic, Severity
-from spn.core.immutable import immutable
+from spn.core.note import Note, NoteKind
 
 # The rank of a warning whose effect cannot be estimated. It is a judgement: large enough to be
 # printed, but behind any warning that is known to matter much.
@@ -24,38 +22,19 @@ UNKNOWN_PASSES = Diagnostic(
 )
 
 
-@immutable()
-class Caveat:
-    """A warning's message, with its code and the fraction of the step time that is at stake."""
-
-    message: str
-    code: str = "W0800"
-    effect: float | None = None
-
-    def __str__(self) -> str:
-        return self.message
-
-    @property
-    def weight(self) -> float:
-        """The effect by which the warning is ranked."""
-        return UNKNOWN_EFFECT if self.effect is None else self.effect
-
-    def headline(self) -> str:
-        """Format the code, the message and the effect."""
-        text = self.message
-        if not text.startswith("warning["):
-            text = f"warning[{self.code}]: {text}"
-        if self.effect:
-            text += f" (affects about {100 * self.effect:.0f} % of the step time)"
-        return text
+GENERAL_CODE = "W0800"  # of a warning without a more specific one
 
 
-Note = Caveat | str  # A plain message is a warning of unknown effect.
+def make_caveat(message: str, code: str = GENERAL_CODE, effect: float | None = None) -> Note:
+    """Return a warning about the inputs, with the fraction of the step time that is at stake."""
+    return Note(message, NoteKind.DOUBTFUL_INPUT, code=code, effect=effect)
 
 
-def as_caveat(note: Note, code: str = "W0800") -> Caveat:
-    """Give a plain message the code with which it starts, or else `code`."""
-    if isinstance(note, Caveat):
-        return note
-    labelled = re.match(r"warning\[(\w+)\]", note)
-    return Caveat(note, labelled[1] if labelled else code)
+def doubt_recording(message: str, effect: float | None = None) -> Note:
+    """Return a warning about what a trace or a log may misrepresent."""
+    return make_caveat(message, "W0801", effect)
+
+
+def get_weight(note: Note) -> float:
+    """Return the effect by which a warning is ranked."""
+    return UNKNOWN_EFFECT if note.effect is None else note.effect

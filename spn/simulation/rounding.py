@@ -11,6 +11,7 @@ from spn.core.formatting import join_names
 from spn.core.measure import atoms
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed
+from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.simulation.estimators.transient import is_quantile
 
@@ -43,7 +44,8 @@ def add_rounding_error(
         if (rerun := estimate(replace(model, net=_scale_data(model.net, factor)))) is None:
             note = "the check for rounding errors did not finish; allow more seconds or firings"
             measures = {**result.measures, **changed}
-            return replace(result, measures=measures, converged=False, notes=(*result.notes, note))
+            result = result.with_notes(Note(note, NoteKind.SHORT_RUN))
+            return replace(result, measures=measures, converged=False)
         for m, e in constant.items():
             error = 2 * abs(rerun.measures[m.name].value - e.value)
             if error > max(2 * TOLERANCE * abs(e.value), changed.get(m.name, e).error or 0):
@@ -57,7 +59,7 @@ def add_rounding_error(
         result,
         measures={**result.measures, **changed},
         converged=result.converged and is_precise,
-        notes=(*result.notes, note),
+        notes=(*result.notes, Note(note, NoteKind.ROUGH_INTERVAL, tuple(changed))),
     )
 
 

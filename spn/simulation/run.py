@@ -24,6 +24,7 @@ from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
+from spn.core.note import Note, merge_notes
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
@@ -211,11 +212,11 @@ def _read_options(
     confidence: float,
     checkpoint: str | PathLike[str] | None,
     **given: Any,
-) -> tuple[SimulationOptions, list[str]]:
+) -> tuple[SimulationOptions, list[Note]]:
     """Check the statistical options, and return them with their defaults and any notes."""
     notes = [
         *shadowing_notes(validate_model(model), given),
-        *_find_window_notes(get_folded(model) or model, given["horizon"]),
+        *map(Note, _find_window_notes(get_folded(model) or model, given["horizon"])),
     ]
     whole = {name: given[name] for name in ("seed", "replications")}
     real = {name: value for name, value in given.items() if name not in whole}
@@ -235,7 +236,7 @@ def _run(
     execution: _Execution,
     executor: object,
     checkpoint: str | PathLike[str] | None,
-    notes: list[str],
+    notes: list[Note],
 ) -> Result:
     """Simulate with valid options, and save the checkpoint however the run ends."""
     with budget.limit(execution.max_seconds):
@@ -265,10 +266,10 @@ def _run(
     if result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     if backend is not None:
-        notes += backend.notes
+        notes += map(Note, backend.notes)
     if store is not None:
-        notes += store.notes(done=result.converged)
-    return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
+        notes += map(Note, store.notes(done=result.converged))
+    return result.with_notes(*notes).with_warnings(model.warnings)
 
 
 def _estimate_folded(
@@ -495,7 +496,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
     assert first.provenance is not None
     merged = replace(
         first,
-        reason="; ".join(dict.fromkeys(part for r in results for part in r.reason.split("; "))),
+        reason="; ".join(dict.fromkeys(r.reason for r in results)),
         measures=values,
         converged=all(r.converged for r in results),
         classes=next((r.classes for r in results if r.classes), ()),
@@ -504,7 +505,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
             **counts,
             "interrupted": any(r.details["interrupted"] for r in results),
         },
-        notes=tuple(dict.fromkeys(notes)),
+        notes=merge_notes(notes),
         seconds=sum(r.seconds for r in results),
         provenance=provenance(model, first.provenance.options, first.provenance.seed),
     )

@@ -20,6 +20,7 @@ from spn.core.errors import (
 )
 from spn.core.measure import reject_gradient_measures, reject_passage_rewards
 from spn.core.model import Model
+from spn.core.note import Note, NoteKind, merge_notes, note_undefined
 from spn.core.provenance import provenance
 from spn.core.result import Result
 from spn.proofs.constant_measures import substitute_constant_averages
@@ -113,8 +114,7 @@ class Solver(ABC):
                 LimitExceededError, "E0640", message, help="use another method"
             ) from error
         if undefined := [name for name, e in result.measures.items() if np.isnan(e.value)]:
-            note = f"{', '.join(undefined)}: undefined (for example, division by zero or overflow)"
-            result = replace(result, notes=tuple(dict.fromkeys((note, *result.notes))))
+            result = replace(result, notes=merge_notes([note_undefined(undefined), *result.notes]))
         if not self.exact:
             measures = {
                 name: replace(e, kind="approximate", method=self.name)
@@ -145,9 +145,10 @@ class Solver(ABC):
         """Compute the measures of a model that passes :meth:`check`."""
 
 
-def unused_option_note(name: str, method: str) -> str:
+def unused_option_note(name: str, method: str) -> Note:
     """Return the note that a method ignores an option."""
-    return f"the option {name} has no effect on the chosen method, {method}"
+    message = f"the option {name} has no effect on the chosen method, {method}"
+    return Note(message, NoteKind.UNUSED_OPTION, subjects=(name,))
 
 
 def check_choice(name: str, value: object, choices: Sequence[str]) -> None:

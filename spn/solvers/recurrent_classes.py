@@ -16,6 +16,7 @@ import numpy as np
 
 from spn.core.arrays import Ints
 from spn.core.formatting import describe_marking
+from spn.core.note import Note
 from spn.core.result import RecurrentClass
 
 ROUNDING = 1e-9  # relative tolerance between the measures of equivalent classes
@@ -61,10 +62,10 @@ def marking_set(rows: Ints) -> Hashable:
     return np.unique(rows, axis=0).tobytes()
 
 
-def notes(classes: Sequence[RecurrentClass]) -> Iterator[str]:
+def notes(classes: Sequence[RecurrentClass]) -> Iterator[Note]:
     """Yield notes on multiple recurrent classes and on absorbing markings."""
     if len(classes) > 1:
-        yield (
+        yield Note(
             f"the values are averages over {len(classes)} recurrent classes, weighted by the "
             "probability of ending up in each"
         )
@@ -74,6 +75,8 @@ def notes(classes: Sequence[RecurrentClass]) -> Iterator[str]:
     ):
         absorbing = [c for c in classes if c.kind == kind]
         for c in absorbing[:MAX_LISTED]:
-            yield f"{kind} marking with {describe_marking(c.marking, len(c.marking))}: {reason}"
+            yield Note(
+                f"{kind} marking with {describe_marking(c.marking, len(c.marking))}: {reason}"
+            )
         if len(absorbing) > MAX_LISTED:
-            yield f"{len(absorbing) - MAX_LISTED} more {kind} markings"
+            yield Note(f"{len(absorbing) - MAX_LISTED} more {kind} markings")

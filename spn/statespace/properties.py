@@ -537,11 +537,11 @@ def _decide_by_structure(net: Net, p: Property) -> Verdict | None:
     )
     if is_about_circuits and (graph := precedence_graph(net)):
         if p.claim == "bounded":
-            return _bounded_by_structure(net) or Verdict(
-                holds=True, reason="by the structure: every place is on a circuit"
+            return _bounded_by_structure(net) or _conclude_from_structure(
+                "every place is on a circuit"
             )
         if is_live_marked_graph(net):
-            return Verdict(holds=True, reason="by the structure: every circuit holds a token")
+            return _conclude_from_structure("every circuit holds a token")
         if len(graph) > SMALL_GRAPH:
             return Verdict(holds=False, reason=describe_circuit(empty_circuit(graph)))
     match p.claim:
@@ -557,7 +557,12 @@ def _decide_by_structure(net: Net, p: Property) -> Verdict | None:
 
 def _always_by_structure(net: Net, condition: Node) -> Verdict | None:
     why = prove(net, condition)
-    return None if why is None else Verdict(holds=True, reason=f"by the structure: {why}")
+    return None if why is None else _conclude_from_structure(why)
+
+
+def _conclude_from_structure(argument: str) -> Verdict:
+    reason = f"by the structure: {argument}" if argument else "by the structure"
+    return Verdict(holds=True, reason=reason, untimed=True, is_structural=True)
 
 
 def _refute_invariant(net: Net, p: Property) -> Verdict | None:
@@ -582,8 +587,7 @@ def _bounded_by_structure(net: Net) -> Verdict | None:
     if len(finite) < len(bounds):
         return None
     most = max(finite, default=0)
-    where = f": no place ever holds more than {most:,}" if finite else ""
-    return Verdict(holds=True, reason=f"by the structure{where}")
+    return _conclude_from_structure(f"no place ever holds more than {most:,}" if finite else "")
 
 
 def check_siphons(exploration: Exploration, properties: Pending) -> Findings:
@@ -593,11 +597,10 @@ def check_siphons(exploration: Exploration, properties: Pending) -> Findings:
     if not claims or inapplicable(net):
         return
     conclusion = commoner(net, minimal_siphons(net, SEARCH))
-    reason = "by the structure: every siphon holds a marked trap"
     for i, claim in claims.items():
         holds = conclusion.live if claim == "live" else conclusion.deadlock_free
         if holds:
-            yield i, Verdict(holds=True, reason=reason, untimed=True)
+            yield i, _conclude_from_structure("every siphon holds a marked trap")
 
 
 # --- on the graph ---------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.arrays import Flags, Ints
-from spn.core.display import Tabular
+from spn.core.display import ResultBlock, Tabular
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.model import Model
@@ -129,7 +129,7 @@ class States(Tabular):
             (Column("place"), Column("min", Align.RIGHT), Column("max", Align.RIGHT)), rows
         )
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the headline, table and notes of the summary."""
         yield states_headline(self)
         yield self.to_table()

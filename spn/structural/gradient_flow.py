@@ -26,6 +26,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import STALENESS, Discarded, Throughput, map_atoms
 from spn.core.model import Model
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Memory, Net, Roles, Timed, Transition
+from spn.core.note import Note
 from spn.structural.gradients import Gradients, find_reachable, get_array, get_worker
 
 # A place, and whether the stamps in it are finished.
@@ -219,14 +220,14 @@ class GradientFlow:
             if t.name not in self.reads:
                 continue
             if self._stages.isdisjoint(self._list_first_stages(t.name)):
-                raise UnsupportedError(self._explain_dead_end(t.name))
+                raise self._explain_dead_end(t.name)
             if isinstance(t, Timed) and t.memory is not Memory.RESTART:
                 raise UnsupportedError(
-                    f"the read {t.name} can be suspended; give the role read to an immediate "
-                    "transition before it"
+                    f"the read {t.name} can be suspended",
+                    "give the role read to an immediate transition before it",
                 )
 
-    def _explain_dead_end(self, read: str) -> str:
+    def _explain_dead_end(self, read: str) -> UnsupportedError:
         reached = _search(self._list_first_stages(read), self._link_stages(self.cancelling))
         entered = sorted(p for p in self.gradient_places if (p, True) in reached)
         if entered:
@@ -242,7 +243,7 @@ class GradientFlow:
                 f", or give the role gradient to a place on its way that starts with tokens, since "
                 f"such a place, like {resources[0]}, otherwise counts as a resource"
             )
-        return f"{problem}; {advice}"
+        return UnsupportedError(problem, advice)
 
     def _assign_local_updates(self) -> dict[str, list[str]]:
         """Assign each to the gradient places that it takes from, or else to that with its index."""
@@ -257,8 +258,8 @@ class GradientFlow:
                 copies[t] = by_worker[get_worker(t)]
                 if len(copies[t]) != 1:
                     raise UnsupportedError(
-                        f"the index of {t} does not identify one gradient place; give each local "
-                        "update the index of its worker's gradient place"
+                        f"the index of {t} does not identify one gradient place",
+                        "give each local update the index of its worker's gradient place",
                     )
         return copies
 
@@ -403,12 +404,12 @@ def explain_missing_staleness(net: Net) -> str:
     return ""
 
 
-def describe_missing_roles(model: Model) -> Iterator[str]:
+def describe_missing_roles(model: Model) -> Iterator[Note]:
     """Yield a note if a model has reads, but lacks the role with which staleness is measured."""
     roles = (model.net.folded or model.net).roles
     is_undeclared = not roles.gradient and "gradient" not in roles.absent
     if roles.read and is_undeclared and all(m.name != STALENESS for m in model.measures):
-        yield f"note: {STALENESS} is not measured, since {_name_missing_roles(roles)}"
+        yield Note(f"{STALENESS} is not measured, since {_name_missing_roles(roles)}")
 
 
 def _name_missing_roles(roles: Roles) -> str:
@@ -422,10 +423,12 @@ def _name_missing_roles(roles: Roles) -> str:
 def _check_roles(net: Net) -> None:
     if missing := net.roles.list_missing("max_staleness"):
         raise UnsupportedError(
-            f"{_name_missing_roles(net.roles)}; add a statement such as `role {missing[0]} : …`"
+            _name_missing_roles(net.roles), f"add a statement such as `role {missing[0]} : …`"
         )
     if net.roles.update and net.roles.local_update:
-        raise UnsupportedError("the model has the roles update and local_update; declare only one")
+        raise UnsupportedError(
+            "the model has the roles update and local_update", "declare only one"
+        )
 
 
 def _collect_arcs(t: Transition) -> Arcs:

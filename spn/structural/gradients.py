@@ -192,7 +192,7 @@ class Gradients:
             )
             is_plain = t.guard is None and all(a.kind in (INPUT, OUTPUT) for a in t.arcs)
             if has_rivals or not is_plain:
-                raise UnsupportedError(f"{t.name} can be interrupted; make the read immediate")
+                raise UnsupportedError(f"{t.name} can be interrupted", "make the read immediate")
             for update in self.list_updates(route):
                 self._has_unstarted_read(route, update)
 
@@ -274,8 +274,8 @@ class Gradients:
             earlier = find_reachable(updates, self._list_predecessors, self._ends) & self._updates
             if others := earlier.difference(updates):
                 raise UnsupportedError(
-                    f"the update {min(others)} feeds the update {array}; say with `role update` "
-                    "which of them changes the parameters"
+                    f"the update {min(others)} feeds the update {array}",
+                    "say with `role update` which of them changes the parameters",
                 )
 
     def _list_influences(self, t: str) -> list[str]:
@@ -378,8 +378,8 @@ class Gradients:
         if is_pool and early == triggers and counts == {ONE} and self._count_initial(route) == ZERO:
             return True
         raise UnsupportedError(
-            f"{read.name} may start at the moment of {update}; make the read immediate, and give "
-            f"{update} a higher priority if it comes first"
+            f"{read.name} may start at the moment of {update}",
+            f"make the read immediate, and give {update} a higher priority if it comes first",
         )
 
     def _list_triggers(self, t: str) -> set[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import field, fields
 from enum import IntEnum
 from typing import Any
@@ -29,6 +29,7 @@ NEGATIVE_DURATION = "negative duration"
 TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "training log"})
 CENSORING_IGNORED = "censored durations, read as complete"
 ZERO_DURATION = "duration of 0"
+POOLED_GROUPS = "column whose groups differ but are pooled"
 _SEVERE = (
     INCOMPLETE,
     OVERLAPPING_MARKS,
@@ -78,11 +79,12 @@ class Layer(IntEnum):
 
 @immutable(kw_only=True)
 class Problem:
-    """A non-fatal defect in the data, with its count and first example."""
+    """A non-fatal defect in the data, with its count, its first example and that one's column."""
 
     what: str
     count: int
     example: str = ""
+    column: str = ""
 
     @property
     def severe(self) -> bool:
@@ -224,12 +226,15 @@ class Trace(Tabular):
         """Return whether all files are tables or logs, as opposed to the output of a profiler."""
         return {part.format for part in self.parts} <= TABLE_FORMATS
 
-    def warnings(self) -> list[str]:
-        """Describe the problems that may change a result: in a table or log, all of them."""
+    def warnings(self, ignore: Container[str] = ()) -> list[str]:
+        """Describe the problems that may change a result: in a table or log, all of them.
+
+        `ignore` holds the kinds of problem, such as ``ZERO_DURATION``, that the caller deals with.
+        """
         return [
             f"{p.what}: {p.example}" + (f", and {p.count - 1:,} more" if p.count > 1 else "")
             for p in self.problems
-            if p.severe or self.is_table()
+            if (p.severe or self.is_table()) and p.what not in ignore
         ]
 
     def timed(self) -> Flags:

@@ -62,7 +62,7 @@ def read_rows(
         r.recognises(source.head) for r in READERS if r.read is not csv_durations.read
     ):
 
-        def report(what: str, example: str) -> None:
+        def report(what: str, example: str, column: str = "") -> None:
             warn(f"{what}: {example}")
 
         lines = numbered_rows(source, report)

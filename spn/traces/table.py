@@ -9,7 +9,7 @@ from __future__ import annotations
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -50,7 +50,7 @@ class Table:
     # entry -> name of a collective's process group
     communicators: dict[int, str] = field(default_factory=dict)
     problems: Counter[str] = field(default_factory=Counter)
-    examples: dict[str, str] = field(default_factory=dict)
+    examples: dict[str, Problem] = field(default_factory=dict)
 
     def label(
         self, name: str, kind: Kind, layer: Layer, collective: Collective = Collective.NONE
@@ -98,16 +98,16 @@ class Table:
         for i, name in enumerate(_ROW):
             self.blocks[name].append(rows[:, i].astype(_NARROW.get(name, np.int64)))
 
-    def problem(self, what: str, example: str, count: int = 1) -> None:
+    def problem(self, what: str, example: str, count: int = 1, column: str = "") -> None:
         """Count a recoverable defect, keeping its first example."""
         self.problems[what] += count
-        self.examples.setdefault(what, example)
+        if what not in self.examples:
+            self.examples[what] = Problem(what=what, count=count, example=example, column=column)
 
     def collect_problems(self) -> tuple[Problem, ...]:
         """Return the defects, most frequent first."""
         return tuple(
-            Problem(what=what, count=n, example=self.examples[what])
-            for what, n in self.problems.most_common()
+            replace(self.examples[what], count=n) for what, n in self.problems.most_common()
         )
 
     def columns(self) -> Columns:

@@ -17,7 +17,7 @@ from spn.core.net.model import Roles, Timed, Transition
 from spn.core.result_table import Row
 from spn.sgd.job.profile import Profile
 from spn.sgd.model.configuration import Configuration
-from spn.sgd.planning.result import Recommendation, describe_plan
+from spn.sgd.planning.result import Recommendation, name_plan
 from spn.sgd.prediction.breakdown import can_unfold
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.memory_only import MemoryPrediction
@@ -164,7 +164,7 @@ def _front_chart(plans: Recommendation) -> Chart:
         )
 
     front = locate("Pareto front", plans.front)
-    label = describe_plan(plans.nearest).partition(", ")[0]
+    label = name_plan(plans.nearest)
     series = [front, replace(locate(label, [plans.nearest]), kind="measured")]
     deadline = plans.goal.deadline / seconds
     budget = plans.goal.budget

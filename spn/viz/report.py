@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from spn.core.display import ResultBlock, format_sentence
 from spn.core.errors import AnalysisError, ModelError
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import join_names, quantity
@@ -92,9 +93,9 @@ def build_prediction_report(prediction: Prediction, command: str) -> Document:
     )
 
 
-def _to_block(block: str | Table) -> Block:
-    if isinstance(block, str):
-        return Prose(block)
+def _to_block(block: ResultBlock) -> Block:
+    if not isinstance(block, Table):
+        return Prose(format_sentence(block))
     return Folded(f"{len(block.rows)} rows", (block,)) if len(block.rows) > MAX_OPEN_ROWS else block
 
 

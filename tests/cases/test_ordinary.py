@@ -25,7 +25,7 @@ def check_case(folder: Path, **options: float) -> None:
     """Twice the half-width has a false-alarm probability of 1e-4 per simulated value."""
     case = json.loads((folder / "case.json").read_text(encoding="utf-8"))
     result = spn.solve(spn.load(folder / "model.spn"), seed=1, **options)
-    warnings = " ".join(note for note in result.notes if note.startswith("warning"))
+    warnings = " ".join(note for note in map(str, result.notes) if note.startswith("warning"))
     if warnings:
         assert "or_warning" in case and re.search(case["or_warning"], warnings)
         return

@@ -199,7 +199,7 @@ def test_cost_allows_for_priced_measures_and_missing_names():
     table = spn.compare(models, {}, "simulate", prices=prices, confidence=0.999, seed=1, n_jobs=1)
     cost = table.rows[0].measures["cost"]
     assert cost.low < 20_000 < cost.high  # by Little's law
-    assert any("no hosts in one" in note for note in table.notes)
+    assert any("no hosts in one" in str(note) for note in table.notes)
 
 
 @pytest.mark.slow

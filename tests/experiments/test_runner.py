@@ -99,9 +99,11 @@ def test_resume_after_kill(tmp_path):
     with checkpoint.open("a") as file:
         file.write('\n["cut off')
     table = spn.sweep(*arguments, **ROUGH, checkpoint=checkpoint)
-    assert "resumed 2 of 4" in table.notes[0]
+    assert "resumed 2 of 4" in table.notes[0].message
     assert table.to_csv() == spn.sweep(*arguments, **ROUGH, seed=table.seed).to_csv()
-    assert "resumed 4 of 4" in spn.sweep(*arguments, **ROUGH, checkpoint=checkpoint).notes[0]
+    assert (
+        "resumed 4 of 4" in spn.sweep(*arguments, **ROUGH, checkpoint=checkpoint).notes[0].message
+    )
     assert not spn.sweep(*arguments, **ROUGH, warmup=1.0, checkpoint=checkpoint).notes
     model.write_text(TEXT.replace("0.5", "0.6"))
     assert not spn.sweep(*arguments, **ROUGH, warmup=1.0, checkpoint=checkpoint).notes

@@ -321,7 +321,7 @@ def test_full_disk_does_not_abort_the_run(
     monkeypatch.setattr(checkpoint, "_replace", full)
     result = spn.simulate(MODEL, seed=1, precision=0.2, checkpoint=saved_checkpoint)
     assert result.converged and any(
-        "could not be written (No space left on device)" in n for n in result.notes
+        "could not be written (No space left on device)" in str(n) for n in result.notes
     )
     assert saved_checkpoint.read_bytes() == before
 

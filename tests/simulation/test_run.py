@@ -190,7 +190,7 @@ def test_an_unstable_queue_does_not_converge() -> None:
     ]
     result = simulate(model(ts, {"n": Average(tokens("q"))}, q=0), seed=1, max_firings=1e6)
     assert not result.converged
-    assert any("no steady state" in note for note in result.notes)
+    assert any("no steady state" in str(note) for note in result.notes)
 
 
 def test_until_replaces_the_precision() -> None:
@@ -336,7 +336,7 @@ def test_interruption_keeps_partial_estimates() -> None:
     result = simulate(mm1k(), seed=1, precision=1e-6, progress=interrupt)
     assert result.details["interrupted"]
     assert not result.converged
-    assert "interrupted" in result.notes
+    assert "interrupted" in map(str, result.notes)
     v = result.measures["n"]
     assert v.half_width is not None and math.isfinite(v.half_width)
 
@@ -448,7 +448,7 @@ def test_endless_passage_keeps_the_other_measures() -> None:
         measure wait = E(time until #b > 0)  measure first = throughput(t) total over 0 s..3 s""")
     result = simulate(model, seed=1, max_firings=1e6, n_jobs=1)
     assert math.isnan(result["wait"]) and not result.converged
-    assert "wait: the run was stopped before the first estimate" in result.notes
+    assert "wait: the run was stopped before the first estimate" in map(str, result.notes)
     # The first firing is certain, and the second has probability 1/8.
     assert result["first"] == pytest.approx(9 / 8, abs=2 * result.measures["first"].error)
 

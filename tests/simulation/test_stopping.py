@@ -151,7 +151,7 @@ def test_unobserved_event_is_not_reported_impossible() -> None:
     assert never.half_width == pytest.approx(4 / exposure, rel=0.1)
     assert share.value == pytest.approx(1.0) and share.half_width == 0.0  # no marking has more
     assert math.isnan(twice.value)
-    assert any("never" in note and "seen" in note for note in result.notes)
+    assert any("never" in note and "seen" in str(note) for note in result.notes)
 
 
 def test_the_rule_of_three() -> None:
@@ -233,7 +233,7 @@ def test_an_undefined_measure_ends_the_run() -> None:
     result = simulate(model, seed=1, max_firings=100_000)
     assert all(math.isnan(v.value) for v in result.measures.values())
     assert result.converged
-    assert any("undefined" in note for note in result.notes)
+    assert any("undefined" in str(note) for note in result.notes)
 
 
 # --- classes --------------------------------------------------------------------------------------

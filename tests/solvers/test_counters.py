@@ -26,7 +26,7 @@ def test_growing_counter_is_infinite_and_the_rest_exact(delay: str) -> None:
     assert list(result.measures) == ["rate", "count", "stay"]
     assert result["rate"] == pytest.approx(0.25, rel=1e-9)
     assert result["count"] == result["stay"] == math.inf
-    assert any("0.25 tokens per second" in note for note in result.notes)
+    assert any("0.25 tokens per second" in str(note) for note in result.notes)
 
 
 @pytest.mark.parametrize("method", ["ctmc", "product-form", "simulate"])
@@ -56,12 +56,12 @@ def test_counter_that_stops_has_a_finite_mean() -> None:
 
 def test_net_that_is_only_a_counter() -> None:
     result = spn.solve(spn.parse("place n\ntimed t : -> 3*n ~ exp(rate = 2/s)\nmeasure x = E(#n)"))
-    assert result["x"] == math.inf and any("by 6 tokens" in note for note in result.notes)
+    assert result["x"] == math.inf and any("by 6 tokens" in str(note) for note in result.notes)
 
 
 def test_marking_dependent_increment() -> None:
     result = spn.solve(spn.parse(CYCLE.replace("idle, made", "idle, (2 * #busy)*made")))
-    assert any("by 0.5 tokens" in note for note in result.notes)
+    assert any("by 0.5 tokens" in str(note) for note in result.notes)
 
 
 @pytest.mark.parametrize(

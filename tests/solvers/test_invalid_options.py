@@ -75,7 +75,7 @@ def test_arithmetic_without_a_value_is_nan(method: str) -> None:
     result = spn.solve(model, method=method, **options)
     assert result["ratio"] == pytest.approx(0.5, rel=tolerance)
     assert math.isnan(result["never"])
-    assert any(note.startswith("never: undefined") for note in result.notes)
+    assert any(note.startswith("never: undefined") for note in map(str, result.notes))
     inside = {c.kind: c.measures["ratio"] for c in result.classes}
     assert math.isnan(inside["dead"]) and inside["recurrent"] == pytest.approx(0.5, rel=tolerance)
 
@@ -102,13 +102,13 @@ TIMEOUT = """units none  place s = 1, ok, bad  timed again : ok -> s ~ exp(mean 
 )
 def test_options_without_effect_are_noted(delay: str, measure: str, unused: list[str]) -> None:
     result = spn.solve(spn.parse(TIMEOUT.format(delay, measure)), solver="lu", lump="off")
-    assert [note.split()[2] for note in result.notes if "no effect" in note] == unused
+    assert [note.split()[2] for note in map(str, result.notes) if "no effect" in note] == unused
 
 
 def test_tolerance_of_a_simulated_result_is_noted() -> None:
     model = spn.parse(TIMEOUT.format("det(3)", "E(#bad)"))
     result = spn.solve(model, horizon=5, replications=10, seed=1, tolerance=1e-3)
-    assert any("tolerance has no effect" in note for note in result.notes)
+    assert any("tolerance has no effect" in str(note) for note in result.notes)
 
 
 def test_parameter_that_is_set_twice() -> None:

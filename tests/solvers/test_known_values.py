@@ -177,7 +177,7 @@ def test_classes_entered_from_an_initial_vanishing_marking_are_mixed_and_listed(
         {"b": 1},
         pytest.approx(5),
     )
-    assert any("2 recurrent classes" in note for note in result.notes)
+    assert any("2 recurrent classes" in str(note) for note in result.notes)
 
 
 def test_three_hundred_tokens_between_two_places():
@@ -200,7 +200,7 @@ def test_dead_marking_is_reported():
     assert (result["x"], result["dead"]) == (0, 1)
     (dead,) = result.classes
     assert (dead.kind, dead.probability, dict(dead.marking)) == ("dead", 1, {"D": 10})
-    assert any("dead marking with 10 tokens in D" in note for note in result.notes)
+    assert any("dead marking with 10 tokens in D" in str(note) for note in result.notes)
 
 
 def test_a_marking_in_which_every_speed_is_0_is_stuck_not_dead():

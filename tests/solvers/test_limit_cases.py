@@ -216,7 +216,7 @@ def test_infinite_variance_of_a_combined_delay_is_reported(delay: str) -> None:
         timed serve : queue -> ~ work servers 1""")
     result = spn.solve(model, seed=1, n_jobs=1)
     assert not result.converged
-    assert any("infinite variance" in note for note in result.notes)
+    assert any("infinite variance" in str(note) for note in result.notes)
 
 
 def test_class_behind_a_race_that_cannot_be_won_is_not_reported() -> None:
@@ -641,4 +641,4 @@ def test_reward_that_overflows_in_improbable_markings(method: str, measure: str)
 def test_undefined_measure_is_reported(method: str, measure: str) -> None:
     result = spn.solve(spn.parse(CLOSED_QUEUE + measure), method=method)
     assert math.isnan(result["x"])
-    assert any("undefined" in note for note in result.notes)
+    assert any("undefined" in str(note) for note in result.notes)

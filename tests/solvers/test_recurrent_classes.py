@@ -40,8 +40,8 @@ def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(
         {"right": 1},
     )
     assert left.measures == pytest.approx({"l": 1, "r": 0, "x": 2})
-    assert sum("recurrent classes" in note for note in result.notes) == 1
-    assert sum("dead marking with 1 token in right" in note for note in result.notes) == 1
+    assert sum("recurrent classes" in str(note) for note in result.notes) == 1
+    assert sum("dead marking with 1 token in right" in str(note) for note in result.notes) == 1
 
 
 @pytest.mark.parametrize("distribution", ["exp(rate = 2)", "det(0.5)"])
@@ -49,7 +49,7 @@ def test_classes_differing_only_in_phase_are_merged(distribution: str) -> None:
     result = solve(parse(SUSPENDED.format(distribution).replace("on -> right", "on -> left")))
     assert result["l"] == pytest.approx(1)
     assert result.classes == ()
-    assert not any("recurrent classes" in note for note in result.notes)
+    assert not any("recurrent classes" in str(note) for note in result.notes)
 
 
 def test_interchangeable_replicas_with_suspended_clocks() -> None:

@@ -168,7 +168,7 @@ def test_non_convergence_falls_back_to_simulation(simulated):
     b.timed("back", "q", "p", rate=0.3, servers="inf")
     m = model(b, x=X("work"))
     result = solve(m, method="ctmc", tolerance=1e-300)
-    assert not result.converged and any("not converged" in n for n in result.notes)
+    assert not result.converged and any("not converged" in str(n) for n in result.notes)
     assert solve(m, tolerance=1e-300).method == "simulate"
     assert "ctmc did not converge" in simulated[0]["reason"]
 

@@ -151,7 +151,9 @@ def test_improbable_miss_makes_the_mean_time_infinite(method: str, delay: str) -
     text = f"""units none  place a = 1, b, lost  measure x = E(time until #b == 1)
         timed arrive : a -> b ~ {delay}  timed lose : a -> lost ~ exp(rate = 1e-20)"""
     result = spn.solve(spn.parse(text), method=method)
-    assert result["x"] == math.inf and "probability just below 1" in " ".join(result.notes)
+    assert result["x"] == math.inf and "probability just below 1" in " ".join(
+        map(str, result.notes)
+    )
 
 
 def retry_until_timeout(work: str, timeout: int, measure: str) -> spn.Model:
@@ -181,7 +183,7 @@ def test_impossible_timeout_never_happens(work: str) -> None:
 @pytest.mark.parametrize(("method", "work", "timeout"), UNDERFLOWS)
 def test_mean_time_beyond_the_range(method: str, work: str, timeout: int) -> None:
     result = spn.solve(retry_until_timeout(work, timeout, "E(time until #c == 1)"), method)
-    assert not result.converged and "beyond the range" in " ".join(result.notes)
+    assert not result.converged and "beyond the range" in " ".join(map(str, result.notes))
 
 
 @pytest.mark.parametrize(("method", "time"), [(SEMI_MARKOV, 600), ("mrp", 30), ("mrp", 1200)])

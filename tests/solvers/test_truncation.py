@@ -123,7 +123,7 @@ def test_divergent_queue_has_no_exact_value(name):
 def test_critical_load_is_reported_although_the_utilisation_settles():
     result = spn.solve(parse(DIVERGENT["critical"]), seed=1, max_states=2000, max_firings=100_000)
     assert result.method == "simulate"
-    assert any("load is below 1" in note for note in result.notes)
+    assert any("load is below 1" in str(note) for note in result.notes)
 
 
 def test_truncation_is_reported_and_does_not_affect_properties():

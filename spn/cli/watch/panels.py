@@ -13,10 +13,12 @@ from spn.cli.draw import OVERLAY_ACCURACY
 from spn.cli.inputs import parse_values
 from spn.cli.watch.controls import list_controls
 from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
+from spn.core.display import ResultBlock
 from spn.core.errors import DataError, SpnError, make_error, render
-from spn.core.formatting import label_note, percent
+from spn.core.formatting import percent
 from spn.core.model import Model, check_overrides, with_default_measures
 from spn.core.net.model import count_nodes
+from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable
 from spn.core.table import Column, Table
@@ -142,11 +144,11 @@ def compute_measures(task: Task, report: Report) -> Panel:
         for name, estimate in result.measures.items()
     )
     values = Table(tuple(map(Column, ("measure", "value", "change"))), rows)
-    failures = [text for text in result.warnings() if text.startswith("error[")]
-    shown_elsewhere = {*failures, *(warning.headline() for warning in model.warnings)}
+    failures = [note for note in result.list_notes() if note.kind is NoteKind.FAILED_MEASURE]
+    shown_elsewhere = {*failures, *map(Note.from_warning, model.warnings)}
     remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
     blocks = _to_blocks([values, *remarks])
-    details: list[str | Table] = [
+    details: list[ResultBlock] = [
         *classes,
         *(f"Fitted {fit}." for fit in model.fits),
         *describe_missing_roles(model),
@@ -158,7 +160,10 @@ def compute_measures(task: Task, report: Report) -> Panel:
         flags += _format_seed(task)
     command = _format_command("solve", [revision], *flags)
     return Panel(
-        blocks=blocks, error="\n".join(failures), estimates=result.measures, command=command
+        blocks=blocks,
+        error="\n".join(map(str, failures)),
+        estimates=result.measures,
+        command=command,
     )
 
 
@@ -236,7 +241,7 @@ def plot_measure(task: Task, report: Report) -> Panel:
     chart = table_charts(table)[0]
     flags = ["--over", f"{options.parameter}={options.values}", "--measure", table.measure]
     flags += [*_format_seed(task), "-o", "plot.svg"]
-    notes = _to_blocks(map(label_note, table.warnings()))
+    notes = _to_blocks(table.list_notes())
     if len(notes) > 2:  # Each point may have its own.
         notes = notes[0], Folded(f"{len(notes) - 1} more notes", notes[1:])
     return Panel(
@@ -267,14 +272,14 @@ def _add_default_measures(model: Model) -> Model:
     return model if model.properties else with_default_measures(model)
 
 
-def _to_blocks(blocks: Iterable[str | Table]) -> tuple[Block, ...]:
+def _to_blocks(blocks: Iterable[ResultBlock]) -> tuple[Block, ...]:
     """Convert terminal output for the page, where caveats need to stand out from plain text."""
     converted: list[Block] = []
     for block in blocks:
         if isinstance(block, Table):
             converted.append(block)
-        elif block.startswith(("note:", "warning", "error")):
-            converted.append(Prose(block.removeprefix("note: "), "warning"))
+        elif isinstance(block, Note):
+            converted.append(Prose(str(block), "warning"))
         else:
             converted.append(Prose(block))
     return tuple(converted)

@@ -37,7 +37,12 @@ _REDUCTIONS: dict[str, str] = {BinaryOp.ADD: "sum", BinaryOp.AND: "all", BinaryO
 
 
 class UnsupportedError(Exception):
-    """A model or claim cannot be treated symbolically, for the reason in the message."""
+    """A model or claim cannot be treated symbolically, for a `reason` that `advice` may remove."""
+
+    def __init__(self, reason: str = "", advice: str = "") -> None:
+        super().__init__(f"{reason}; {advice}" if advice else reason)
+        self.reason = reason
+        self.advice = advice
 
 
 @immutable()

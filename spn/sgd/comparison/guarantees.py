@@ -27,6 +27,7 @@ from enum import Enum, auto
 from functools import cache, cached_property, partial
 
 from spn.core import budget
+from spn.core.display import ResultBlock
 from spn.core.errors import ModelError, SemanticsError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node, constant
@@ -60,6 +61,7 @@ from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import Gradients
 
 UNDECIDED = "undecided"
+PROVED = "yes"
 NOT_DECLARED = "not declared"
 NOT_APPLICABLE = "does not apply"
 SOME_DELAYS = "not for all delays"
@@ -80,7 +82,6 @@ MAX_TRIED = 8  # the largest limit that is found by trying one number after anot
 _QUICK_TECHNIQUES = ~(Technique.FULL_GRAPH | Technique.TIMING | Technique.LAST_SMT)
 _ALL = pair_text("all ", "all~")
 _LIVENESS_CLAIMS = ("live", "reversible", "home", "leads")
-ALL_SIZES = " (all N)"
 LEGEND = (
     "N is the number of workers. The guarantees hold for any delays, with other parameters as given. "
     "The last column counts the workers that may stop for good without halting the others."
@@ -96,7 +97,9 @@ class Finding:
     is_refutation: bool = False
     condition: Node | None = None  # on the parameters, under which the text is true
     obstacle: str = ""  # why it is undecided
-    limit: str = ""  # the limit that ended the search, and how to raise it
+    limit: str | None = None  # what ended the search: "work", "time" or "interrupt"
+    # For a verdict on all sizes, its text in a table whose title already says "all N".
+    general_text: str = ""
     is_final: bool = False  # whether more work cannot decide it either
 
     @property
@@ -105,7 +108,7 @@ class Finding:
         return self.text != UNDECIDED
 
 
-_NOT_ATTEMPTED = Finding(UNDECIDED, limit="the search was interrupted")
+_NOT_ATTEMPTED = Finding(UNDECIDED, limit="interrupt")
 
 
 class _Scope:
@@ -169,11 +172,11 @@ class _Scope:
         return substitute(formula, {self.model.size_parameter: get_size_symbol(self.model)})
 
     def check_claim(self, claim: str) -> Finding:
-        return _describe_verdict(self._decide(claim))
+        return _describe_verdict(self._decide(claim), claim)
 
     def check_property(self, p: Property) -> Finding:
         p = find_property(self.model.properties, p)
-        return _describe_verdict(self._decide_property(p, self._techniques))
+        return _describe_verdict(self._decide_property(p, self._techniques), p.claim)
 
     @cached_property
     def _survival(self) -> tuple[Node | None, Verdict]:
@@ -351,21 +354,29 @@ def _list_fault_notes(verdict: Verdict) -> tuple[str, ...]:
 def _describe_undecided(verdict: Verdict) -> Finding:
     if verdict.holds is not None:
         return Finding(UNDECIDED, obstacle="it may depend on the delays")
-    limit = {"work": describe_work_limit(), "time": NO_TIME, None: ""}[verdict.limit]
-    obstacle = verdict.reason.removesuffix(limit).removesuffix("; ")
-    return Finding(UNDECIDED, obstacle=obstacle, limit=limit)
+    obstacle = verdict.obstacle if verdict.limit else verdict.reason
+    return Finding(UNDECIDED, obstacle=obstacle, limit=verdict.limit)
 
 
-def _describe_verdict(verdict: Verdict) -> Finding:
+def _describe_limit(limit: str | None) -> str:
+    texts = {
+        "work": describe_work_limit(),
+        "time": NO_TIME,
+        "interrupt": "the search was interrupted",
+    }
+    return texts[limit] if limit else ""
+
+
+def _describe_verdict(verdict: Verdict, claim: str) -> Finding:
     """Word a verdict as a cell. "yes" is reserved for what does not rest on the model's delays."""
     if verdict.holds is False:
         return Finding("no", _list_assumptions(verdict), is_refutation=True)
     if verdict.timeouts:
-        return Finding("yes", _list_assumptions(verdict))
+        return Finding(PROVED, _list_assumptions(verdict))
     if verdict.holds:
         # Of a liveness property, the untimed net shows only that some delays allow it.
-        is_general = verdict.untimed and not verdict.claim.startswith(_LIVENESS_CLAIMS)
-        return Finding("yes" if is_general else "with these delays", _list_assumptions(verdict))
+        is_general = verdict.untimed and claim not in _LIVENESS_CLAIMS
+        return Finding(PROVED if is_general else "with these delays", _list_assumptions(verdict))
     if verdict.untimed is False:
         return Finding(SOME_DELAYS, is_refutation=True)
     return _describe_undecided(verdict)
@@ -452,9 +463,9 @@ class _Row:
                 finally:
                     self.spent += available - budget.remaining_work()
         except budget.WorkLimitError:
-            finding = Finding(UNDECIDED, limit=describe_work_limit())
+            finding = Finding(UNDECIDED, limit="work")
         except budget.TimeLimitError:
-            finding = Finding(UNDECIDED, limit=NO_TIME)
+            finding = Finding(UNDECIDED, limit="time")
         except UnsupportedError as error:
             finding = Finding(UNDECIDED, obstacle=str(error), is_final=True)
         except (ModelError, SemanticsError) as error:
@@ -465,7 +476,7 @@ class _Row:
         # any attempt gets, the cell does not suggest that more would help.
         is_general = extent in (_Extent.WIDEST, _Extent.ALL_SIZES)
         had_enough = not is_quick and work > scale_work(max_work) / 2
-        if is_general and had_enough and finding.limit == describe_work_limit():
+        if is_general and had_enough and finding.limit == "work":
             return
         self._record(heading, extent, finding)
 
@@ -556,7 +567,7 @@ class _Row:
         for p in self.properties:
             if p.claim == claim:
                 proved = self._get_general(p.name) or self._get_own(p.name)
-                if proved.text == "yes":
+                if proved.text == PROVED:
                     sign = "≥ " if claim == "survives" else "≤ "
                     limit = fold((p.folded or p).conditions[0])
                     return replace(proved, text=typeset(sign, limit))
@@ -616,7 +627,7 @@ class _Row:
         notes = [note for x in parts for note in x.notes]
         limit = next((x.limit for x in findings.values() if x.limit), "")
         if limit and own.is_decided:
-            notes.append(f"Other sizes are undecided: {limit}")
+            notes.append(f"Other sizes are undecided: {_describe_limit(limit)}")
         return Finding(text, tuple(dict.fromkeys(notes)))
 
     def _add_sizes(self, finding: Finding, sizes: Sequence[int]) -> Finding:
@@ -627,14 +638,18 @@ class _Row:
         """Append "(all N)", "(all N > needed)" or "(all N, if backups > 0)"."""
         symbol = get_size_symbol(self.model)
         if finding.condition is None:
-            return _add_scope(finding, _ALL, symbol)
-        if isinstance(finding.condition, Binary) and finding.condition.left == symbol:
-            return _add_scope(finding, _ALL, finding.condition)
-        return _add_scope(finding, _ALL, symbol, ", if ", finding.condition)
+            cell = _add_scope(finding, _ALL, symbol)
+        elif isinstance(finding.condition, Binary) and finding.condition.left == symbol:
+            cell = _add_scope(finding, _ALL, finding.condition)
+        else:
+            cell = _add_scope(finding, _ALL, symbol, ", if ", finding.condition)
+        if symbol != Symbol("N"):
+            return cell
+        return replace(cell, general_text=finding.text if finding.condition is None else cell.text)
 
 
-def _explain_undecided(obstacle: str, limit: str) -> Finding:
-    reason = "; ".join(filter(None, (obstacle, limit))) or "no proof was found"
+def _explain_undecided(obstacle: str, limit: str | None) -> Finding:
+    reason = "; ".join(filter(None, (obstacle, _describe_limit(limit)))) or "no proof was found"
     return Finding(UNDECIDED, (f"Undecided: {reason}",))
 
 
@@ -695,9 +710,9 @@ class Guarantees:
 
     cells: dict[str, dict[str, str]]
     footnotes: list[str]
-    blocks: list[str | Table]
+    blocks: list[ResultBlock]
     interrupted: bool
-    abridged: dict[str | Table, str | Table]  # shorter forms of some blocks
+    abridged: dict[ResultBlock, ResultBlock]  # shorter forms of some blocks
 
 
 def _format_mark(number: int) -> str:
@@ -722,17 +737,21 @@ def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
         ]
         return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in cell_marks))
 
+    findings = {label: row.describe_cells() for label, row in rows.items()}
     cells = {
-        label: {heading: format_cell(x) for heading, x in row.describe_cells().items()}
-        for label, row in rows.items()
+        label: {heading: format_cell(x) for heading, x in row.items()}
+        for label, row in findings.items()
     }
     footnotes = [typeset(mark, f" {note}.") for note, mark in marks.items()]
     standard = tuple((label, *(texts[x] for x in _COLUMNS)) for label, texts in cells.items())
     table = Table(tuple(map(Column, ("model", *_COLUMNS))), standard, "guarantees")
-    blocks: list[str | Table] = [table, LEGEND, *footnotes]
-    abridged: dict[str | Table, str | Table] = {}
-    if all("(all N" in cell and ";" not in cell for row in standard for cell in row[1:]):
-        short = tuple(tuple(cell.replace(ALL_SIZES, "") for cell in row) for row in standard)
+    blocks: list[ResultBlock] = [table, LEGEND, *footnotes]
+    abridged: dict[ResultBlock, ResultBlock] = {}
+    if all(row[x].general_text for row in findings.values() for x in _COLUMNS):
+        short = tuple(
+            (label, *(format_cell(replace(row[x], text=row[x].general_text)) for x in _COLUMNS))
+            for label, row in findings.items()
+        )
         abridged[table] = replace(table, rows=short, title="guarantees, proved for all N")
     declared = tuple(
         (label, p.name, cells[label][p.name], p.text or p.claim)
@@ -742,7 +761,8 @@ def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
     if declared:
         columns = tuple(map(Column, ("model", "property", "holds", "claim")))
         blocks.append(Table(columns, declared, "declared properties"))
-        if all(verdict == f"yes{ALL_SIZES}" for _, _, verdict, _ in declared):
+        verdicts = [findings[label][name] for label, name, _, _ in declared]
+        if all(x.general_text == PROVED and not x.notes for x in verdicts):
             abridged[blocks[-1]] = (
                 "The properties that the model files declare also hold for all N."
             )

@@ -23,7 +23,7 @@ from spn.core.arrays import Floats, Ints
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import format_memory, quantity
 from spn.core.immutable import immutable
-from spn.sgd.caveat import Note
+from spn.core.note import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import Schedule, list_reductions

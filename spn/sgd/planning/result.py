@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from spn.core.display import ResultBlock
 from spn.core.formatting import count, format_memory
 from spn.core.immutable import immutable
 from spn.core.result import value_to_json
@@ -89,14 +90,19 @@ class Goal:
         ]
 
 
-def describe_plan(row: Row) -> str:
-    """Name the mechanism, hardware and settings of a row."""
+def name_plan(row: Row) -> str:
+    """Name the mechanism and the hardware of a row."""
     plan = row.coordinates
     text = f"{plan['mechanism']} with {count(plan['workers'], 'worker')}"
     if plan["cluster"]:
         text += f" on {plan['cluster']}"
+    return text
+
+
+def describe_plan(row: Row) -> str:
+    """Name the mechanism, hardware and settings of a row."""
     batch = f"global batch {row.measures['global_batch'].value:,}"
-    return ", ".join([text, *_list_settings(row), batch])
+    return ", ".join([name_plan(row), *_list_settings(row), batch])
 
 
 def _list_settings(row: Row) -> Iterator[str]:
@@ -157,7 +163,7 @@ class Recommendation(Prediction):
         yield "front", [row in front for row in self.rows]
         yield "best", [row is self.best for row in self.rows]
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the best plan, the Pareto front, the settings for the framework and the inputs."""
         yield from self.leading_blocks(verbose)
         if self.launch:

@@ -28,11 +28,12 @@ import numpy as np
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count, format_memory
+from spn.core.note import Note, NoteKind
 from spn.core.result import Result
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.caveat import Caveat, Note
+from spn.sgd.caveat import make_caveat
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
@@ -389,15 +390,10 @@ def _fit_profile(
             runs = [_keep_recorded_passes(run, inputs) for run in runs]
     # Pipelines are left out, since the search has yet to choose their stages.
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
-    warnings += check_effects(inputs, unstaged, [max(counts)], runs)
+    notes = [*map(make_caveat, warnings), *check_effects(inputs, unstaged, [max(counts)], runs)]
     plans = [TrainingPlan(m, n) for m in unstaged for n in counts]
     return fit_basis(
-        inputs,
-        plans or [TrainingPlan(mechanisms[0], counts[0])],
-        params,
-        runs,
-        warnings,
-        context,
+        inputs, plans or [TrainingPlan(mechanisms[0], counts[0])], params, runs, notes, context
     )
 
 
@@ -662,18 +658,23 @@ def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
     """Yield the warnings that concern the search, beyond those of the prediction."""
     if search.failures:
         reason = next(iter(search.failures.values())).diagnostics[0].message
-        yield f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
+        message = f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
+        yield Note(message, NoteKind.MISSING_POINT)
     is_timed = "compute" not in best.basis.inputs.derived
     if is_timed and len({c.basis.inputs.cluster.name for c in search.results}) > 1:
-        yield Caveat("all clusters are assumed to compute as fast as the profiled device", "W0802")
+        yield make_caveat(
+            "all clusters are assumed to compute as fast as the profiled device", "W0802"
+        )
     capacity = best.basis.inputs.capacity
     memory = best.memory
     # The assumption is harmless if the job would leave half of even a small device free.
     if best.basis.assumes_memory and memory.peak > SMALL_DEVICE / 2:
-        yield Caveat(
+        yield make_caveat(
             "a device is assumed to have 80 GiB: give --cluster or -p memory=SIZE", "W0802"
         )
     if memory.is_lower_bound and memory.peak <= capacity and not memory.has_room(capacity):
         free = format_memory(capacity - sum(memory.backward.values()))
         advice = "add the model's config.json, give -p activation_memory=SIZE, or use spn record"
-        yield Caveat(f"the plan can run only if activations need under {free}: {advice}", "W0802")
+        yield make_caveat(
+            f"the plan can run only if activations need under {free}: {advice}", "W0802"
+        )

@@ -337,7 +337,7 @@ def _remove_overlap(listed: dict[str, Assumption]) -> None:
                 "overlap", Assumption("overlap", "false", "false", "assumed", ONE_LAYER)
             )
         elif name != "bucket" and entry.value not in (0, "false"):
-            listed[name] = replace(entry, note=ONE_LAYER)
+            listed[name] = replace(entry, note=ONE_LAYER, has_effect=False)
 
 
 def _describe_mechanism(job: Profile, name: str) -> Assumption:

@@ -19,9 +19,10 @@ from functools import partial
 from spn.core.errors import ModelError, make_error
 from spn.core.formatting import count, format_memory
 from spn.core.immutable import immutable
+from spn.core.note import Note, NoteKind
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.caveat import Caveat, Note
+from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import align_means
@@ -110,7 +111,7 @@ def fit_basis(
     if "size" in params or inputs.recording.sizes:
         compared = () if "compute" in unknown else runs
         logged, remarks = find_logged_run(inputs, plans[0].mechanism, compared, context)
-        warnings += remarks
+        warnings += map(make_caveat, remarks)
     inputs = align_means(inputs, plans[0].mechanism, plans[0].workers)
     runs = [logged, *runs] if logged else runs
 
@@ -129,17 +130,17 @@ def fit_basis(
     inputs, replay = replay_job(inputs, context)
     counted = check_count(inputs, replay, context, fits_time="compute" in unknown)
     if counted and counted.disagreement:
-        warnings.append(Caveat(counted.disagreement, "W0801"))
+        warnings.append(Note(counted.disagreement, NoteKind.CONTRADICTION, code="W0801"))
 
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
     posterior = fit_runs(inputs, runs, priors, context)
     is_pass_timed = inputs.job or ("compute" in inputs.params and "compute" not in unknown)
     is_contradicted = is_pass_timed and posterior.warnings
-    warnings += check_passes(runs, inputs.job, are_explained=not is_contradicted)
+    warnings += map(make_caveat, check_passes(runs, inputs.job, are_explained=not is_contradicted))
     return Basis(inputs, posterior, posterior.apply(inputs), replay, warnings, counted)
 
 
-def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
+def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[Note]:
     """Warn about a run that would not have fitted in memory, and so had another mechanism."""
     if inputs.capacity == math.inf:
         return
@@ -149,7 +150,7 @@ def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[str]:
             advice = f"if it was sharded, say so, as in --measured fsdp:{run.workers}=TIME"
             if Trait.SHARDED_OPTIMIZER in run.plan.mechanism.traits:
                 advice = "check its mechanism, and the values of batch, recompute and memory"
-            yield (
+            yield make_caveat(
                 f"the run with {count(run.workers, 'worker')} is assumed to have used "
                 f"{run.mechanism}, which would need {format_memory(peak)} on a device of "
                 f"{format_memory(inputs.capacity)}: {advice}"

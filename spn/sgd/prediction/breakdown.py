@@ -22,6 +22,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.arrays import Floats
 from spn.core.net.model import count_nodes
+from spn.core.note import Note
 from spn.core.result import Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
@@ -96,14 +97,12 @@ def explain_prediction(
             trials = try_changes(inputs, prediction, results, simulate_change)
             changes, unconverged = select_changes(trials)
     except budget.TimeLimitError:
-        return replace(
-            prediction, notes=(*prediction.notes, "no time was left to look for improvements")
-        )
+        note = Note("no time was left to look for improvements")
+        return replace(prediction, notes=(*prediction.notes, note))
     notes = prediction.notes
     if unconverged:
-        notes += (
-            f"the advice omits changes whose runs did not converge: {'; '.join(unconverged)}",
-        )
+        omitted = "; ".join(unconverged)
+        notes += (Note(f"the advice omits changes whose runs did not converge: {omitted}"),)
     return replace(prediction, changes=changes, notes=notes)
 
 

@@ -17,7 +17,8 @@ import numpy as np
 
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
 from spn.core.formatting import count
-from spn.sgd.caveat import Caveat, as_caveat
+from spn.core.note import Note
+from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_variation
 from spn.sgd.job.workload import build_workload, has_other_traffic, time_other_collectives
@@ -26,7 +27,6 @@ from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.variants import needs_schedule
-from spn.sgd.prediction.assumptions import ONE_LAYER
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
 from spn.sgd.prediction.result import Assumption, format_time
 from spn.traces.fitting.independence import independence
@@ -38,20 +38,20 @@ MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
 
 def find_caveats(
     inputs: Inputs, assumptions: Sequence[Assumption], outcomes: Mapping[Configuration, Outcome]
-) -> Iterator[Caveat]:
+) -> Iterator[Note]:
     """Yield the warnings, given the outcome of each mechanism with the most workers."""
     job = inputs.job
     assumed = {entry.name: entry.text for entry in assumptions if entry.origin == "assumed"}
     for entry in assumptions:
-        if entry.origin == "given" and entry.note == ONE_LAYER:
-            yield Caveat(f"{entry.name} has no effect: {entry.note}", "W0202")
+        if entry.origin == "given" and not entry.has_effect:
+            yield make_caveat(f"{entry.name} has no effect: {entry.note}", "W0202")
     yield from _check_peak_rate(inputs)
     if job is None and "size" in assumed:
         message = "the size of the gradients is unknown, so an example value is used"
-        yield Caveat(f"{message}: give a trace or -p size=SIZE", "W0802")
+        yield make_caveat(f"{message}: give a trace or -p size=SIZE", "W0802")
     if job and "activation" in assumed:
         message = f"activations between stages are assumed to be {assumed['activation']}"
-        yield Caveat(f"{message}: set -p activation=SIZE", "W0802")
+        yield make_caveat(f"{message}: set -p activation=SIZE", "W0802")
     workers = max(configuration.workers for configuration in outcomes)
     exposed = max(1 - outcome.efficiency for outcome in outcomes.values())
     yield from _check_network(inputs, assumed, workers, exposed)
@@ -61,7 +61,7 @@ def find_caveats(
         yield from _check_device(inputs, job)
         yield from _check_resized(inputs, job)
         yield from _check_pause(inputs, job)
-        yield from (as_caveat(note, "W0801") for note in job.notes)
+        yield from job.notes
         # Slow steps matter most where the most workers wait for each other, and do so most often.
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
         yield from _check_stalls(job, outcome)
@@ -69,7 +69,7 @@ def find_caveats(
             yield from _check_ranks(job, outcome)
 
 
-def _check_device(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+def _check_device(inputs: Inputs, job: Profile) -> Iterator[Note]:
     """Warn if a trace from a CPU is combined with a cluster, as if that made it compute faster."""
     is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
     if is_cpu and inputs.cluster.name and inputs.settings.compute is None:
@@ -77,10 +77,10 @@ def _check_device(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
             f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
             "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
         )
-        yield Caveat(message, "W0802")
+        yield make_caveat(message, "W0802")
 
 
-def _check_peak_rate(inputs: Inputs) -> Iterator[Caveat]:
+def _check_peak_rate(inputs: Inputs) -> Iterator[Note]:
     """Notice an impossible time, as when a run of one pass is taken for a whole global batch."""
     seconds = inputs.settings.compute
     shortest = estimate_compute(inputs.with_terms(mfu=1)).settings.compute
@@ -90,22 +90,24 @@ def _check_peak_rate(inputs: Inputs) -> Iterator[Caveat]:
             f"at the peak rate of {inputs.cluster.name}: check that it was timed on that device with "
             "this batch. With a global_batch, a measured step must include all its passes"
         )
-        yield Caveat(message, "W0809", shortest / seconds - 1)
+        yield make_caveat(message, "W0809", shortest / seconds - 1)
 
 
-def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Note]:
     """Warn if the user describes another model, but its times are still the traced ones."""
     traced_times = [name for name in ("compute", "update") if name not in inputs.params]
     if inputs.changes_recompute and "compute" in traced_times:
         message = "recompute changes only the memory, although it repeats the forward pass"
-        yield Caveat(f"{message}: record that job, or give its time as -p compute=TIME", "W0802")
+        yield make_caveat(
+            f"{message}: record that job, or give its time as -p compute=TIME", "W0802"
+        )
     if job.size and inputs.terms.parameters is not None and traced_times:
         options = " ".join(f"-p {name}=TIME" for name in traced_times)
         message = f"the traced times do not grow with parameters: for another model, give {options}"
-        yield Caveat(message, "W0802")
+        yield make_caveat(message, "W0802")
 
 
-def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Note]:
     """Warn about a single recorded pause, such as an evaluation, which shows no period."""
     recording = job.recording
     pause = inputs.terms.pause
@@ -117,34 +119,34 @@ def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
     advice = "If it does not, give -p pause=0s, or the steps between pauses as -p pause_every=N"
     if recording.pause_epochs:  # More workers shorten an epoch, so the effect depends on the row.
         period = count(recording.pause_epochs, "epoch")
-        yield Caveat(f"{doubt} at intervals of {period}. {advice}", "W0801")
+        yield doubt_recording(f"{doubt} at intervals of {period}. {advice}")
     else:
         effect = pause / (pause + recording.pause_every * job.step_time)
-        yield Caveat(f"{doubt} every {recording.pause_every:,.0f} steps. {advice}", "W0801", effect)
+        yield doubt_recording(f"{doubt} every {recording.pause_every:,.0f} steps. {advice}", effect)
 
 
 def _check_network(
     inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
-) -> Iterator[Caveat]:
+) -> Iterator[Note]:
     """Warn if the rate between nodes, or the number of devices that share it, is a guess."""
     job = inputs.job
     has_nodes = inputs.cluster.name or inputs.per_node > 1 or "per_node" in inputs.params
     has_network = "bandwidth" in inputs.params or (job and not job.link and inputs.cluster.network)
     if job and job.uses_gpu and workers > 1 and has_network and not has_nodes:
         message = "each device is assumed to be a node with a link of its own: give -p per_node=N"
-        yield Caveat(message, "W0803", exposed)
+        yield make_caveat(message, "W0803", exposed)
     if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
         message = (
             f"the network was not measured, so the estimate assumes {assumed['bandwidth']}: give "
             "--cluster or --bandwidth, or add the output of nccl-tests or iperf3"
         )
-        yield Caveat(message, "W0803", exposed)
+        yield make_caveat(message, "W0803", exposed)
     cluster = inputs.cluster
-    yield from (Caveat(message, "W0803") for message in cluster.warnings)
+    yield from (make_caveat(message, "W0803") for message in cluster.warnings)
     ignores_node = inputs.per_node == 1 and cluster.node is not cluster.network
     if cluster.node and ignores_node and not cluster.name:
         message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
-        yield Caveat(message, "W0803")
+        yield make_caveat(message, "W0803")
     traced = inputs.job.layout.devices if inputs.job else 1
     if inputs.may_be_local() and inputs.settings.bandwidth is None and workers > traced:
         message = (
@@ -157,12 +159,12 @@ def _check_network(
             # twice the gradients, on a usual network.
             transfer = 2 * inputs.job.size / USUAL_BANDWIDTH
             effect = max(exposed, transfer / (transfer + inputs.job.step_time))
-        yield Caveat(message, "W0803", effect)
+        yield make_caveat(message, "W0803", effect)
 
 
 def _check_mechanism(
     inputs: Inputs, configuration: Configuration, outcome: Outcome
-) -> Iterator[Caveat]:
+) -> Iterator[Note]:
     """Warn about what a mechanism's net omits from the recorded job, or has to assume."""
     job = inputs.job
     mechanism = configuration.requested
@@ -172,33 +174,35 @@ def _check_mechanism(
             f"{name} has no parameter for {' or '.join(configuration.omissions)}, so it does not "
             "describe the recorded job: use a model that is built on the library"
         )
-        yield Caveat(message, "W0804")
+        yield make_caveat(message, "W0804")
     if job is None or configuration.follows_schedule:
         return
     # Without the user's settings, the recorded schedule may have been used.
     if needs_schedule(Inputs(job=job), mechanism):
         message = f"these settings replace the recorded collectives by the library's {name}"
-        yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
+        yield make_caveat(
+            f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency
+        )
     if configuration.values.get("backend") == "gloo" and configuration.workers > 1:
         message = (
             f"the trace has no GPU, so {name} is modelled as over gloo, but without its hooks and "
             f"copies: trace two ranks of {name}, or set -p backend=nccl"
         )
-        yield Caveat(message, "W0804")
+        yield make_caveat(message, "W0804")
     is_wrapped = Trait.SHARDED_PARAMETERS in mechanism.traits
     if is_wrapped and job.has_layers and inputs.settings.layers is None and outcome.load:
         message = (
             f"{name} takes each of {configuration.values.get('layers')} layers as a "
             "wrapped unit with its own collectives: give the number of units as -p layers=N"
         )
-        yield Caveat(message, "W0802", min(outcome.load, 1 - outcome.efficiency))
+        yield make_caveat(message, "W0802", min(outcome.load, 1 - outcome.efficiency))
     if has_other_traffic(job):
         message = (
             f"the job also has large collectives that are not gradients: for {name} they keep their "
             "recorded waiting time and do not load the network"
         )
         blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
-        yield Caveat(message, "W0804", float(blocked) / outcome.step_time or None)
+        yield make_caveat(message, "W0804", float(blocked) / outcome.step_time or None)
     # Slack, as in SSP, absorbs single slow steps but not a series. The net draws them
     # independently.
     times = list_own_times(job)
@@ -207,10 +211,10 @@ def _check_mechanism(
         message = (
             f"slow steps come in bursts, which {name} absorbs less well than the model assumes"
         )
-        yield Caveat(message, "W0804", times.std() / outcome.step_time)
+        yield make_caveat(message, "W0804", times.std() / outcome.step_time)
 
 
-def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Note]:
     """Warn about a slow data loader or host, whose effect on more workers is unknown."""
     if loader := find_loader(job):
         message = (
@@ -223,7 +227,7 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
                 f"if it recurs, give -p 'loading={format_time(loader.period)}'"
             )
         waits = float(np.mean([step.loading for step in job.steps]))
-        yield Caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
+        yield make_caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
     shortest, longest = bound_stalls(job, outcome)
     effect = max(longest - outcome.step_time, outcome.step_time - shortest) / outcome.step_time
     if effect > MIN_EFFECT:
@@ -231,10 +235,10 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
             "a recording of one worker cannot show whether slow steps coincide on all workers, so a "
             f"step may take {format_time(shortest)} to {format_time(longest)}: trace two ranks"
         )
-        yield Caveat(message, "W0806", effect)
+        yield make_caveat(message, "W0806", effect)
 
 
-def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Note]:
     """Warn if too few steps or ranks were recorded to predict the slowest worker."""
     workers = outcome.synchronised
     steps = len(job.steps)
@@ -247,7 +251,7 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
             f"the wait for the slowest of {workers:,} workers is extrapolated from "
             f"{count(steps, 'step')}, which can miss rare slow steps: {advice}"
         )
-        yield Caveat(message, "W0403", recording_error(job, outcome))
+        yield make_caveat(message, "W0403", recording_error(job, outcome))
     if len(job.runs) > 1 and len(job.runs) != workers:
         excess = build_workload(job, 1, has_barrier=False).slowdown.max() - 1
         if excess > MIN_EFFECT:
@@ -255,7 +259,7 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
                 f"one traced rank is {excess:.0%} slower than their average, and one in "
                 f"{len(job.runs)} workers is assumed to be like it"
             )
-            yield Caveat(message, "W0807", excess * outcome.efficiency)
+            yield make_caveat(message, "W0807", excess * outcome.efficiency)
     # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
     blocked = job.blocked_time / job.step_time
     if job.schedule and len(job.runs) < job.workers and blocked > MIN_EFFECT:
@@ -263,4 +267,4 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
             f"with {len(job.runs)} of {job.workers} ranks traced, waiting for peers cannot be "
             "separated from transfer time: give the traces of all ranks"
         )
-        yield Caveat(message, "W0803", blocked)
+        yield make_caveat(message, "W0803", blocked)

@@ -19,10 +19,11 @@ from typing import NamedTuple
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.formatting import join_names
 from spn.core.model import Override, describe_overrides, override_warnings
+from spn.core.note import Note
 from spn.core.provenance import canonical
 from spn.io.loading import Setting
 from spn.lang.file_settings import FileSetting
-from spn.sgd.caveat import UNKNOWN_PASSES, Caveat
+from spn.sgd.caveat import UNKNOWN_PASSES, make_caveat
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, list_mechanisms, read_bundled
 from spn.sgd.model.compute import advise_step_time
 from spn.sgd.model.configuration import Configuration, configure
@@ -71,7 +72,7 @@ def require_step_time(
 
 def check_parameters(
     inputs: Inputs, mechanisms: Sequence[Mechanism], params: Mapping[str, Setting]
-) -> Iterator[str]:
+) -> Iterator[Note]:
     """Reject parameters that cannot apply, and warn about those that apply in part."""
     declared = list_declared(mechanisms)
     job = inputs.job
@@ -84,7 +85,7 @@ def check_parameters(
                 help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
             raise make_error(ModelError, "E0212", message, help=help)
         if lacking := [m.name for m in mechanisms if name not in list_declared([m])]:
-            yield (
+            yield make_caveat(
                 f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
                 "other mechanisms"
             )
@@ -96,7 +97,7 @@ def check_parameters(
             message = f"{name} has no effect with one worker per node"
             raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
     if job:
-        yield from _check_traced_step(mechanisms)
+        yield from map(make_caveat, _check_traced_step(mechanisms))
 
 
 def _check_traced_step(mechanisms: Sequence[Mechanism]) -> Iterator[str]:
@@ -116,7 +117,7 @@ def _check_traced_step(mechanisms: Sequence[Mechanism]) -> Iterator[str]:
 
 def check_size(
     inputs: Inputs, mechanisms: Sequence[Mechanism], counts: Sequence[int]
-) -> list[Caveat]:
+) -> list[Note]:
     """If the size of the gradients is needed but unknown, allow only a replay, with a warning.
 
     PyTorch's profiler omits the sizes unless it records shapes. One worker needs none, and nor do
@@ -131,29 +132,31 @@ def check_size(
         message = "the trace does not record the size of the gradients"
         raise make_error(DataError, "E0840", message, help=_SIZE_ADVICE)
     return [
-        Caveat(f"gradient sizes are unknown, so the job is only replayed: {_SIZE_ADVICE}", "W0802")
+        make_caveat(
+            f"gradient sizes are unknown, so the job is only replayed: {_SIZE_ADVICE}", "W0802"
+        )
     ]
 
 
 def check_models(
     inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
-) -> Iterator[str]:
+) -> Iterator[Note]:
     """Warn where the given or measured values do not reach the models as intended."""
-    yield from _warn_own_nodes(inputs, mechanisms)
+    yield from map(make_caveat, _warn_own_nodes(inputs, mechanisms))
     yield from check_effects(inputs, mechanisms, counts, runs)
-    yield from _warn_unequal(inputs, mechanisms, counts[-1])
+    yield from map(make_caveat, _warn_unequal(inputs, mechanisms, counts[-1]))
 
 
 def check_effects(
     inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
-) -> Iterator[str]:
+) -> Iterator[Note]:
     """Warn about given values without effect, and declared ones that are replaced."""
     yield from _warn_unused(inputs, mechanisms, counts, runs)
     for mechanism in mechanisms:
         if not mechanism.is_standard:
             with suppress(ModelError):  # The table reports an invalid configuration.
                 yield from _describe_unused_declarations(configure(inputs, mechanism, counts[-1]))
-    yield from _warn_replaced(inputs, mechanisms, counts[-1])
+    yield from map(make_caveat, _warn_replaced(inputs, mechanisms, counts[-1]))
 
 
 class _Case(NamedTuple):
@@ -166,7 +169,7 @@ class _Case(NamedTuple):
 
 def _warn_unused(
     inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
-) -> Iterator[str]:
+) -> Iterator[Note]:
     """Warn about each given parameter that affects neither a plan nor a measured run."""
     job = inputs.job
     # The search ends at the first effect, which is most likely with the most workers.
@@ -181,7 +184,7 @@ def _warn_unused(
         if is_traced_bucket(job, inputs.settings):
             names.pop("bucket", None)
         if "accumulation" in names and not job.shows_passes:
-            yield f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}"
+            yield make_caveat(f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
 
     # The standard mechanisms share their parameters, so an effect on one of them is enough. A
     # user's mechanism may disable a parameter by mistake, and is checked on its own.
@@ -221,7 +224,7 @@ def _find_overrides(inputs: Inputs, cases: Sequence[_Case], name: str) -> Iterat
                 yield override
 
 
-def _describe_unused_declarations(configuration: Configuration) -> list[str]:
+def _describe_unused_declarations(configuration: Configuration) -> list[Note]:
     """Return the warnings about declarations without effect in a model."""
     model = configuration.load()
     replaced = configuration.replaced_names | {"weights"}  # Weights also take memory.
@@ -229,7 +232,7 @@ def _describe_unused_declarations(configuration: Configuration) -> list[str]:
     unused = [w for w in unused if w.span and w.span.text not in replaced]
     reported = replaced | {w.span.text for w in unused if w.span}
     unused += override_warnings([o] for o in model.overrides if o.name not in reported)
-    return [w.headline() for w in unused]
+    return [Note.from_warning(w) for w in unused]
 
 
 def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int) -> Iterator[str]:

@@ -37,8 +37,9 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
+from spn.core.note import Note
 from spn.experiments.runner import Context
-from spn.sgd.caveat import Caveat, Note
+from spn.sgd.caveat import make_caveat
 from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
@@ -136,17 +137,17 @@ def fit_runs(
     )
 
 
-def _warn_unexplained(run: Run, modelled: float) -> Caveat:
+def _warn_unexplained(run: Run, modelled: float) -> Note:
     message = (
         f"no plausible inputs explain all measured runs, so the intervals are wide: {run.mechanism} "
         f"with {count(run.workers, 'worker')} took {format_time(run.step_time)} per step, and the "
         f"closest model takes {format_time(modelled)}. Check its mechanism and the given values, "
         "or let the runs determine one of them, as in -p compute=fit"
     )
-    return Caveat(message, "W0809", abs(modelled / run.step_time - 1))
+    return make_caveat(message, "W0809", abs(modelled / run.step_time - 1))
 
 
-def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
+def _warn_contradicted(scores: Scores) -> Iterator[Note]:
     """Warn of fitted values that are better explained by a wrong description of the runs."""
     for prior, score in scores.items():
         if abs(score) <= MAX_RESIDUAL:
@@ -160,14 +161,14 @@ def _warn_contradicted(scores: Scores) -> Iterator[Caveat]:
                 f"{after} is used. Check their settings, and name their mechanism, as in "
                 "--measured ddp:8=910ms"
             )
-            yield Caveat(message, "W0809")
+            yield make_caveat(message, "W0809")
         elif prior.is_rate and value < MIN_RATE_SHARE * prior.stated:
             message = (
                 f"the runs are so slow that a {prior.name} of {after} is used instead of {before}. "
                 "Check their units: a column step_time is in seconds, and step_ms in milliseconds. "
                 "If the links really are this slow, give their rate"
             )
-            yield Caveat(message, "W0809")
+            yield make_caveat(message, "W0809")
 
 
 class _Fit:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import product, starmap
 
+from spn.core.display import ResultBlock
 from spn.core.errors import ModelError
 from spn.core.immutable import immutable
 from spn.core.result import Result
@@ -32,6 +33,7 @@ from spn.sgd.prediction.verdicts import (
     add_memory,
     check_shape,
     describe_memory,
+    describe_peak,
     estimate_peak,
     format_range,
 )
@@ -67,7 +69,7 @@ class MemoryPrediction(Prediction):
         short = self.abridged.get(table)
         return short if isinstance(short, Table) and not verbose else table
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the table, the parts of one row and the inputs."""
         yield from self.leading_blocks(verbose)
         yield from self.memory.splitlines()[1:]  # The summary has the first line.
@@ -126,9 +128,8 @@ def predict_memory(request: Request, inputs: Inputs) -> MemoryPrediction:
 
     smallest = min(memories, key=lambda plan: memories[plan].peak)
     description = describe_memory(inputs, smallest, memories[smallest], inputs.capacity)
-    answer = description.partition("\n")[0]
-    if len(memories) > 1:
-        answer = answer.replace("Memory per device for", "Memory per device is lowest for")
+    lead = "Memory per device is lowest" if len(memories) > 1 else "Memory per device"
+    answer = f"{lead} for {describe_peak(inputs, smallest, memories[smallest], inputs.capacity)}"
     prediction = MemoryPrediction(
         rows=tuple(rows),
         measure="memory",

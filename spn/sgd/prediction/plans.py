@@ -21,7 +21,8 @@ import numpy as np
 
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.formatting import count
-from spn.sgd.caveat import Note
+from spn.core.note import Note
+from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan
@@ -55,7 +56,7 @@ def list_plans(
     runs: list[Run] = []
     if measured is not None:
         runs, remarks = read_runs(measured, mechanisms, list_declared(mechanisms), inputs)
-        warnings += remarks
+        warnings += map(make_caveat, remarks)
     if job is None and not runs:
         require_step_time(inputs, mechanisms, params)
 

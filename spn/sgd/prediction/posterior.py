@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 
 from spn.core.immutable import immutable
-from spn.sgd.caveat import Note
+from spn.core.note import Note
 from spn.sgd.empirical import SLOW_LINK
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.prediction.intervals import Z

@@ -15,13 +15,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Literal, Self, get_args
 
+from spn.core.display import ResultBlock
 from spn.core.expr.dimensions import BANDWIDTH, DATA, TIME, Dimension
 from spn.core.formatting import count, format_memory, number, quantity
 from spn.core.immutable import immutable
+from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
 from spn.core.table import Align, Column, Table, drop_empty_columns
-from spn.sgd.caveat import Caveat, Note, as_caveat
+from spn.sgd.caveat import GENERAL_CODE, get_weight
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile, Recording
 from spn.sgd.model.configuration import Configuration
@@ -30,6 +32,7 @@ from spn.sgd.prediction.replay import Count, Replay
 
 MAX_WARNINGS = 3  # without --verbose; a judgement, since a long list hides the important ones
 _ALWAYS_SHOWN = ("W0808", "W0809")  # The job does not fit in memory, or contradicts a measurement.
+_FAILURES = (NoteKind.MISSING_POINT, NoteKind.NOT_CONVERGED, NoteKind.CONTRADICTION)
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
 _VERDICTS = {"memory": "memory_verdict", "recomputed_memory": "recomputed_verdict"}  # by measure
 _MEMORY_DETAILS = (*_VERDICTS.values(), "memory_largest_part")
@@ -51,6 +54,7 @@ _INPUT_PHRASES = {
     "peak_workers 1": "the peak was measured on one device",
     "fused_loss false": "no fused loss",
 }
+_INTERVAL_COLUMN = "90 % interval"
 _TEXT_COLUMNS = (
     "mechanism", "cluster", "settings", "verdict", "with recomputation", "time per step", "bottleneck",
 )  # fmt: skip
@@ -73,6 +77,7 @@ class Assumption:
 
     ``mechanisms`` names those that get this value, and is empty unless others get another one.
     An uncertain input has a 90 % interval from ``low`` to ``high``, and as the text ``interval``.
+    If the model ignores the value, ``has_effect`` is false and ``note`` says why.
     """
 
     name: str
@@ -84,6 +89,7 @@ class Assumption:
     low: float | None = None
     high: float | None = None
     interval: str = ""
+    has_effect: bool = True
 
     def describe(self) -> str:
         """Format the value, with its mechanisms if they differ."""
@@ -218,12 +224,10 @@ class Prediction(ResultTable):
     next_measurement: str = ""
     _cluster_name: str = ""
     _memory_matters: bool = True  # whether to show memory without --verbose
-    _caveats: tuple[Caveat, ...] = ()  # the codes and effects of the notes
 
     def with_notes(self, *notes: Note) -> Self:
         """Return a copy with these warnings before the others."""
-        caveats = (*map(as_caveat, notes), *self._caveats)
-        return replace(self, notes=(*map(str, notes), *self.notes), _caveats=caveats)
+        return replace(self, notes=(*notes, *self.notes))
 
     def _list_measured(self) -> list[tuple[Run, float] | None]:
         """Return the entry of `runs` for each row, if there is one."""
@@ -297,7 +301,7 @@ class Prediction(ResultTable):
             cells = {}
             for name, text in self._format_row(row).items():
                 cells[name] = text
-                if name == "90 % interval":  # Measurements have the unit of this column.
+                if name == _INTERVAL_COLUMN:  # Measurements have the unit of this column.
                     cells |= {"measured": "", "error": "", "leave-one-out error": ""} | comparison
             rows.append(cells)
         return drop_empty_columns(tabulate(rows))
@@ -311,7 +315,7 @@ class Prediction(ResultTable):
             return cells | {unit: "failed"}
         rate = row.measures[name]
         cells[unit] = format_amount(rate.value)
-        cells["90 % interval"] = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
+        cells[_INTERVAL_COLUMN] = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
         cells["step time"] = format_time(row.result["step_time"])
         cells["efficiency"] = _format_percent(row.result["efficiency"])
         if "duration" in row.measures:
@@ -319,8 +323,12 @@ class Prediction(ResultTable):
             cost = find_cost(row.measures)
             cells[cost.replace("_", " ")] = format_amount(row.result[cost])
         memory = row.measures.get("memory")
-        # A note marks a lower bound, which says little without a capacity to compare it with.
-        if memory and self._memory_matters and (self.capacity < math.inf or not memory.note):
+        # A lower bound says little without a capacity to compare it with.
+        if (
+            memory
+            and self._memory_matters
+            and (self.capacity < math.inf or not memory.is_lower_bound)
+        ):
             cells["memory"] = format_peak(memory)
             # Beside measured runs, "unknown" would seem to be a verdict on those.
             verdict = row.result.details["memory_verdict"]
@@ -329,26 +337,24 @@ class Prediction(ResultTable):
         return cells
 
     @property
-    def caveats(self) -> list[Caveat]:
+    def caveats(self) -> list[Note]:
         """All warnings, the one with the largest estimated effect first."""
-        by_message = {caveat.message: caveat for caveat in reversed(self._caveats)}
-        caveats = [
-            by_message.get(text) or as_caveat(text) for text in dict.fromkeys(self.warnings())
-        ]
-        return sorted(caveats, key=lambda caveat: -caveat.weight)
+        caveats: dict[tuple[str, str], Note] = {}
+        # Several mechanisms can give the same warning, each with an effect of its own.
+        for note in self.list_notes():
+            coded = replace(note, code=note.code or GENERAL_CODE)
+            caveats.setdefault((note.message, note.scope), coded)
+        return sorted(caveats.values(), key=get_weight, reverse=True)
 
-    def _warning_lines(self, verbose: bool) -> Iterator[str]:
+    def _select_caveats(self, verbose: bool) -> Iterator[Note]:
         caveats = self.caveats
-        shown = [c for c in caveats if c.weight >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
+        shown = [c for c in caveats if get_weight(c) >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
         for caveat in caveats:
-            # A point that is missing, did not converge or contradicts the count is never passed over.
-            is_failure = caveat.message.startswith(("failed", "interrupted", "NOT CONVERGED"))
-            if self.count and caveat.message == self.count.disagreement:
-                is_failure = True
-            if verbose or is_failure or caveat.code in _ALWAYS_SHOWN or caveat in shown:
-                yield caveat.headline()
+            is_essential = caveat.kind in _FAILURES or caveat.code in _ALWAYS_SHOWN
+            if verbose or is_essential or caveat in shown:
+                yield caveat
 
-    def leading_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def leading_blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the summary, the checks and caveats, and the table."""
         yield from self.summary
         if self.runs:
@@ -361,7 +367,7 @@ class Prediction(ResultTable):
             yield _describe_count(self.job.recording, self.count)
         if self.replay:
             yield str(self.replay)
-        yield from self._warning_lines(verbose)
+        yield from self._select_caveats(verbose)
         yield self._format_table(verbose)
         in_table = self._list_held_out()
         if held_out := [x for x in self.validation if x not in in_table]:
@@ -381,7 +387,7 @@ class Prediction(ResultTable):
     def _format_table(self, verbose: bool) -> Table:
         return self.to_table()
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the leading blocks, the explanation and the inputs."""
         yield from self.leading_blocks(verbose)
         if self.breakdowns and "bandwidth" in self.varying:
@@ -390,7 +396,7 @@ class Prediction(ResultTable):
         yield from self._explanation_blocks(verbose)
         yield from self._input_blocks(verbose)
 
-    def _explanation_blocks(self, verbose: bool) -> Iterator[str | Table]:
+    def _explanation_blocks(self, verbose: bool) -> Iterator[ResultBlock]:
         if self.breakdowns:
             yield self._breakdown_table(verbose)
         yield from self._advice_blocks()
@@ -399,7 +405,7 @@ class Prediction(ResultTable):
         elif self._memory_matters:
             yield from self.memory.splitlines()[:1]
 
-    def _advice_blocks(self) -> Iterator[str | Table]:
+    def _advice_blocks(self) -> Iterator[ResultBlock]:
         rows = []
         for change in self.changes:
             gain = f"+{_format_percent(change.gain)}"
@@ -414,7 +420,7 @@ class Prediction(ResultTable):
 
     def _input_blocks(
         self, verbose: bool, origins: Sequence[Origin] = get_args(Origin)
-    ) -> Iterator[str | Table]:
+    ) -> Iterator[ResultBlock]:
         if verbose:
             rows = tuple(
                 (a.name, a.describe(), a.interval, a.origin, a.note) for a in self.assumptions
@@ -432,7 +438,7 @@ class Prediction(ResultTable):
             entries = [a for a in self.assumptions if a.origin == origin and _is_key_input(a)]
             if entries:
                 yield f"{self._name_origin(origin)}: {', '.join(map(_describe_input, entries))}."
-        hidden = len(self.caveats) - len(list(self._warning_lines(verbose)))
+        hidden = len(self.caveats) - len(list(self._select_caveats(verbose)))
         more = f" and {count(hidden, 'more warning')}" if hidden else ""
         seed = "" if self.seed is None else f" Seed {self.seed}."
         yield f"Add --verbose to see all inputs{more}.{seed}"
@@ -478,9 +484,7 @@ class Prediction(ResultTable):
             "count": self.count and asdict(self.count),
             "traced": self.job and self.job.to_dict(),
             "warnings": doubts + list(map(str, self.caveats)),
-            "diagnostics": [
-                {"code": c.code, "message": str(c), "effect": c.effect} for c in self.caveats
-            ],
+            "diagnostics": [c.to_dict() for c in self.caveats],
             "measured": [r.to_dict() | {"predicted": p} for r, p in self.runs],
             "validation": [held_out.to_dict() for held_out in self.validation],
             **{
@@ -553,7 +557,7 @@ def _describe_count(recording: Recording, check: Count) -> str:
 
 def format_peak(memory: Estimate) -> str:
     """Format an amount of memory, and mark a lower bound."""
-    return f"{'≥ ' if memory.note else ''}{format_memory(memory.value)}"
+    return f"{'≥ ' if memory.is_lower_bound else ''}{format_memory(memory.value)}"
 
 
 def _format_setting(name: str, value: object) -> str:
@@ -607,7 +611,7 @@ def convert_row(row: Row) -> dict[str, Any]:
         if name in ("duration", "cost", *_VERDICTS):
             record |= {f"{name}_low": estimate.low, f"{name}_high": estimate.high}
         if name == "memory":
-            record["memory_is_lower_bound"] = bool(estimate.note)
+            record["memory_is_lower_bound"] = estimate.is_lower_bound
     details = row.result.details if row.result else {}
     return record | {name: details[name] for name in _MEMORY_DETAILS if name in details}
 

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from spn.core import budget
 from spn.experiments.runner import Context
+from spn.sgd.caveat import make_caveat
 from spn.sgd.model.inputs import ClusterSource, JobSources
 from spn.sgd.prediction.basis import fit_basis
 from spn.sgd.prediction.breakdown import explain_prediction
@@ -146,7 +147,7 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
         # 2. Configure
         plans, runs, warnings = list_plans(request, inputs, measured)
         held_out, remarks = read_held_out(validate, inputs, plans, runs)
-        warnings = [*remarks, *warnings]
+        warnings = [*map(make_caveat, remarks), *warnings]
 
         # 3. Calibrate
         params = with_unknowns(inputs, request.values)

@@ -22,10 +22,11 @@ from spn.core import budget
 from spn.core.errors import ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count, format_memory
+from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
-from spn.sgd.caveat import Caveat
+from spn.sgd.caveat import make_caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
@@ -94,7 +95,7 @@ def predict_plans(
             effects = measure_effects(calibrated, summaries, context)
     if not effects:
         warnings.append(
-            Caveat("no time was left to widen the intervals for uncertain inputs", effect=1)
+            make_caveat("no time was left to widen the intervals for uncertain inputs", effect=1)
         )
 
     with budget.suspended():
@@ -177,7 +178,9 @@ def add_interval(basis: Basis, plan: TrainingPlan, result: Result, effects: Effe
     values = parameter_values(result)
     measures |= _measure_run(inputs, plan.workers, values, measures)
     # The other notes concern the simulator.
-    notes = tuple(n for n in result.notes if n.startswith("warning[") or not result.converged)
+    notes = tuple(
+        n for n in result.notes if n.kind is NoteKind.MODEL_WARNING or not result.converged
+    )
     memory = estimate_memory(inputs, plan.mechanism, values)
     return verdicts.add_memory(
         replace(result, measures=measures, notes=notes), memory, basis.capacity
@@ -341,21 +344,21 @@ def _is_unsettled(result: Result, outcome: intervals.Outcome) -> bool:
     return bool(result.details.get("may_drift")) and outcome.load > MIN_LOAD
 
 
-def _warn_unsettled(plan: TrainingPlan) -> Caveat:
+def _warn_unsettled(plan: TrainingPlan) -> Note:
     message = (
         f"{plan.mechanism} with {count(plan.workers, 'worker')} had not settled when its short "
         "simulation ended, so its throughput may be overestimated by a few percent, and the gains of "
         "changes underestimated: add --precision 1% for a long simulation"
     )
-    return Caveat(message)
+    return make_caveat(message)
 
 
-def _check_memory(inputs: Inputs, rows: Mapping[TrainingPlan, Row]) -> list[Caveat]:
+def _check_memory(inputs: Inputs, rows: Mapping[TrainingPlan, Row]) -> list[Note]:
     """Warn about the largest plan of each mechanism whose peak exceeds the memory of a device."""
     peaks = {plan: row.measures["memory"] for plan, row in rows.items() if "memory" in row.measures}
     largest = {plan.mechanism: plan for plan, size in peaks.items() if size.value > inputs.capacity}
     return [
-        Caveat(
+        make_caveat(
             f"{mechanism} with {count(plan.workers, 'worker')} {_describe_excess(peaks[plan], inputs)}: it "
             f"needs {format_memory(peaks[plan].value)} of {format_memory(inputs.capacity)}",
             "W0808",

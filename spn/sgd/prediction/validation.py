@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 from spn.core import budget
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
+from spn.core.note import Note, NoteKind
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
-from spn.sgd.caveat import Caveat
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.prediction.basis import Basis
@@ -105,7 +105,7 @@ def add_validation(
         reason = row.error if row and row.error else "its simulation did not finish"
         setup = f"{run.mechanism} with {count(run.workers, 'worker')}"
         prediction = prediction.with_notes(
-            Caveat(f"failed to predict the held-out run of {setup}: {reason}")
+            Note(f"failed to predict the held-out run of {setup}: {reason}", NoteKind.MISSING_POINT)
         )
     return replace(prediction, validation=tuple(validation))
 

@@ -13,8 +13,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from spn.core.formatting import count, format_memory
+from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.core.result_table import Row
+from spn.sgd.caveat import make_caveat
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, MemoryVerdict, find_optimizer_ratio, list_parts
 from spn.sgd.model.scenario import TrainingPlan
@@ -39,7 +41,14 @@ def add_memory(result: Result, memory: Memory, capacity: float) -> Result:
 
 def _estimate(size: float, is_lower_bound: bool) -> Estimate:
     note = "lower bound" if is_lower_bound else ""
-    return Estimate(value=size, unit="B", kind="approximate", method="predict", note=note)
+    return Estimate(
+        value=size,
+        unit="B",
+        kind="approximate",
+        method="predict",
+        note=note,
+        is_lower_bound=is_lower_bound,
+    )
 
 
 def estimate_peak(memory: Memory) -> Estimate:
@@ -56,11 +65,11 @@ def format_range(peak: Estimate | Memory) -> str:
     return f"{low} to {high}"
 
 
-def check_shape(inputs: Inputs) -> Iterator[str]:
+def check_shape(inputs: Inputs) -> Iterator[Note]:
     """Warn about an architecture whose configuration may mean something else."""
     shape = inputs.terms.shape
     if shape and inputs.has_guessed_size:
-        yield (
+        yield make_caveat(
             f"the layers or experts of {shape.path} (type {shape.kind!r}) are not understood, so "
             f"its {shape.parameters:,} parameters are a guess: give -p parameters=N, and for "
             "adapters also -p weights=SIZE"
@@ -80,6 +89,23 @@ def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity
     """Return lines with the verdict, and with what fills a device at each peak."""
     if not memory.peak:
         return ""
+    lines = [f"Memory per device for {describe_peak(inputs, plan, memory, capacity)}"]
+    assumes_adam = find_optimizer_ratio(inputs, 1.0) is None
+    labels = {"optimizer": "optimizer (if Adam)"} if assumes_adam else {}
+    peaks = {}
+    if "activations" in memory.backward:
+        peaks["backward pass"] = memory.backward
+    elif not memory.missing:  # Its gradients outweigh the activations.
+        peaks["end of the backward pass"] = memory.backward
+    for title, parts in (peaks | {"update": memory.update}).items():
+        total = format_memory(sum(parts.values()))
+        listed = list_parts({labels.get(name, name): size for name, size in parts.items()})
+        lines.append(f"The {title} of {plan.mechanism} holds {total}: {listed}.")
+    return "\n".join(lines)
+
+
+def describe_peak(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: float) -> str:
+    """Name a plan, followed by its peak, the verdict and the largest part."""
     size = format_memory(memory.peak)
     if memory.high < math.inf:
         size += f" (range {format_range(memory)})"
@@ -88,23 +114,11 @@ def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity
     if memory.is_lower_bound and not inputs.has_guessed_size:
         size += ", a lower bound without activations"
     setup = f"{plan.mechanism} with {count(plan.workers, 'worker')}"
-    lines = [f"Memory per device for {setup}: {size}. {_explain_verdict(inputs, memory, capacity)}"]
-    lines[0] += f" Largest part: {memory.largest_part}."
+    text = f"{setup}: {size}. {_explain_verdict(inputs, memory, capacity)}"
+    text += f" Largest part: {memory.largest_part}."
     if memory.largest_part == "logits":
-        lines[0] += " If the loss never holds all logits, as in Liger, give -p fused_loss=true."
-    assumes_adam = find_optimizer_ratio(inputs, 1.0) is None
-    peaks = {}
-    if "activations" in memory.backward:
-        peaks["backward pass"] = memory.backward
-    elif not memory.missing:  # Its gradients outweigh the activations.
-        peaks["end of the backward pass"] = memory.backward
-    for title, parts in (peaks | {"update": memory.update}).items():
-        total = format_memory(sum(parts.values()))
-        listed = list_parts(parts)
-        if assumes_adam:
-            listed = listed.replace("optimizer", "optimizer (if Adam)")
-        lines.append(f"The {title} of {plan.mechanism} holds {total}: {listed}.")
-    return "\n".join(lines)
+        text += " If the loss never holds all logits, as in Liger, give -p fused_loss=true."
+    return text
 
 
 def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:

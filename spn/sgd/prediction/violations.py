@@ -15,9 +15,10 @@ from functools import cache, partial
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, make_error
+from spn.core.note import Note
 from spn.core.result import Verdict
 from spn.core.result_table import Row
-from spn.sgd.caveat import Caveat
+from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, build_model
@@ -33,7 +34,7 @@ _HELP = "`spn prove MODEL --for-all workers` shows how"
 
 def check_plans(
     inputs: Inputs, plans: Sequence[TrainingPlan]
-) -> tuple[dict[TrainingPlan, Row], list[Caveat]]:
+) -> tuple[dict[TrainingPlan, Row], list[Note]]:
     """Return failed rows for the plans that can deadlock, and warnings about other properties."""
     rows: dict[TrainingPlan, Row] = {}
     check = cache(partial(_check_plan, inputs))
@@ -46,7 +47,7 @@ def check_plans(
                 return trial
         return None
 
-    warnings: dict[tuple[str, str], Caveat] = {}
+    warnings: dict[tuple[str, str], Note] = {}
     plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
     with suppress(budget.WorkLimitError), budget.allow(scale_work(WORK)):
         for plan in plans:
@@ -64,7 +65,9 @@ def check_plans(
                     coordinates = plan.configure(inputs).point().coordinates
                     rows.setdefault(plan, Row(coordinates, error=error))
                 else:
-                    warnings.setdefault((plan.mechanism.name, name), Caveat(f"{message}; {_HELP}"))
+                    warnings.setdefault(
+                        (plan.mechanism.name, name), make_caveat(f"{message}; {_HELP}")
+                    )
     return rows, list(warnings.values())
 
 

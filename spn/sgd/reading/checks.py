@@ -17,7 +17,8 @@ import numpy as np
 
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
-from spn.sgd.caveat import Caveat, Note
+from spn.core.note import Note
+from spn.sgd.caveat import doubt_recording
 from spn.sgd.job.profile import Profile, select_training, select_typical
 from spn.sgd.job.steps import MeasuredStep, merge_gradients
 from spn.sgd.mechanism import Trait
@@ -60,12 +61,13 @@ def check_work(trace: Trace, job: Profile) -> None:
 
 def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note]:
     """Return warnings about what the trace may misrepresent."""
-    warnings = trace.warnings()
+    expected = []
     if Trait.PIPELINE in job.traits:
         # A stage computes the gradient of its input for the previous one.
-        warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
+        expected += [INPUT_GRADIENTS, ZERO_DURATION]
     if job.recording.is_counted:
-        warnings = [w for w in warnings if not w.startswith(INPUT_GRADIENTS)]
+        expected.append(INPUT_GRADIENTS)
+    warnings = trace.warnings(ignore=expected)
     timed_files = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
@@ -116,8 +118,8 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
         )
     if lacks_backward(trace):
         message = "the trace shows no backward pass: record CPU activity of a training loop"
-        return [*warnings, Caveat(message, "W0801", 1.0)]
-    return [*warnings]
+        return [*map(doubt_recording, warnings), doubt_recording(message, 1.0)]
+    return list(map(doubt_recording, warnings))
 
 
 def lacks_backward(trace: Trace) -> bool:

@@ -22,7 +22,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.sgd.caveat import Caveat, Note
+from spn.core.note import Note
+from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, list_reductions
@@ -96,20 +97,20 @@ def _is_compression(ratio: float) -> bool:
 
 def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[Note]:
     if job.workers > 1 and not schedule.is_gradient.any():
-        yield Caveat(
+        yield make_caveat(
             "the trace shows no exchange of gradients, so its mechanism is unknown: record whole "
             "training steps, or add an exchange with --mechanism and -p size=BYTES",
             "W0801",
             1.0,
         )
     if "all_to_all" in schedule.patterns and job.layout.expert == 1 and job.workers > 2:
-        yield (
+        yield doubt_recording(
             "the trace does not record the group of its all-to-alls, so they are taken to span all "
             "workers: if experts are divided among fewer, give --layout expert=N"
         )
     averages = [step for step in job.runs[0] if list_reductions(step)]
     if mechanism == "local-sgd" and len(averages) < 2:
-        yield (
+        yield doubt_recording(
             f"one average was recorded, so the period is at least {schedule.period}: set it "
             "with -p period=N"
         )

@@ -14,6 +14,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
+from spn.sgd.caveat import doubt_recording
 from spn.sgd.hardware.network import Level, collective_cost
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.steps import NS
@@ -73,5 +74,5 @@ def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | N
             f"{count(len(steps), 'step')} of {count(groups.world, 'rank')} from Horovod's "
             "all-reduces"
         ),
-        notes=tuple(warnings),
+        notes=tuple(map(doubt_recording, warnings)),
     )

@@ -20,6 +20,7 @@ import numpy as np
 
 from spn.core.arrays import Floats, Ints
 from spn.core.errors import DataError, make_error
+from spn.sgd.caveat import doubt_recording
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.profile import Profile, select_typical
 from spn.sgd.job.schedule import list_reductions
@@ -62,7 +63,7 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
             f"only one of the pipeline's {degree} stages was traced, and the others are taken to "
             "equal it: give the trace of one rank of each stage"
         )
-        job = replace(job, notes=(*job.notes, warning))
+        job = replace(job, notes=(*job.notes, doubt_recording(warning)))
     job = replace(job, steps=steps, layout=groups.with_defaults(pipeline=degree).complete())
     samples = [stage[0] for stage in job.stages]
     last = samples[-1]

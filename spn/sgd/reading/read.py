@@ -25,7 +25,8 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.sgd.caveat import Note
+from spn.core.note import Note
+from spn.sgd.caveat import doubt_recording
 from spn.sgd.job.layout import Layout, parse_degrees
 from spn.sgd.job.profile import Profile, Recording, select_typical
 from spn.sgd.job.steps import NS, POINT_TO_POINT, MeasuredStep, count_as_work, merge_gradients
@@ -192,7 +193,7 @@ def _analyse(
     job = divide_among_devices(job)
     job = replace(job, recording=relate_pauses_to_epochs(job.recording, job.replicas))
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
-    return replace(job, notes=(*warnings, *job.notes))
+    return replace(job, notes=(*map(doubt_recording, warnings), *job.notes))
 
 
 def list_paths(files: Files) -> list[Path]:
@@ -227,9 +228,11 @@ def _detect_job(
     check_one_model(trace, job)
     if job.logged_workers > 1 and not (size or job.link):
         warnings.append(
-            f"the steps are of a run with {job.logged_workers} workers, so they already contain "
-            "communication, which a model adds again: use spn predict with -p size=BYTES and "
-            "--bandwidth to subtract it"
+            doubt_recording(
+                f"the steps are of a run with {job.logged_workers} workers, so they already contain "
+                "communication, which a model adds again: use spn predict with -p size=BYTES and "
+                "--bandwidth to subtract it"
+            )
         )
     has_timeline = not job.source and bool(trace.timed().any())
     warnings = [*check_recording(trace, job, has_timeline), *warnings, *job.notes]
@@ -289,7 +292,8 @@ def _read_steps(
     if not trace.timed().any():
         skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
         steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
-        return Profile(steps=steps, notes=(*warnings, *report_warmup(skipped, warmup))), groups
+        warnings += map(doubt_recording, report_warmup(skipped, warmup))
+        return Profile(steps=steps, notes=tuple(warnings)), groups
     steps, groups = _merge_tensor_groups(measure_steps(trace, complete, mark), groups)
     period = _measure_period(complete, steps)
     return Profile(steps=steps, period=period, notes=tuple(warnings)), groups
@@ -322,9 +326,11 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
             help = "record several whole steps, or name the first operation of a step with --mark"
             raise make_error(DataError, "E0805", message, help=help)
         warnings.append(
-            f"the trace has no step marks, so its {len(complete)} steps are guessed from "
-            f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with "
-            "--mark"
+            doubt_recording(
+                f"the trace has no step marks, so its {len(complete)} steps are guessed from "
+                f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with "
+                "--mark"
+            )
         )
     return warnings
 
@@ -443,7 +449,7 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
             f"the job had {world} ranks, but the trace shows no exchange of gradients, so its "
             "steps are taken as the work of one worker"
         )
-        job = replace(job, notes=(warning,))
+        job = replace(job, notes=(doubt_recording(warning),))
     # With one rank, FSDP runs no collectives, and only its ranges reveal it (torch_gloo/fsdp2_w1).
     is_sharded = trace.matching("^FSDP::|^FullyShardedDataParallel").any()
     return replace(job, layout=layout, mechanism="fsdp" if is_sharded else job.mechanism)

@@ -26,7 +26,8 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, quantity
-from spn.sgd.caveat import Caveat
+from spn.core.note import Note
+from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording, select_typical
 from spn.sgd.job.schedule import find_schedule
 from spn.sgd.job.slow_steps import find_level_change
@@ -114,7 +115,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         batch=facts.get("batch_size"),
         sizes=sizes,
         facts=facts,
-        notes=(*_warn_incomplete(file.parent, facts), *doubts),
+        notes=(*map(doubt_recording, _warn_incomplete(file.parent, facts)), *doubts),
     )
     return _add_pauses(recording, times, numbers, is_pause) if is_pause.any() else recording
 
@@ -170,7 +171,7 @@ def _warn_incomplete(folder: Path, facts: Mapping[str, object]) -> Iterator[str]
 
 def _find_lasting_level(
     times: Floats, numbers: Ints, facts: Mapping[str, Any]
-) -> tuple[int, float, list[Caveat]]:
+) -> tuple[int, float, list[Note]]:
     """Return the index from which steps stand for a long run, the jump at the profile, and doubts.
 
     A GPU that has heated up stays slow. On a CPU, levels come and go with other processes.
@@ -200,7 +201,7 @@ def _find_lasting_level(
         f"steps take {quantity(times[:change].mean(), TIME, 3)} at first and "
         f"{quantity(after, TIME, 3)} from step {numbers[change]}, and {advice}"
     )
-    return start, 0.0, [Caveat(message, "W0801", effect)]
+    return start, 0.0, [doubt_recording(message, effect)]
 
 
 def _explain_jump(job: Profile) -> Recording:
@@ -222,7 +223,7 @@ def _explain_jump(job: Profile) -> Recording:
         f"steps take {quantity(earlier, TIME, 3)} before the profile and {quantity(later, TIME, 3)} "
         f"after it. The {choice}: time the job without spn record, and give that as --step-time"
     )
-    return replace(recording, notes=(*recording.notes, Caveat(message, "W0801", recording.jump)))
+    return replace(recording, notes=(*recording.notes, doubt_recording(message, recording.jump)))
 
 
 def _measure_host_gaps(job: Profile) -> float:
@@ -336,7 +337,7 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
                 "the recording has no trace, so its step times show neither layers nor "
                 "communication: record a longer run"
             )
-            job = replace(job, notes=(warning, *job.notes))
+            job = replace(job, notes=(doubt_recording(warning), *job.notes))
         return job
     if recording.step_time is None:
         return replace(job, notes=(*_warn_overhead(job, trace), *job.notes))
@@ -371,7 +372,7 @@ def divide_among_devices(job: Profile) -> Profile:
             f"one process spread its model over {devices} GPUs, which are modelled as a "
             "tensor-parallel group with equal shares: launch one process for each such group"
         )
-    return replace(job, recording=recording, notes=(note, *job.notes))
+    return replace(job, recording=recording, notes=(doubt_recording(note), *job.notes))
 
 
 def _remove_overhead(job: Profile, step_time: float) -> Profile:
@@ -424,7 +425,7 @@ def _scale_step(step: MeasuredStep, factor: float, wait_factor: float) -> Measur
     )
 
 
-def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Caveat]:
+def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Note]:
     """Warn if operators are so frequent that PyTorch's profiler probably slowed the job."""
     starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
     if trace.origin.format != "Kineto" or len(starts) < 2:
@@ -436,7 +437,7 @@ def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Caveat]:
         effect = min(effect, _measure_host_gaps(job) / job.step_time)
     if effect > MAX_OVERHEAD:
         causes = ", ".join(["many short operators", *options])
-        yield Caveat(
+        yield make_caveat(
             f"the profiler probably slowed this job ({causes}): give the time of a step without "
             "the profiler as --step-time, or use spn record",
             "W0801",

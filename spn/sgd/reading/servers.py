@@ -23,7 +23,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import quantity
-from spn.sgd.caveat import Caveat
+from spn.sgd.caveat import doubt_recording
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import Profile
@@ -97,7 +97,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
             origin="estimated" if warnings else "measured",
             source="transfers from the server",
         ),
-        notes=tuple(warnings),
+        notes=tuple(map(doubt_recording, warnings)),
     )
 
 
@@ -163,7 +163,7 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
             f"{facts}. That time counts as computation: if the worker waits for a parameter "
             "server, use spn predict --mechanism async-ps"
         )
-        return replace(job, notes=(Caveat(message, "W0801", pause / job.step_time), *job.notes))
+        return replace(job, notes=(doubt_recording(message, pause / job.step_time), *job.notes))
     size = job.size or given_size
     if not size:
         message = "the worker waits for a server, but the trace does not record the bytes it sends"
@@ -180,7 +180,10 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
         steps=[count_pauses_as_blocked(step) for step in job.steps],
         mechanism="async-ps",
         link=link,
-        notes=(message, *(note for note in job.notes if note != NO_OPTIMIZER)),
+        notes=(
+            doubt_recording(message),
+            *(note for note in job.notes if note != doubt_recording(NO_OPTIMIZER)),
+        ),
     )
 
 

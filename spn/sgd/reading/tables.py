@@ -15,7 +15,8 @@ import numpy as np
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
-from spn.sgd.caveat import Caveat, Note
+from spn.core.note import Note
+from spn.sgd.caveat import doubt_recording
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.readers.table_roles import GROUP_RATIO
@@ -35,16 +36,19 @@ def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredS
     warnings = check_level(times, np.arange(first.skipped + len(times)) + 1) if len(times) else []
     if not warnings and is_smoothed(times * NS):
         warnings.append(
-            "neighbouring step times are nearly equal: if they are running means, the variation "
-            "between steps, and the cost of a barrier, are underestimated"
+            doubt_recording(
+                "neighbouring step times are nearly equal: if they are running means, the variation "
+                "between steps, and the cost of a barrier, are underestimated"
+            )
         )
-    warnings += table.warnings + report_warmup(sum(run.skipped for run in runs), warmup)
+    skipped = sum(run.skipped for run in runs)
+    warnings += map(doubt_recording, table.warnings + report_warmup(skipped, warmup))
     if table.is_local and 1 < len(runs) == len({run.rank for run in runs}):
         labels, alignment_warnings = _align_ranks(runs)
-        warnings += alignment_warnings
+        warnings += map(doubt_recording, alignment_warnings)
     else:
         labels = [(0, i) for i in range(sum(len(run.number) for run in runs))]
-        warnings += _compare_files(runs)
+        warnings += map(doubt_recording, _compare_files(runs))
     seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
     rows = zip(labels, seconds.tolist(), strict=True)
     return [make_step(*label, *row) for label, row in rows], warnings
@@ -94,7 +98,7 @@ def check_level(times: Ints, numbers: Ints) -> list[Note]:
         f"{numbers[start]}, which the model mistakes for random variation: keep only the later "
         f"steps with --warmup {start}, or give a recording of one steady phase"
     )
-    return [Caveat(message, "W0801", abs(after - before) / max(before, after))]
+    return [doubt_recording(message, abs(after - before) / max(before, after))]
 
 
 def _find_offset(run: Run, first: Run) -> int:

@@ -210,6 +210,9 @@ class Assessment:
         return {m.name: self._estimate(m, self.intervals[m.name]) for m in self.measures}
 
     def _estimate(self, measure: Measure, interval: Interval) -> Estimate:
+        is_provisional = any(
+            p.severity >= Severity.UNSAMPLED and measure.name in p.measures for p in self.problems
+        )
         return Estimate(
             value=interval.value,
             kind="statistical",
@@ -218,12 +221,11 @@ class Assessment:
             unit=measure.unit,
             unit_factor=float(measure.unit_factor),
             samples=interval.samples,
-            note=self._note(measure.name, interval),
+            note=NOT_CONVERGED if is_provisional else self._note(measure.name, interval),
+            is_provisional=is_provisional,
         )
 
     def _note(self, name: str, interval: Interval) -> str:
-        if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
-            return NOT_CONVERGED
         if name in self.unseen:
             return "never seen to vary"
         if isinstance(interval, QuantileInterval) and interval.half_width > 0:

@@ -28,6 +28,7 @@ from spn.core.formatting import join_names
 from spn.core.measure import Average, TimeAverage, measure_rewards
 from spn.core.net import semantics
 from spn.core.net.semantics import marking_text
+from spn.core.note import Note
 from spn.core.result import RecurrentClass
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
@@ -220,7 +221,7 @@ class AverageEstimation(Estimation):
         self.reason = "long-run averages, by batches of independent long runs"
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 
-    def _notes(self, sample: Outcome) -> Iterable[str]:
+    def _notes(self, sample: Outcome) -> Iterable[Note]:
         yield from super()._notes(sample)
         unchanged = []
         for condition in self._thresholds:
@@ -228,12 +229,12 @@ class AverageEstimation(Estimation):
             if share is not None and round(share, 9) in (0, 1):
                 unchanged.append(f"{to_text(condition)} was always {'true' if share else 'false'}")
         if unchanged:
-            yield f"in the simulated time, {join_names(unchanged)}"
+            yield Note(f"in the simulated time, {join_names(unchanged)}")
         ends = [tuple(map(int, run.marking)) for runs in sample.activity for run in runs]
         graph = self.graph
         if ends and sample.random and graph and graph.class_of().keys().isdisjoint(ends):
             trap = marking_text(self.model.net, min(graph.closed[0].markings))
-            yield (
+            yield Note(
                 f"the values assume that the delays keep the net out of the marking {trap}, from "
                 "which it would not return; check this with a property"
             )

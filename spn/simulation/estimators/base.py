@@ -52,6 +52,7 @@ from spn.core.measure import (
     ratio,
 )
 from spn.core.model import Model
+from spn.core.note import Note, NoteKind, merge_notes, note_undefined
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.proofs.constant_measures import prove_value_at_firings
@@ -562,6 +563,7 @@ class Estimation:
                     Severity.INCONCLUSIVE,
                     f"{name} needs firings of {join_names(sorted(unfired))}, but none has occurred",
                     frozenset([name]),
+                    kind=NoteKind.UNDEFINED,
                 )
 
     def _quantile_samples(self, sample: Outcome) -> Iterable[tuple[str, float, float, float]]:
@@ -683,34 +685,36 @@ class Estimation:
             "interrupted": self.control.interrupted,
         }
 
-    def _note_unfired(self, sample: Outcome) -> Iterator[str]:
+    def _note_unfired(self, sample: Outcome) -> Iterator[Note]:
         return notes.note_unfired(self.facts, sample)
 
-    def _notes(self, sample: Outcome) -> Iterable[str]:
+    def _notes(self, sample: Outcome) -> Iterable[Note]:
         assessment = self.assessment
         if stopped := self.control.exhausted():
-            yield stopped
-        yield from dict.fromkeys(p.message for p in islice(assessment.find_causes(), MAX_REPORTED))
+            yield Note(stopped, NoteKind.SHORT_RUN)
+        yield from merge_notes(p.to_note() for p in islice(assessment.find_causes(), MAX_REPORTED))
         is_explained = assessment.blocked(Severity.UNSAMPLED) or self.control.interrupted
         if not (self._meets_target(sample) or is_explained):
             yield notes.explain_missed_target(assessment, sample)
         yield from self._note_unfired(sample)
         if undefined := [name for name, i in assessment.intervals.items() if math.isnan(i.value)]:
-            yield f"{', '.join(undefined)}: undefined (for example, division by zero or overflow)"
+            yield note_undefined(undefined)
         if assessment.unseen:
-            yield (
+            yield Note(
                 f"{', '.join(assessment.unseen)}: never seen to vary in {self.control.firings:,} "
                 "firings, though it may be possible; the interval assumes Poisson events, and is "
-                "infinite if no bound is known"
+                "infinite if no bound is known",
+                NoteKind.ROUGH_INTERVAL,
+                tuple(assessment.unseen),
             )
         yield from self._note_ties()
         if len(self._classes(sample)) > 1:
-            yield (
+            yield Note(
                 "runs end in different classes; the values are weighted by their absorption "
                 "probabilities"
             )
 
-    def _note_ties(self) -> Iterable[str]:
+    def _note_ties(self) -> Iterable[Note]:
         return notes.note_ties(self.model.net, self.simulator.compiled, self.rewards)
 
     def _recorded_options(self) -> dict[str, Any]:

@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from spn.core.note import NoteKind
 from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, NetFacts, Problem, Severity
@@ -43,7 +44,7 @@ def check_episodes(
         "or, if its mean may be infinite, measure a quantile"
     )
     if assessment.may_hide_infinite_mean(name):
-        yield Problem(Severity.UNSAMPLED, unreliable, measures)
+        yield Problem(Severity.UNSAMPLED, unreliable, measures, kind=NoteKind.UNRELIABLE_INTERVAL)
     elif is_time_average:
         # This heuristic falls from 1 at MAX_SKEWNESS to 0 for a single episode, which says nothing
         # about the size of others. The divisor `excess` ends the widening just below the target,
@@ -56,10 +57,10 @@ def check_episodes(
             f"{name} varied in only a few episodes, so its interval is rough; set a "
             "smaller precision or more replications"
         )
-        yield Problem(Severity.INCONCLUSIVE, message, measures)
+        yield Problem(Severity.INCONCLUSIVE, message, measures, kind=NoteKind.ROUGH_INTERVAL)
     elif skewness > 2 * MAX_SKEWNESS and name not in assessment.probabilities:
         # This is the skewness of about six events. A probability cannot have a heavy tail.
-        yield Problem(Severity.MINOR, unreliable, measures)
+        yield Problem(Severity.MINOR, unreliable, measures, kind=NoteKind.UNRELIABLE_INTERVAL)
 
 
 def check_jump(name: str, term: Interval, step: Callable[[float], float]) -> Iterator[Problem]:
@@ -73,7 +74,13 @@ def check_jump(name: str, term: Interval, step: Callable[[float], float]) -> Ite
     high = step(term.value + 2 * term.half_width)
     if 0 < high - low <= MAX_STEPS:
         message = f"{name} rounds or compares an estimate that is too close to a threshold"
-        yield Problem(Severity.UNSAMPLED, message, frozenset([name]), bias=math.inf)
+        yield Problem(
+            Severity.UNSAMPLED,
+            message,
+            frozenset([name]),
+            bias=math.inf,
+            kind=NoteKind.ROUGH_INTERVAL,
+        )
 
 
 def check_quantile(

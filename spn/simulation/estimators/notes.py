@@ -15,6 +15,7 @@ from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
 from spn.core.measure import FiringRate, Reward
 from spn.core.net.model import Net
+from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.assessment import Assessment
 from spn.simulation.estimators.batch_means import REPLICATIONS, Outcome, get_mean_activity
@@ -27,32 +28,37 @@ from spn.simulation.remote import OBSERVED
 MAX_NAMES = 5  # transitions listed in a note, so that it stays readable
 
 
-def explain_missed_target(assessment: Assessment, sample: Outcome) -> str:
+def explain_missed_target(assessment: Assessment, sample: Outcome) -> Note:
     """Advise on a run that ended before its target although it has no severe problem."""
     for problem in assessment.problems:
         if problem.slow_start:
-            return problem.message
+            return problem.to_note()
     is_correlated = any(
         interval.correlation >= MAX_BATCH_CORRELATION and interval.half_width > 0
         for interval in assessment.relevant().values()
     )
     if sample.batches and (is_correlated or not sample.warmed):
-        return (
+        return Note(
             "the estimates still drift: the run is too short, or there is no steady state; "
-            f"{RUN_LONGER}"
+            f"{RUN_LONGER}",
+            NoteKind.SHORT_RUN,
         )
     planned = min(REPLICATIONS, assessment.options.replications or REPLICATIONS)
     if not sample.batches and sample.replications < planned:
-        return (
+        return Note(
             f"only {sample.replications} replications finished, too few to show unusual "
-            f"outcomes; allow time for {planned}, or set their number"
+            f"outcomes; allow time for {planned}, or set their number",
+            NoteKind.SHORT_RUN,
         )
     advice = "allow a longer run (--max-seconds), or ask for less precision"
     wide = [name for name in assessment.relevant() if assessment.excess(name) > 1]
     if not wide:
-        return f"the run ended before its intervals were confirmed; {advice}"
+        return Note(
+            f"the run ended before its intervals were confirmed; {advice}", NoteKind.SHORT_RUN
+        )
     widest = max(wide, key=assessment.excess)
-    return f"the interval of {widest} is still too wide; {advice}"
+    message = f"the interval of {widest} is still too wide; {advice}"
+    return Note(message, NoteKind.ROUGH_INTERVAL, (widest,))
 
 
 def describe_certain_deadlock(graph: MarkingGraph | None) -> str:
@@ -70,7 +76,7 @@ def describe_certain_deadlock(graph: MarkingGraph | None) -> str:
     )
 
 
-def note_unfired(facts: NetFacts, sample: Outcome) -> Iterator[str]:
+def note_unfired(facts: NetFacts, sample: Outcome) -> Iterator[Note]:
     """Name the transitions that never fired, whose effect the intervals cannot contain."""
     firings = [run.firings for runs in sample.activity for run in runs]
     where = "the simulated time"
@@ -81,20 +87,20 @@ def note_unfired(facts: NetFacts, sample: Outcome) -> Iterator[str]:
             firings = [extrapolate_firings(facts, counters, sample.replications)]
             where = f"a sample of {OBSERVED} replications"
     if firings and (names := list_unfired(facts, np.sum(firings, axis=0))):
-        yield f"{_list_names(names)} never fired in {where}"
+        yield Note(f"{_list_names(names)} never fired in {where}")
 
 
-def note_ties(net: Net, compiled: CompiledNet, rewards: Sequence[Reward]) -> Iterator[str]:
+def note_ties(net: Net, compiled: CompiledNet, rewards: Sequence[Reward]) -> Iterator[Note]:
     """Name the transitions whose ties rounding may decide."""
     if compiled.inexact:
-        yield (
+        yield Note(
             f"the discrete delays of {_list_names(compiled.inexact)} have no common tick with the "
             "others; ties between them are decided by rounding"
         )
     # A measure such as E(#q | t) depends on the order of simultaneous firings.
     observed = {r.transition for r in rewards if isinstance(r, FiringRate) and places_of(r.value)}
     if rivals := find_rounded_races(net, compiled.clockwork, observed):
-        yield (
+        yield Note(
             f"a tie of {join_names(rivals[:3])} can be decided by rounding, not by priority, "
             "because the net also has delays that can be extremely short or close together"
         )

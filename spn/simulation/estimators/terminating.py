@@ -11,7 +11,7 @@ message that is lost once in 10^9 times, so the reachability graph decides this 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import cached_property, partial
 
@@ -33,6 +33,7 @@ from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import initial_marking, timed_transitions
+from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
@@ -125,11 +126,12 @@ class TransientEstimation(Estimation):
             * unobserved_probability_bound(self.options.confidence, sample.replications)
         )
 
-    def _notes(self, sample: Outcome) -> Iterable[str]:
+    def _notes(self, sample: Outcome) -> Iterable[Note]:
         yield from super()._notes(sample)
         for name in ("horizon", "warmup"):
             if name in self._recorded_options():
-                yield f"the option {name} has no effect on transient and first-passage measures"
+                message = f"the option {name} has no effect on transient and first-passage measures"
+                yield Note(message, NoteKind.UNUSED_OPTION, tuple(self.functions), (name,))
 
 
 class PassageEstimation(TransientEstimation):
@@ -256,9 +258,13 @@ class PassageEstimation(TransientEstimation):
             return math.inf  # Nothing bounds what a rare run accumulates.
         return unobserved_probability_bound(self.options.confidence, sample.replications)
 
-    def _notes(self, sample: Outcome) -> Iterable[str]:
+    def _notes(self, sample: Outcome) -> Iterable[Note]:
         assert isinstance(sample, Sample)
         yield from super()._notes(sample)
+        for message in self._describe_missed_condition(sample):
+            yield Note(message, measures=tuple(self.functions))
+
+    def _describe_missed_condition(self, sample: Sample) -> Iterator[str]:
         if not self._are_all_infinite and (missed := np.isinf(sample.each).any(axis=1).sum()):
             whose = "the mean" if self._mean_columns else "their"
             yield (

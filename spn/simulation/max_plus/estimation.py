@@ -14,6 +14,7 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import transition_index
+from spn.core.note import Note
 from spn.simulation.common_random_numbers import describe_replications
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Counter
@@ -246,5 +247,5 @@ class MaxPlusEstimation(Estimation):
             "simulated_time": sample.exposure + RUNS * sample.warm_up,
         }
 
-    def _note_ties(self) -> Iterable[str]:
+    def _note_ties(self) -> Iterable[Note]:
         return ()  # Without races, ties decide nothing.

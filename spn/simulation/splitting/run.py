@@ -33,6 +33,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model, validate_model
 from spn.core.net.absorbing import make_absorbing
+from spn.core.note import Note
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine
@@ -369,7 +370,7 @@ class _Split(Estimation):
                     Problem(Severity.UNRESOLVABLE, message, frozenset(self.functions))
                 )
 
-    def _note_unfired(self, sample: Outcome) -> Iterator[str]:
+    def _note_unfired(self, sample: Outcome) -> Iterator[Note]:
         return iter(())  # The sample does not count the firings of the retrials.
 
     def _doubts(self) -> Iterable[str]:
@@ -448,14 +449,14 @@ class _Split(Estimation):
         ]
         return {**super()._details(sample), **own, "roots": tally.count, "levels": table}
 
-    def _notes(self, sample: Outcome) -> Iterable[str]:
+    def _notes(self, sample: Outcome) -> Iterable[Note]:
         simulator = self._split_simulator()
         yield from super()._notes(sample)
-        yield from self.remarks
+        yield from map(Note, self.remarks)
         for doubt in self._doubts():
-            yield f"{doubt}: the estimate is unreliable; try another importance function"
+            yield Note(f"{doubt}: the estimate is unreliable; try another importance function")
         if not simulator.levels.thresholds:
-            yield (
+            yield Note(
                 "no thresholds were set, because the event is not rare or the importance does "
                 "not lead to it: this is plain simulation"
             )

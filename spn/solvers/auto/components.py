@@ -32,6 +32,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.components import independent_components
 from spn.core.net.model import Net, Timed
+from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.core.source import Span
 from spn.solvers.auto.mixed import collect_truncations
@@ -145,16 +146,18 @@ def _combine(
     )
 
 
-def _notes(part: Model, r: Result) -> Iterator[str]:
+def _notes(part: Model, r: Result) -> Iterator[Note]:
     """Yield the notes and the recurrent classes of a component."""
     if len(r.classes) > 1:
         probabilities = ", ".join(f"{c.probability:.6g}" for c in r.classes)
-        yield (
+        yield Note(
             f"the part of {_name(part.net)} ends in one of {len(r.classes)} classes, with "
             f"probabilities {probabilities}"
         )
     if part.net.transitions:
-        yield from (f"the part of {_name(part.net)}: {note}" for note in r.notes)
+        yield from (
+            replace(n, message=f"the part of {_name(part.net)}: {n.message}") for n in r.notes
+        )
 
 
 def _name(part: Net) -> str:

@@ -39,6 +39,7 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking
+from spn.core.note import Note
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers.auto.mixed import merge_results
@@ -151,7 +152,9 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
         ),
         notes=(
             *result.notes,
-            *(_growth_note(place, rate, model.unitless) for place, rate in growing.items()),
+            *map(
+                Note, (_growth_note(place, rate, model.unitless) for place, rate in growing.items())
+            ),
         ),
     )
     remaining = [m for m in measures if m.name not in values]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from spn.core.note import merge_notes
 from spn.core.result import Result
 from spn.solvers import simulation
 
@@ -65,6 +66,6 @@ def merge_results(first: Result, second: Result, names: list[str]) -> Result:
         converged=first.converged and second.converged,
         classes=first.classes or second.classes,
         details=details,
-        notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
+        notes=merge_notes([*first.notes, *second.notes]),
         seconds=first.seconds + second.seconds,
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from numbers import Integral, Real
 from typing import Any
 
@@ -99,5 +98,4 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
         if is_simulated or (result.residual or 0.0) > tolerance:
             unused.append("tolerance")
     notes = [unused_option_note(name, result.method) for name in unused]
-    notes += shadowing_notes(model, options)
-    return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result
+    return result.with_notes(*notes, *shadowing_notes(model, options))

@@ -50,6 +50,7 @@ from spn.core.keywords import check_keywords
 from spn.core.measure import STALENESS, Measure, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, validate_model
 from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
+from spn.core.note import Note
 from spn.core.provenance import digest
 from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
@@ -167,7 +168,7 @@ def solve(
         model = lint_built_model(check_overrides(validate_model(model)))
         result = add_properties(solve_measures(model, method, options), model, options)
     if model.has_free_sweep:
-        result = replace(result, notes=(*result.notes, "sweeps are evaluated by spn.sweep"))
+        result = result.with_notes(Note("sweeps are evaluated by spn.sweep"))
     return result.with_warnings(model.warnings)
 
 
@@ -322,7 +323,7 @@ def _choose_and_solve(
     result = _simulate_remaining(model, options, _summarise(outcome), folded)
     # Pass on that an open queue seems overloaded: a run cannot tell a load of 1 from just below it.
     if truncation.UNSTABLE in outcome[0].notes:
-        result = replace(result, notes=(*result.notes, truncation.UNSTABLE))
+        result = replace(result, notes=(*result.notes, Note(truncation.UNSTABLE)))
     return result
 
 
@@ -669,8 +670,7 @@ def _solve_beside_gradients(
     if followed != [STALENESS]:  # The mean alone may have been added by the roles, not the user.
         failures = dict.fromkeys(followed, Diagnostic(code="E0623", message=obstacle))
         return with_failures(result, model.measures, failures)
-    note = f"{STALENESS} is left out: {obstacle}"
-    return replace(result, notes=(*result.notes, note))
+    return result.with_notes(Note(f"{STALENESS} is left out: {obstacle}", measures=(STALENESS,)))
 
 
 def _separate_measures(model: Model, method: str | Solver, error: SpnError) -> list[list[str]]:

@@ -13,6 +13,7 @@ from spn.core.formatting import join_names, percent
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
+from spn.core.note import Note
 from spn.core.result import Result, record_to_json
 from spn.core.result_table import ResultTable, Row
 from spn.solvers import simulation
@@ -201,7 +202,7 @@ def _tabulate(first: Result, second: Result, passed_over: str, also: str) -> Res
         )
         for row in rows
     )
-    notes = tuple(filter(None, ("the values are in base units", passed_over)))
+    notes = tuple(Note(text) for text in ("the values are in base units", passed_over) if text)
     return ResultTable(rows=rows, notes=notes, seed=second.seed, seconds=second.seconds).annotate(
         sentence,
         method=second.method,

@@ -45,6 +45,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Net
+from spn.core.note import Note, note_not_converged
 from spn.solvers.markov.longrun import long_run
 from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
@@ -113,7 +114,7 @@ class QueryResults:
     bounds: dict[Reward, float] = field(default_factory=dict)  # of absolute errors
     residual: float = 0.0
     converged: bool = True
-    notes: list[str] = field(default_factory=list)
+    notes: list[Note] = field(default_factory=list)
     methods: list[str] = field(default_factory=list)
 
 
@@ -349,17 +350,20 @@ def passages(
             results.bounds[q] = chain.absolute_error
     if chain.is_flat:
         results.notes.append(
-            "not converged: the distribution function is flat at the level of a quantile; choose "
-            "another level"
+            note_not_converged(
+                "the distribution function is flat at the level of a quantile; choose another level"
+            )
         )
     elif not chain.converged:
         results.notes.append(
-            f"not converged: {_text(queries[0])} is too rare for an iterative solver; make the "
-            "model smaller, or use the splitting method"
+            note_not_converged(
+                f"{_text(queries[0])} is too rare for an iterative solver; make the "
+                "model smaller, or use the splitting method"
+            )
         )
     if chain.probability < 1:
         shown = next((q for q in queries if q.reward is not None), queries[0])
-        results.notes.append(unreachable_note(shown, chain.probability))
+        results.notes.append(Note(unreachable_note(shown, chain.probability)))
     results.methods.extend(chain.methods)
     results.residual = max(results.residual, chain.residual)
     results.converged = results.converged and chain.converged

@@ -33,6 +33,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
+from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.base import Solver, check_choice
@@ -288,7 +289,7 @@ class _Solution:
     def _passages(self, condition: Node, passages: Sequence[Passage]) -> None:
         values = queries.list_passage_rewards(passages)
         explored = self._explore(make_absorbing(self.model.net, condition), values)
-        self.others.notes += describe_uncounted_firings(self.model.net, passages)
+        self.others.notes += map(Note, describe_uncounted_firings(self.model.net, passages))
         queries.passages(
             passages,
             explored.space,
@@ -342,7 +343,7 @@ class _Solution:
             details.update(choice=self.steady_state.reasons, tried=self.steady_state.tried)
         return details
 
-    def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
+    def notes(self, classes: Sequence[RecurrentClass]) -> list[Note]:
         own = _notes(self.first, self.steady_state, classes) if self.first is not None else []
         return [*own, *self.others.notes]
 
@@ -419,28 +420,24 @@ def _details(explored: Explored, solver: str) -> dict[str, object]:
 
 def _notes(
     explored: Explored, solved: LongRun | None, classes: Sequence[RecurrentClass]
-) -> list[str]:
-    notes = []
+) -> Iterator[Note]:
     if explored.phases:
         phases = ", ".join(f"{t} ({n})" for t, n in explored.phases.items())
-        notes.append(
+        yield Note(
             f"expanded exactly into phases: {phases}; states count markings with the phases of "
             "the clocks"
         )
     if solved is None:
-        return notes
-    notes.extend(recurrent_classes.notes(classes))
+        return
+    yield from recurrent_classes.notes(classes)
     if not solved.converged:
-        missed = (
+        yield note_not_converged(
             f"the residual {solved.residual:.1e} and the estimated error {solved.error:.1e} miss "
-            "the tolerance"
+            "the tolerance; the values are unreliable"
         )
-        notes.append(f"not converged: {missed}; the values are unreliable")
     if solved.tried:
-        notes.append(
-            f"solved by {solved.method} after other methods failed ({'; '.join(solved.tried)})"
-        )
-    return notes
+        tried = "; ".join(solved.tried)
+        yield Note(f"solved by {solved.method} after other methods failed ({tried})")
 
 
 def convergence_error(result: Result) -> AnalysisError:

@@ -13,6 +13,7 @@ from spn.core.measure import FiringRate, Measure, Reward, RunningClocks, measure
 from spn.core.model import Model
 from spn.core.net.model import initial_marking
 from spn.core.net.zero_time import zero_time_loop
+from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.solvers.deterministic.event_graph import CycleTimes, check_event_graph, cycle_times, delay
 from spn.solvers.deterministic.rational_measures import (
@@ -109,7 +110,7 @@ def _details(
     return details
 
 
-def _notes(model: Model, times: CycleTimes) -> Iterator[str]:
+def _notes(model: Model, times: CycleTimes) -> Iterator[Note]:
     unit = "" if model.unitless else " s"
     # Deduplicate by identity, because hashing long cycles is slow.
     cycles = {id(c): c for c in times.slowest if c is not None}
@@ -118,18 +119,18 @@ def _notes(model: Model, times: CycleTimes) -> Iterator[str]:
         tokens = sum(e.tokens for e in c.edges)
         where = f"{_abbreviate(names)} (through {_abbreviate([e.label for e in c.edges])})"
         noun = "token" if tokens == 1 else "tokens"
-        yield (
+        yield Note(
             f"critical cycle: {where}: {float(sum(e.weight for e in c.edges)):.10g}{unit} over "
             f"{tokens} {noun}"
         )
     if len(cycles) > 1:
-        yield (
+        yield Note(
             f"{len(cycles)} parts have different cycle times: tokens accumulate before the slower "
             "ones"
         )
     for k, reason in enumerate(times.stopped):
         if reason:
-            yield f"{model.net.transitions[k].name} stops permanently: {reason}"
+            yield Note(f"{model.net.transitions[k].name} stops permanently: {reason}")
             break
 
 

@@ -38,6 +38,7 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, timed_transitions
 from spn.core.net.zero_time import zero_time_loop
+from spn.core.note import Note
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers.base import Solver, check_choice, check_integer
 from spn.solvers.ctmc import queries
@@ -442,27 +443,29 @@ class _Solution:
     def _rational(self) -> bool:
         return all(c.exact for c in self.classes)
 
-    def notes(self) -> Iterator[str]:
+    def notes(self) -> Iterator[Note]:
         g = self.graph
         periodicity = find_period(g) if g.growth is None else None
         if periodicity is not None and periodicity[1] is not None:
             period, start = (_seconds(x, self.model) for x in (periodicity[1], periodicity[0]))
-            yield (
+            yield Note(
                 f"the schedule repeats every {period}, from {start} on; long-run values are "
                 "averages over that time"
             )
         if g.growth is not None:
-            yield (
+            yield Note(
                 f"{_describe_growth(g.growth, self.model)}, without bound; the measures do not "
                 "depend on them"
             )
         if len(self.classes) > 1:
-            yield (
+            yield Note(
                 f"{len(self.classes)} closed classes: values are weighted by their absorption "
                 "probabilities"
             )
         if g.steps.rounded:
-            yield "a quantity is irrational (a root, a logarithm): it was rounded to 17 digits"
+            yield Note(
+                "a quantity is irrational (a root, a logarithm): it was rounded to 17 digits"
+            )
 
 
 def _seconds(t: Weight, model: Model) -> str:

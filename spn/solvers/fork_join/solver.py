@@ -31,6 +31,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed
+from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
@@ -100,7 +101,9 @@ class ForkJoinSolver(Solver):
                 "phases": len(phases),
                 "tokens": max_tokens(phases),
             },
-            notes=(f"estimated relative error {error:.1e}",) if error > REPORTED_ERROR else (),
+            notes=(Note(f"estimated relative error {error:.1e}"),)
+            if error > REPORTED_ERROR
+            else (),
         )
 
 

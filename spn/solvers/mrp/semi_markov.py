@@ -31,6 +31,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
+from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
@@ -235,13 +236,12 @@ class _Solution:
             "quadrature_error": self.error,
         }
 
-    def notes(self, classes: Sequence[RecurrentClass]) -> Iterator[str]:
+    def notes(self, classes: Sequence[RecurrentClass]) -> Iterator[Note]:
         assert self.process is not None
         yield from recurrent_classes.notes(classes)
         if not self.results.converged or self.error >= ACCURACY:
-            yield (
-                f"not converged: the quadrature's error is {self.error:.1e}; the values are "
-                "unreliable"
+            yield note_not_converged(
+                f"the quadrature's error is {self.error:.1e}; the values are unreliable"
             )
-        yield from dict.fromkeys(self.doubts)
+        yield from map(Note, dict.fromkeys(self.doubts))
         yield from self.results.notes

@@ -46,6 +46,7 @@ from spn.core.net.general_clock import (
 )
 from spn.core.net.model import Net, Timed, timed_transitions
 from spn.core.net.phase_expansion import skeleton
+from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.base import check_choice
@@ -429,11 +430,11 @@ class _Solution:
             if error > mean.mean or math.isinf(error):  # the bound is of first order only
                 error = math.inf
                 self.out_of_range = True
-                results.notes.append(queries.out_of_range_note(group[0]))
+                results.notes.append(Note(queries.out_of_range_note(group[0])))
             results.bounds.update((q, error) for q in group if q.within is None)
             steady_state = mean.solved
             if mean.probability < 1:
-                results.notes.append(queries.unreachable_note(group[0], mean.probability))
+                results.notes.append(Note(queries.unreachable_note(group[0], mean.probability)))
         if self.analysis is None:
             self.analysis = _Analysis(clocked=c, process=process, solved=steady_state)
 
@@ -512,7 +513,7 @@ class _Solution:
             details["phases"] = dict(self.analysis.clocked.expansion.phases)
         return details
 
-    def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
+    def notes(self, classes: Sequence[RecurrentClass]) -> list[Note]:
         assert self.analysis is not None
         steady_state = self.analysis.solved
         notes = [
@@ -525,7 +526,9 @@ class _Solution:
                 else ""
             )
             notes.append(
-                f"not converged: the residual {self.others.residual:.1e}{also} misses the "
-                "tolerance; the values are unreliable"
+                note_not_converged(
+                    f"the residual {self.others.residual:.1e}{also} misses the "
+                    "tolerance; the values are unreliable"
+                )
             )
         return [*notes, *self.others.notes]

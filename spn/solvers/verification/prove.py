@@ -7,13 +7,14 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from spn.core import budget
-from spn.core.display import Tabular
+from spn.core.display import ResultBlock, Tabular
 from spn.core.errors import ModelError, make_error, suggest
 from spn.core.expr.symbols import format_formula
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, Property, validate_model
+from spn.core.note import Note
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.io.loading import ModelSource, load_if_path
@@ -99,7 +100,7 @@ class Proofs(Tabular):
             elif names:
                 yield f"The properties {join_names(names)} {plural}{where}."
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the verdicts and counterexamples; if `verbose`, also invariants and all firings."""
         yield " ".join(self._state_verdicts())
         yield self.to_table()
@@ -127,7 +128,7 @@ class Proofs(Tabular):
         if self.domain and any(self.properties.values()):
             yield f"The proofs cover the values that the model allows: {', '.join(self.domain)}."
         for name in self.without_obligations:
-            yield f"note: {name} has no SMT obligations; the script says why"
+            yield Note(f"{name} has no SMT obligations; the script says why")
         if not verbose and any(self.properties.values()):
             yield "--verbose shows the reason and the invariants behind each proof."
 

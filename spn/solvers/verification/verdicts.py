@@ -319,7 +319,7 @@ class ProofSearch(Exploration):
         lacks_work = i in self._out_of_work or self._is_too_hard(i)
         if verdict.holds is None and verdict.limit is None and lacks_work:
             reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
-            verdict = replace(verdict, reason=reason, limit="work")
+            verdict = replace(verdict, reason=reason, obstacle=verdict.reason, limit="work")
         elif verdict.marking is not None and not verdict.story and self.is_single():
             marking = tuple(verdict.marking.get(place.name, 0) for place in self.net.places)
             with budget.suspended():  # Reaching a limit now must not lose the counterexample.
@@ -897,7 +897,7 @@ def check_briefly(model: Model, limits: Limits) -> dict[str, Verdict]:
     for name, verdict in verdicts.items():
         if verdict.limit == "work":
             advice = "the work limit was reached; `spn prove` searches longer"
-            reason = verdict.reason.replace(describe_work_limit(), advice)
+            reason = "; ".join(filter(None, (verdict.obstacle, advice)))
             verdicts[name] = replace(verdict, reason=reason)
     return verdicts
 

@@ -19,7 +19,7 @@ from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
 from spn.traces.readers.csv_durations import read_flagged
 from spn.traces.readers.registry import read
-from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
+from spn.traces.records import CENSORING_IGNORED, POOLED_GROUPS, ZERO_DURATION, Trace
 
 
 def fit_file(  # noqa: PLR0913 (one keyword for each option)
@@ -111,13 +111,13 @@ def _fit_cached(
         resolution=RESOLUTION,
         source=f"{label} in {path.name}",
     )
-    handled = (ZERO_DURATION, CENSORING_IGNORED) if request.censored else ZERO_DURATION
-    problems = (
-        w
-        for w in trace.warnings()
-        if not w.startswith(handled) and f"pooled: {request.censored} " not in w
-    )
-    return replace(fitted, warnings=(*problems, *fitted.warnings))
+    handled = [ZERO_DURATION]
+    if request.censored:
+        handled.append(CENSORING_IGNORED)
+        # Censored durations are expected to differ from the others.
+        if any(problem.column == request.censored for problem in trace.problems):
+            handled.append(POOLED_GROUPS)
+    return replace(fitted, warnings=(*trace.warnings(ignore=handled), *fitted.warnings))
 
 
 def _read_censoring(

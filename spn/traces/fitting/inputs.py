@@ -38,7 +38,7 @@ def select_durations(data: Any, name: str | None) -> Selection:
         data = read(Path(data))
     if isinstance(data, Trace):
         values, label = durations(data, name)
-        problems = tuple(w for w in data.warnings() if not w.startswith(ZERO_DURATION))
+        problems = tuple(data.warnings(ignore=[ZERO_DURATION]))
         return Selection(values, f"{label} in {Path(data.origin.path).name}", RESOLUTION, problems)
     if hasattr(data, "columns"):
         return _select_column(data, name)

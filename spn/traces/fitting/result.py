@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from typing import Any
 
-from spn.core.display import Tabular
+from spn.core.display import ResultBlock, Tabular
 from spn.core.distributions.base import Distribution, Style
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, percent, quantity, shorten
@@ -19,6 +19,7 @@ from spn.traces.fitting.independence import Independence
 SHORT_DIGITS = 4
 MAX_LITERAL = 1200  # characters; a longer distribution is not written out
 MAX_FAMILIES = 3  # that are printed by default
+REQUESTED = "as requested"  # the reason for a family that the user has named
 SIGNIFICANCE = 0.05
 _STATISTICS = ("ks", "p_value", "ad", "ad_p_value", "cross_validated")
 
@@ -188,7 +189,7 @@ class Fit(Tabular):
             f"{title}:",
         )
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the distribution, its closest rivals and warnings; if `verbose`, all families."""
         return self.describe_as(self.literal() if verbose else self._round_literal(), verbose)
 
@@ -201,7 +202,7 @@ class Fit(Tabular):
             return _format_distribution(self.distribution, digits)
         return self.distribution.spelling(Style(unit="s", digits=digits, is_source=True))
 
-    def describe_as(self, text: str, verbose: bool) -> Iterator[str | Table]:
+    def describe_as(self, text: str, verbose: bool) -> Iterator[ResultBlock]:
         """Yield the blocks, with the distribution written as `text`."""
         yield f"The fitted distribution is {text}."
         kinds = ((self.zeros, "of them 0"), (self.censored, "censored"))
@@ -216,7 +217,7 @@ class Fit(Tabular):
             yield self.to_table()
         elif self.alternatives[1:]:
             yield self._tabulate_best()
-        if self.reason != "as requested":
+        if self.reason != REQUESTED:
             yield f"Why {self.family}: {self.reason}."
         if self.p_value is not None:
             verdict = "rejects" if self.p_value < SIGNIFICANCE else "does not reject"
@@ -228,7 +229,7 @@ class Fit(Tabular):
             yield f"The Kolmogorov-Smirnov distance from the data is {number(self.ks, 2)}."
         yield from (f"warning: {warning}" for warning in self.warnings)
 
-    def document_blocks(self) -> Iterator[str | Table]:
+    def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks with all families."""
         return self.describe_as(_format_distribution(self.distribution), verbose=True)
 

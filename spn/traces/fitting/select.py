@@ -55,7 +55,7 @@ from spn.traces.fitting.independence import independence
 from spn.traces.fitting.inputs import Selection, select_durations
 from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
-from spn.traces.fitting.result import Alternative, Fit
+from spn.traces.fitting.result import REQUESTED, Alternative, Fit
 from spn.traces.fitting.smooth import smooth
 from spn.traces.records import Trace
 
@@ -288,7 +288,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
             else "the variance cannot be estimated from one duration"
         )
         kind, reason = (
-            ("det", constant_reason) if options.kind == "auto" else (options.kind, "as requested")
+            ("det", constant_reason) if options.kind == "auto" else (options.kind, REQUESTED)
         )
         return _without_density(x, kind, reason, warnings, options)
     if options.kind != "auto":
@@ -309,7 +309,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
         return _build_fit(
             data,
             chosen,
-            "as requested" + (", by moments" if options.method == "moments" else ""),
+            REQUESTED + (", by moments" if options.method == "moments" else ""),
             (),
             warnings,
             options,
@@ -354,17 +354,12 @@ def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
             "families; "
             "the one chosen was fitted to all"
         )
+        warnings = [warning, *warnings]
         full_data = _data(x)
-        result = _build_fit(
-            full_data,
-            _refit_full_sample(chosen, full_data),
-            reason,
-            tuple(candidates),
-            [warning, *warnings],
-            options,
-        )
+        refitted = _refit_full_sample(chosen, full_data)
+        result = _build_fit(full_data, refitted, reason, tuple(candidates), warnings, options)
     if _is_rejected(result, chosen, part, options):
-        return _fallback(x, result, options)
+        return _fallback(x, result, warnings, options)
     distribution = match_mean(result.distribution, result.mean)
     return replace(
         result,
@@ -713,15 +708,14 @@ def _is_rejected(result: Fit, chosen: Alternative, data: _Data, options: _FitOpt
     return p is not None and p < SIGNIFICANCE
 
 
-def _fallback(x: Floats, rejected: Fit, options: _FitOptions) -> Fit:
+def _fallback(x: Floats, rejected: Fit, warnings: list[str], options: _FitOptions) -> Fit:
     reason = f"no family fits well: the best, {rejected.family}, has KS distance {rejected.ks:.3f}"
     hint = (
         f"{reason}; the durations themselves are used (exact solvers do not support them; name "
         f"the family {rejected.family} to force it)"
     )
-    sample_notes = [w for w in rejected.warnings if not w.startswith("the durations differ")]
     return _without_density(
-        x, "empirical", reason, [*sample_notes, hint], options, rejected.alternatives
+        x, "empirical", reason, [*warnings, hint], options, rejected.alternatives
     )
 
 
@@ -820,7 +814,7 @@ def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[st
     chosen, reason = (
         _prefer_simplest(candidates, options.criterion)
         if options.kind == "auto"
-        else (candidates[0], "as requested")
+        else (candidates[0], REQUESTED)
     )
     if chosen.distribution is None:
         raise make_error(

@@ -12,7 +12,7 @@ from spn.traces.files import Source
 from spn.traces.labels import rank_counter
 
 Row = tuple[int, list[str]]  # line number and cells
-Report = Callable[[str, str], object]  # takes a kind of problem and an example
+Report = Callable[..., object]  # takes the arguments of `Table.problem`
 
 SAMPLE_ROWS = 1000  # rows from which the meaning of the columns is inferred
 METRIC_COLUMNS = ("tag", "metric", "key")  # of TensorBoard and MLflow

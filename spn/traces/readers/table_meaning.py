@@ -35,7 +35,7 @@ from spn.traces.readers.table_roles import (
     select_first_rank,
 )
 from spn.traces.readers.timestamps import check_timestamps, read_timestamp
-from spn.traces.records import CENSORING_IGNORED
+from spn.traces.records import CENSORING_IGNORED, POOLED_GROUPS
 from spn.traces.statistics import differentiate_total, is_running_total
 
 _CENSORED = re.compile(
@@ -216,8 +216,7 @@ def report_groups(
         if order and quartiles[order[-1]][0] > GROUP_RATIO * quartiles[order[0]][2]:
             ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
             report(
-                "ranks that differ"
-                if column is rank
-                else "column whose groups differ but are pooled",
+                "ranks that differ" if column is rank else POOLED_GROUPS,
                 f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
+                column=column.text,
             )

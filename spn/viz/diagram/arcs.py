@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import chain
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 from spn.core.expr.nodes import BinaryOp
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind
@@ -18,6 +18,13 @@ from spn.viz.diagram.overview import NodeGroup
 from spn.viz.diagram.wording import CAPTION_LENGTH, Wording
 
 MAX_DEGREE: Final = 4  # At a place with more arcs, tests and inhibitors become conditions.
+
+
+class _Qualifier(NamedTuple):
+    """Says which copies an arc connects: ``[k − 1]``, ``forward[1]``, ``all i`` and so on."""
+
+    kind: Literal["index", "copy", "all", "range", "condition"]
+    text: str
 
 
 class Arcs:
@@ -81,7 +88,7 @@ class Arcs:
             join = wiring.statement
             if tail is not head or not isinstance(join, ast.Join) or wiring.block.instance.key.path:
                 continue
-            is_between_copies = any("[" in remark for remark in self._relate(connection))
+            is_between_copies = any(q.kind in ("index", "copy") for q in self._relate(connection))
             if is_between_copies or self.outline.is_own(join):
                 names = [write(arc), self.wording.format(join.transition)]
                 if arc.kind is OUTPUT:
@@ -105,11 +112,13 @@ class Arcs:
         else:
             relation = f"< {weight}" if weight else "= 0"
         name = self.wording.format_path(connection.place.key)
-        remarks = list(self._relate(connection))
-        if remarks and remarks[0].startswith("["):
-            name += remarks.pop(0)
-        scope = f" for {', '.join(remarks)}".replace(" for if ", " if ") if remarks else ""
-        return f"[#{name} {relation}]{scope}"
+        qualifiers = list(self._relate(connection))
+        if qualifiers and qualifiers[0].kind == "index":
+            name += qualifiers.pop(0).text
+        scope = ", ".join(q.text for q in qualifiers)
+        if qualifiers and qualifiers[0].kind != "condition":
+            scope = f"for {scope}"
+        return f"[#{name} {relation}] {scope}".rstrip()
 
     def _label_arc(self, connection: Connection, ports: int) -> str:
         """Give the weight and the copies, and which of the `ports` of a shared box is meant."""
@@ -117,18 +126,19 @@ class Arcs:
         box = self.overview.group_of[connection.place.key]
         if ports > 2 and not self.overview.is_in_plate(box):
             weight = f"{weight} {connection.place.key.path[-1]}".strip()
-        return ", ".join(dict.fromkeys(filter(None, [weight, *self._relate(connection)])))
+        copies = (q.text for q in self._relate(connection))
+        return ", ".join(dict.fromkeys(filter(None, [weight, *copies])))
 
-    def _relate(self, connection: Connection) -> Iterator[str]:
+    def _relate(self, connection: Connection) -> Iterator[_Qualifier]:
         """Say which copies an arc connects, unless they are those with the same indices."""
         wiring = connection.wiring
         boxes = [self.overview.group_of[end] for end in connection.ends]
         is_inner = all(len(box.parts) > 1 and self.overview.is_in_plate(box) for box in boxes)
         is_inner &= any(map(self.wording.is_computation, boxes))
         yield from self._describe_end(connection.place, wiring, is_inner)
-        for remark in self._describe_end(wiring.transition, wiring, is_inner):
-            if not remark.startswith("all "):
-                yield remark
+        for qualifier in self._describe_end(wiring.transition, wiring, is_inner):
+            if qualifier.kind != "all":
+                yield qualifier
         # Many workers meet at one transition, or in one box that waits for them.
         in_transition = chain.from_iterable(wiring.transition.indices)
         variables = {name for index in in_transition for name in ast.names(index.expression)}
@@ -136,13 +146,16 @@ class Arcs:
             if not index.bounds or index.expression in variables:
                 continue
             if index.bounds == slot.bounds:
-                yield f"all {self.wording.format(index.expression)}"
+                yield self._describe_all(index)
             else:
-                yield self.wording.format_range(index)
+                yield _Qualifier("range", self.wording.format_range(index))
         if self.overview.plate and self._is_barrier(connection.place.key):
-            yield f"all {self.wording.format(self.overview.plate.expression)}"
+            yield self._describe_all(self.overview.plate)
         if not is_inner:
-            yield from self.list_restrictions(wiring, connection.place.key)
+            yield from self._describe_limits(wiring, connection.place.key)
+
+    def _describe_all(self, index: Index) -> _Qualifier:
+        return _Qualifier("all", f"all {self.wording.format(index.expression)}")
 
     def _is_barrier(self, place: Key) -> bool:
         """Return whether a shared box uses this place of all workers at once."""
@@ -171,7 +184,7 @@ class Arcs:
             (slot, index) for slot, index in pairs if slot.varies or self.wording.is_plate(slot)
         ]
 
-    def _describe_end(self, end: Reference, wiring: Wiring, is_inner: bool) -> Iterator[str]:
+    def _describe_end(self, end: Reference, wiring: Wiring, is_inner: bool) -> Iterator[_Qualifier]:
         """Yield ``[k − 1]`` for another copy of a place, ``forward[1]`` or ``all i``."""
         indices = []
         wildcards = []
@@ -183,28 +196,31 @@ class Arcs:
             if index.bounds and index.bounds == slot.bounds:  # The variable may have another name.
                 is_same |= ranges.count(index.bounds) <= 1
             if isinstance(index.expression, ast.Star):
-                wildcards.append(f"all {self.wording.format(slot.expression)}")
+                wildcards.append(self._describe_all(slot))
             elif not (is_same and self.wording.is_plate(slot)):
                 indices.append(self.wording.format(index.expression))
                 differs |= not is_same
         if differs:
             name = self.wording.format_path(end.key) if end.key.kind is Kind.TRANSITION else ""
-            yield f"{name}[{', '.join(indices)}]"
+            yield _Qualifier("copy" if name else "index", f"{name}[{', '.join(indices)}]")
         yield from wildcards
 
-    def list_restrictions(self, wiring: Wiring, *others: Key) -> Iterator[str]:
+    def list_restrictions(self, wiring: Wiring) -> Iterator[str]:
         """Say for which copies a statement applies, if its nodes do not already show that."""
+        copies = self._describe_end(wiring.transition, wiring, is_inner=False)
+        yield from (f"for {q.text}" for q in copies if q.kind != "all")
+        yield from (q.text for q in self._describe_limits(wiring))
+
+    def _describe_limits(self, wiring: Wiring, *others: Key) -> Iterator[_Qualifier]:
+        """Yield the conditions and ranges of a statement that its transition and `others` lack."""
         keys = (wiring.transition.key, *others)
-        if not others:  # An arc names its transition already.
-            copies = self._describe_end(wiring.transition, wiring, is_inner=False)
-            yield from (f"for {text}" for text in copies if not text.startswith("all "))
         known = [condition for key in keys for condition in self.outline.list_conditions(key)]
         if conditions := [c for c in wiring.block.conditions if c not in known]:
-            yield self.wording.format_condition(conditions)
+            yield _Qualifier("condition", self.wording.format_condition(conditions))
         ranges = {i.bounds for key in keys for i in chain(*self.outline[key].reference.indices)}
         for slot, index in self._pair_indices(wiring.transition, is_inner=False):
             if self.wording.is_plate(slot) and index.bounds and index.bounds not in ranges:
-                yield self.wording.format_range(index)
+                yield _Qualifier("range", self.wording.format_range(index))
 
     def _list_resets(self) -> Iterator[Line]:
         """Yield one arc for each reset of a stretch of the cycle. Other resets become notes."""
@@ -239,7 +255,7 @@ class Arcs:
             return []
         for c in self._undrawn:
             is_flush = c.wiring is wiring and c.arc.kind is FLUSH and [c.place.key] == place.parts
-            if is_flush and all(remark.startswith("all ") for remark in self._relate(c)):
+            if is_flush and all(q.kind == "all" for q in self._relate(c)):
                 self._undrawn = [other for other in self._undrawn if other is not c]
                 return [place]
         return []

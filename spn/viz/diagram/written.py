@@ -163,7 +163,7 @@ class _Describer:
         if not self.wording.is_arranged:
             return replace(node, notes=self.wording.fit_all(caption + notes, NOTE_LENGTH))
         if not self.overview.is_full:
-            clauses = [(text, w) for text, w in clauses if not text.startswith("priority ")]
+            clauses = [*self._list_clauses(group, omit="priority"), *self.arcs.notes[group]]
         notes = [*arguments, *(labels[text] for text, _ in clauses)]
         added = [labels[text] for text, wiring in clauses if self.wording.is_added_wiring(wiring)]
         return replace(
@@ -295,13 +295,15 @@ class _Describer:
             return str(self.outline.source.given[name].family)
         return self._find_family(*self.outline.distributions[*instance, name])
 
-    def _list_clauses(self, group: NodeGroup) -> Iterator[tuple[str, Wiring]]:
+    def _list_clauses(self, group: NodeGroup, omit: str = "") -> Iterator[tuple[str, Wiring]]:
         """Yield the clauses of the named transitions, and others that depend on the outside."""
         for wiring in self.wording.list_wirings(group):
             transition, statement, block = wiring
             for clause in statement.clauses:
                 is_named = transition.key in group.titles
-                if clause.word == "resets" or not (is_named or self._looks_out(clause, wiring)):
+                if clause.word in ("resets", omit):
+                    continue
+                if not (is_named or self._looks_out(clause, wiring)):
                     continue
                 if self.outline.values and is_named and clause.word not in _CHOICE_CLAUSES:
                     continue  # It is listed with the delay.

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from spn.core.display import Tabular
+from spn.core.display import ResultBlock, Tabular
 from spn.core.errors import SpnError
 from spn.core.model import Model
 from spn.core.result_table import ResultTable
-from spn.core.table import Table
 from spn.statespace.states import States
 from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.html import render_template
@@ -25,7 +24,7 @@ def render_html(subject: object) -> str | None:
         return None
 
 
-def _blocks(subject: object) -> Iterator[str | Table | Plot | Drawing]:
+def _blocks(subject: object) -> Iterator[ResultBlock | Plot | Drawing]:
     if isinstance(subject, Model):
         yield draw(subject)
         yield from repr(subject).splitlines()

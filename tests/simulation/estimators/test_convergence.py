@@ -100,7 +100,7 @@ def test_unsampled_behaviour_is_named(case: str, replications: int | None) -> No
     result = spn.simulate(parse(text, 10**9), seed=1, max_firings=3e5, replications=replications)
     assert not result.converged
     assert 0 < result.measures["x"].half_width < math.inf
-    assert any(cause in note.split() for note in result.notes)
+    assert any(cause in note.split() for note in map(str, result.notes))
 
 
 def test_hopeless_run_stops_early() -> None:
@@ -127,7 +127,7 @@ def test_infinite_moments_are_reported(shape: float, moment: str) -> None:
         seed=1,
     )
     assert not result.converged
-    assert any(f"infinite {moment}" in note for note in result.notes)
+    assert any(f"infinite {moment}" in str(note) for note in result.notes)
 
 
 @pytest.mark.parametrize(
@@ -268,7 +268,7 @@ def test_short_replications_are_the_same_in_both_engines() -> None:
 def test_horizon_without_effect_is_reported(measure: str) -> None:
     model = parse(f"place a = 1  timed t : a -> ~ uniform(0, 2)  measure x = {measure}")
     result = spn.simulate(model, seed=1, precision=0.5, horizon=0.1, n_jobs=1)
-    assert any("horizon has no effect" in note for note in result.notes)
+    assert any("horizon has no effect" in str(note) for note in result.notes)
 
 
 @pytest.mark.parametrize(
@@ -288,7 +288,7 @@ def test_a_step_is_exact_only_away_from_its_threshold(measure: str, value: int |
         timed t : a -> b ~ uniform(0, 2)  timed u : b -> a ~ uniform(0, 2)"""
     result = spn.simulate(spn.parse(text), seed=2, max_firings=3e5)
     assert result.converged == (value is not None)
-    assert (result["x"] == value) if value else ("threshold" in " ".join(result.notes))
+    assert (result["x"] == value) if value else ("threshold" in " ".join(map(str, result.notes)))
 
 
 @pytest.mark.parametrize("work", ["lognormal(mean = 1, cv = 0.5)", "uniform(0, 2)"])
@@ -306,7 +306,9 @@ def test_few_replications_that_miss_a_likely_failure_do_not_converge() -> None:
     text = """units none  place up = 1  measure x = throughput(work)
         timed work : ?up -> ~ uniform(0, 2)  timed fail : up -> ~ exp(mean = 500)"""
     result = spn.simulate(spn.parse(text), seed=2, horizon=100, replications=5)
-    assert not result.converged and "fail fires only about once in 5 " in " ".join(result.notes)
+    assert not result.converged and "fail fires only about once in 5 " in " ".join(
+        map(str, result.notes)
+    )
 
 
 def saturated_links(workers: int) -> tuple[spn.Model, float]:

@@ -177,7 +177,7 @@ def test_a_condition_that_may_never_be_met() -> None:
     result = simulate(parse(net), seed=3, replications=600)
     assert (result["low"], result.measures["low"].half_width) == (1, 0)
     assert (result["high"], result.measures["high"].half_width) == (math.inf, 0)
-    assert any("could never be met" in n for n in result.notes)
+    assert any("could never be met" in str(n) for n in result.notes)
 
 
 def test_a_queue() -> None:
@@ -342,7 +342,7 @@ def test_token_delays_of_a_slowly_growing_queue_do_not_converge() -> None:
     net = """place q  timed arrive : -> q ~ det(1 s)  timed serve : q -> ~ det(1.005 s)
         measure p = P(time from arrive to serve <= 100 s)"""
     result = simulate(parse(net), seed=1, max_firings=1.5e6)
-    assert not result.converged and any("token count of q" in note for note in result.notes)
+    assert not result.converged and any("token count of q" in str(note) for note in result.notes)
 
 
 def test_an_improbable_miss_makes_the_mean_passage_time_infinite() -> None:
@@ -373,7 +373,7 @@ def test_a_passage_is_abandoned_after_its_deadline() -> None:
 )
 def test_extreme_quantiles_need_observations_in_the_tail(text: str) -> None:
     result = simulate(parse(text), seed=1, max_firings=2e5)
-    assert not result.converged and "observations" in " ".join(result.notes)
+    assert not result.converged and "observations" in " ".join(map(str, result.notes))
 
 
 BATCHES = """place batch, queue

@@ -189,7 +189,7 @@ def test_pilot_may_reach_the_threshold_limit(
         max_seconds=120,
     )
     assert len(result.details["levels"]) == 2 and near(result, "full", 0.5**13 / (1 - 0.5**13))
-    assert any("2 thresholds, the maximum" in n for n in result.notes)
+    assert any("2 thresholds, the maximum" in str(n) for n in result.notes)
 
 
 @pytest.mark.slow
@@ -209,7 +209,7 @@ measure full = P(#q >= 20)
 """)
     result = splitting(model, "#r", seed=1, max_firings=3e6, max_seconds=60)
     assert not result.converged
-    assert any("unreliable" in n for n in result.notes)
+    assert any("unreliable" in str(n) for n in result.notes)
 
 
 @pytest.mark.parametrize(
@@ -272,7 +272,7 @@ def test_routes_that_splitting_cannot_favour(service: str, note: str, measure: s
     model = spn.parse(f"""units none  place q capacity 12, ok = 1, slow timed arrive : -> q ~ exp(rate = 0.3)
         timed serve : q -> ~ {service}  measure p = {measure}""")
     result = splitting(model, seed=2, precision=0.5, max_firings=3e6)
-    assert not result.converged and note in " ".join(result.notes)
+    assert not result.converged and note in " ".join(map(str, result.notes))
 
 
 @pytest.mark.parametrize(("load", "k"), [(0.1, 8), (0.7, 48)])
@@ -285,7 +285,7 @@ def test_alternatives_of_an_event(load: float, k: int) -> None:
     if k == 8:
         assert result.converged and near(result, "p", 2e-8)
     else:
-        assert not result.converged and "nearest alternative" in " ".join(result.notes)
+        assert not result.converged and "nearest alternative" in " ".join(map(str, result.notes))
 
 
 REPLICAS = """place up = 4, down, risky
@@ -308,7 +308,7 @@ UNCOVERED = "immediate uncovered : risky, flush up -> (#up + 1)*down weight 0.00
 def test_transient_event_that_no_path_reaches(text: str, importance: str | None, note: str) -> None:
     """The exact first value is 5.1e-7, of which only 3.6e-8 comes from covered failures."""
     result = splitting(spn.parse(REPLICAS + text), importance, seed=1, replications=2000)
-    assert not result.converged and note in " ".join(result.notes)
+    assert not result.converged and note in " ".join(map(str, result.notes))
 
 
 def test_long_run_takes_no_replications() -> None:

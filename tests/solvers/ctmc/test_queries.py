@@ -88,7 +88,7 @@ def test_an_initial_vanishing_marking() -> None:
     result = solve(parse(net), method="ctmc")
     assert (result["x"], result["y"], result["z"]) == pytest.approx((0.25, 0.125, 0.75), rel=1e-12)
     assert result["never"] == math.inf  # it holds in a vanishing marking only
-    assert any("#start == 1" in note and "probability 0" in note for note in result.notes)
+    assert any("#start == 1" in note and "probability 0" in str(note) for note in result.notes)
 
 
 def test_a_passage_of_an_unbounded_net_is_exact() -> None:
@@ -229,7 +229,7 @@ def test_a_condition_that_may_never_be_met_has_an_infinite_mean() -> None:
     assert result["x"] == math.inf
     # The share is binomial. Four standard errors have a false-alarm probability of 1e-4.
     assert result["y"] == pytest.approx(2 / 3, abs=4 * math.sqrt(2 / 9 / 512))
-    assert any("could never be met" in note for note in result.notes)
+    assert any("could never be met" in str(note) for note in result.notes)
 
 
 def test_auto_is_exact_with_one_or_two_general_clocks() -> None:

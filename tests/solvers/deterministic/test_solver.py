@@ -109,7 +109,7 @@ def test_a_ring_all_reduce() -> None:
             b.timed(f"send{k}_{s}", [f"ready{k}_{s}", f"got{k}_{s}"], after, distribution=delays[k])
     m = model(b, x=X("send0_0"))
     assert exact(m, "max-plus") == exact(m) == {"x": F(1, 30)}
-    assert "critical cycle" in solve(m, DeterministicSolver(algorithm="max-plus")).notes[0]
+    assert "critical cycle" in solve(m, DeterministicSolver(algorithm="max-plus")).notes[0].message
 
 
 def test_a_tie_is_decided_by_weight_or_by_priority() -> None:
@@ -319,7 +319,7 @@ def test_a_deadlocked_ring() -> None:
         model(ring([F(1), F(2)], set()), x=X("t0")), DeterministicSolver(algorithm="max-plus")
     )
     assert result["x"] == 0
-    assert any("holds no token" in note for note in result.notes)
+    assert any("holds no token" in str(note) for note in result.notes)
 
 
 @given(

@@ -243,7 +243,7 @@ def test_an_absorbing_marking_is_named() -> None:
         pytest.approx(1 - math.exp(-1)),
     )
     assert [c.kind for c in result.classes] == ["dead", "dead"]
-    assert any("no transition is enabled" in note for note in result.notes)
+    assert any("no transition is enabled" in str(note) for note in result.notes)
 
 
 # --- preemption -----------------------------------------------------------------------------------
@@ -505,7 +505,7 @@ def test_a_first_passage_that_may_never_happen() -> None:
     b.timed("soon", "a", "c", rate=0.5)
     result = MRPSolver().solve(model(b, mean=Passage(Binary(BinaryOp.EQ, tokens("b"), as_node(1)))))
     assert result["mean"] == math.inf
-    assert any("0.367879" in note for note in result.notes)
+    assert any("0.367879" in str(note) for note in result.notes)
 
 
 def test_quantiles_over_time_and_over_firings() -> None:

@@ -28,6 +28,7 @@ from spn.core.expr.nodes import ONE
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Measure, Quantile, TimeAverage, measure_rewards
 from spn.core.net.model import Net, Timed
+from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.convergence.influence import (
@@ -82,6 +83,8 @@ class Problem:
         Factor by which the run should grow.
     slow_start : bool
         Whether the intervals must allow for a transient that decays as slowly as 1 / sqrt(t).
+    kind : NoteKind
+        The kind of the note that reports it.
     """
 
     severity: Severity
@@ -90,6 +93,11 @@ class Problem:
     bias: float = 0.0
     growth: float = 2.0
     slow_start: bool = False
+    kind: NoteKind = NoteKind.SHORT_RUN
+
+    def to_note(self) -> Note:
+        """Return the note that reports this problem in a result."""
+        return Note(self.message, self.kind, tuple(sorted(self.measures)))
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:

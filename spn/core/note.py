@@ -1,0 +1,153 @@
+"""Notes: what a reader must know before using a result.
+
+A note is a record. Code that selects, merges or ranks notes reads their `kind` and their other
+fields, and never their `message`, so that rewording a message cannot change any behaviour.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence, Set
+from dataclasses import replace
+from enum import StrEnum, auto
+from typing import Any
+
+from spn.core.errors import Diagnostic
+from spn.core.immutable import immutable
+
+
+class NoteKind(StrEnum):
+    """What a :class:`Note` reports. Each member equals its name in lower case.
+
+    Examples
+    --------
+    >>> spn.NoteKind.NO_STEADY_STATE == "no_steady_state"
+    True
+    """
+
+    REMARK = auto()  # anything without a kind of its own
+    MODEL_WARNING = auto()  # a warning about the model or its given values
+    UNUSED_OPTION = auto()  # The method ignored an option.
+    PROPERTY = auto()  # A property fails, is undecided or rests on an assumption.
+    FAILED_MEASURE = auto()  # A measure could not be computed.
+    MISSING_POINT = auto()  # A point of an experiment failed or was interrupted.
+    NO_STEADY_STATE = auto()  # The tokens in some places grow without bound.
+    NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
+    SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
+    UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
+    ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.
+    UNRELIABLE_INTERVAL = auto()  # A few episodes dominate an estimate.
+    NOT_VARIED = auto()  # A sensitivity analysis left out some parameters.
+    NOT_SMOOTH = auto()  # A measure has no derivative.
+    DOUBTFUL_INPUT = auto()  # A prediction rests on an assumption or a flawed recording.
+    CONTRADICTION = auto()  # A prediction disagrees with the samples that the job counted.
+
+
+@immutable(enforced=True)
+class Note:
+    """A remark on a result. ``str(note)`` gives its text.
+
+    Attributes
+    ----------
+    message : str
+        The finding and any advice. Its wording may change between versions.
+    kind : NoteKind
+        What it reports.
+    measures : tuple of str
+        The measures that it concerns; empty if it concerns the result as a whole.
+    subjects : tuple of str
+        The other things that it is about, such as a growing place or an unused option.
+    code : str
+        The code of a warning or an error, such as ``W0403``.
+    effect : float or None
+        In a prediction, the fraction of the step time that is at stake, if that is known.
+    scope : str
+        In a table, the points that it concerns; empty if it concerns all of them.
+
+    Examples
+    --------
+    >>> (note,) = spn.solve("basics/mm1k.spn", replications=5).notes
+    >>> print(note.kind, note.subjects)
+    unused_option ('replications',)
+    """
+
+    message: str
+    kind: NoteKind = NoteKind.REMARK
+    measures: tuple[str, ...] = ()
+    subjects: tuple[str, ...] = ()
+    code: str = ""
+    effect: float | None = None
+    scope: str = ""
+
+    @classmethod
+    def from_warning(cls, warning: Diagnostic) -> Note:
+        """Return the note with which a result repeats a warning about its model."""
+        subjects = (warning.span.text,) if warning.span else ()
+        return cls(warning.message, NoteKind.MODEL_WARNING, subjects=subjects, code=warning.code)
+
+    def __str__(self) -> str:
+        if self.kind in (NoteKind.MODEL_WARNING, NoteKind.FAILED_MEASURE):
+            return self.headline()
+        return self._format_message()
+
+    def _format_message(self) -> str:
+        return f"{self.message} ({self.scope})" if self.scope else self.message
+
+    def headline(self) -> str:
+        """Format the note as commands print it, after a label such as ``note:``."""
+        label = "note"
+        if self.kind is NoteKind.FAILED_MEASURE:
+            label = f"error[{self.code}]"
+        elif self.code:
+            label = f"warning[{self.code}]"
+        text = f"{label}: {self._format_message()}"
+        if self.effect:
+            text += f" (affects about {100 * self.effect:.0f} % of the step time)"
+        return text
+
+    def to_dict(self) -> dict[str, Any]:
+        """Convert to JSON-compatible data."""
+        return {
+            "kind": self.kind.value,
+            "code": self.code,
+            "message": str(self),
+            "measures": list(self.measures),
+            "subjects": list(self.subjects),
+            "effect": self.effect,
+        }
+
+
+def merge_notes(notes: Iterable[Note]) -> tuple[Note, ...]:
+    """Combine notes that differ only in their measures, as those of two runs of one net do."""
+    measures: dict[Note, dict[str, None]] = {}
+    for note in notes:
+        measures.setdefault(replace(note, measures=()), {}).update(dict.fromkeys(note.measures))
+    return tuple(replace(note, measures=tuple(names)) for note, names in measures.items())
+
+
+def separate_point_notes(notes: Iterable[Note], points: Set[str]) -> tuple[list[Note], list[Note]]:
+    """Return the notes on a whole curve or histogram, and those on its single `points`.
+
+    Each point is computed as a measure of its own, whose name would mean nothing to the reader.
+    """
+    kinds = NoteKind.UNDEFINED, NoteKind.ROUGH_INTERVAL, NoteKind.UNRELIABLE_INTERVAL
+    general = []
+    on_points = []
+    for note in notes:
+        if points.isdisjoint(note.measures):
+            general.append(note)
+        elif note.kind in kinds:
+            on_points.append(note)
+        else:
+            general.append(replace(note, measures=()))
+    return general, on_points
+
+
+def note_not_converged(reason: str) -> Note:
+    """Return the note that says why a numerical method missed its tolerance."""
+    return Note(f"not converged: {reason}", NoteKind.NOT_CONVERGED)
+
+
+def note_undefined(measures: Sequence[str]) -> Note:
+    """Return the note for measures whose value is NaN."""
+    message = f"{', '.join(measures)}: undefined (for example, division by zero or overflow)"
+    return Note(message, NoteKind.UNDEFINED, tuple(measures))
