@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
+from spn.core.display import ResultBlock
 from spn.core.formatting import join_names
 from spn.core.measure import Horizon, Passage, atoms
 from spn.core.model import Model, get_folded
+from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
 
 MAX_STATED = 3  # measures; the table below the sentence has them all
@@ -17,7 +19,10 @@ DIGITS = 4
 
 def state_answer(result: Result, model: Model) -> Iterator[str]:
     """Yield a sentence with the first measures of a model, or with those selected by ``--for``."""
-    if not result.converged:
+    for note in result.notes:
+        if note.kind in GROWTH_KINDS:
+            yield f"{note.message[0].upper()}{note.message[1:]}."
+    if any(note.kind is NoteKind.NOT_CONVERGED for note in result.list_notes()):
         yield "The analysis did not converge, so read the notes below before you use these values."
         return
     options = result.provenance.options if result.provenance else {}
@@ -41,6 +46,11 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
             yield f"The net ends in a deadlock with probability {Estimate(value=probability, digits=DIGITS)}."
         else:
             yield "The net can end in a deadlock."
+
+
+def omit_stated(blocks: Iterable[ResultBlock]) -> list[ResultBlock]:
+    """Return the blocks of a result without the notes that :func:`state_answer` has given."""
+    return [b for b in blocks if not (isinstance(b, Note) and b.kind in GROWTH_KINDS)]
 
 
 def _format_value(estimate: Estimate) -> str:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-from spn.cli.answer import state_answer
+from spn.cli.answer import omit_stated, state_answer
 from spn.cli.codes import exit_code
 from spn.cli.command import AnalysisCommand, Histogram, ModelFile, option
 from spn.cli.terminal import print_blocks, print_json, print_note, status
@@ -90,7 +90,7 @@ class Simulate(AnalysisCommand):
                     "a simulation skips the properties and sweeps in the file; `spn solve` runs them"
                 )
             result = simulate(self.ensure_measures(model), **options)
-        blocks = [*state_answer(result, model), *result.blocks(self.verbose)]
+        blocks = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
         return self.present(result, [model], blocks=[*blocks, *self.describe_inputs(model)])
 
     def _split(self, model: Model, options: dict[str, Any]) -> int:
@@ -98,7 +98,7 @@ class Simulate(AnalysisCommand):
 
         importance = options.pop("splitting", "auto")
         result = splitting(model, None if importance == "auto" else importance, **options)
-        blocks = [*state_answer(result, model), *result.blocks(self.verbose)]
+        blocks = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
         if self.verbose:
             names = ("importance", "factor", "hits", "roots")
             rows = tuple(

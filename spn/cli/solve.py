@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
-from spn.cli.answer import state_answer
+from spn.cli.answer import omit_stated, state_answer
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, Histogram, MaxStates, Method, ModelFile, flag, option
@@ -148,7 +148,7 @@ class Solve(AnalysisCommand):
         with status.stage("checking properties"), budget.share(share):
             result = add_properties(measured, model, options).with_warnings(model.warnings)
         data = result.to_dict()
-        blocks = [*result.closing_blocks(self.verbose), *self.describe_inputs(model)]
+        blocks = [*omit_stated(result.closing_blocks(self.verbose)), *self.describe_inputs(model)]
         if not self.verify:
             return self.present(result, [model], data, blocks)
         from spn.solvers.auto.survey import verify
@@ -179,7 +179,7 @@ class Solve(AnalysisCommand):
                 provenance=provenance,
                 seconds=table.seconds,
             )
-            text = [*state_answer(result, model), *result.blocks(self.verbose)]
+            text = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
             code = self.present(result, [model], blocks=text)
             return Code.INTERRUPTED if table.interrupted else code
         rows = iter(table.rows)

@@ -31,6 +31,7 @@ class NoteKind(StrEnum):
     FAILED_MEASURE = auto()  # A measure could not be computed.
     MISSING_POINT = auto()  # A point of an experiment failed or was interrupted.
     NO_STEADY_STATE = auto()  # The tokens in some places grow without bound.
+    DRIFT = auto()  # The tokens in some places had not settled, and may grow without bound.
     NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
     SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
@@ -40,6 +41,9 @@ class NoteKind(StrEnum):
     NOT_SMOOTH = auto()  # A measure has no derivative.
     DOUBTFUL_INPUT = auto()  # A prediction rests on an assumption or a flawed recording.
     CONTRADICTION = auto()  # A prediction disagrees with the samples that the job counted.
+
+
+GROWTH_KINDS = (NoteKind.NO_STEADY_STATE, NoteKind.DRIFT)
 
 
 @immutable(enforced=True)

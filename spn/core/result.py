@@ -27,7 +27,7 @@ from spn.core.formatting import (
 )
 from spn.core.immutable import immutable
 from spn.core.latex import ResultOrigin
-from spn.core.note import Note, NoteKind, merge_notes
+from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
 from spn.core.table import Align, Column, Table
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
@@ -295,6 +295,7 @@ class Result(Tabular):
     ``result[name]`` is the value of a measure in base units (seconds, bytes). As with a dictionary,
     ``in``, ``len`` and iteration refer to the names of the computed measures. A measure that
     could not be computed is listed in :attr:`failures`, and ``result[name]`` raises its error.
+    If a queue is overloaded, :attr:`growing_places` names it, and its mean length is infinite.
 
     Attributes
     ----------
@@ -363,6 +364,16 @@ class Result(Tabular):
         """The reason for each measure that could not be computed, by name."""
         return {name: e.failure for name, e in self.measures.items() if e.failure}
 
+    @property
+    def growing_places(self) -> list[str]:
+        """The places that were found to grow without bound. If any, there is no steady state."""
+        return self.list_subjects(NoteKind.NO_STEADY_STATE)
+
+    def list_subjects(self, kind: NoteKind) -> list[str]:
+        """Return the places, options or parameters that the notes of one kind are about."""
+        notes = (note for note in self.notes if note.kind is kind)
+        return list(dict.fromkeys(name for note in notes for name in note.subjects))
+
     def require_all_measures(self) -> Result:
         """Return the result itself, or raise AnalysisError if a measure could not be computed."""
         if failures := self.failures:
@@ -400,6 +411,7 @@ class Result(Tabular):
         """
         data = record_to_json(self)
         data["measures"] = {name: value_to_json(v.to_record()) for name, v in self.measures.items()}
+        data["growing_places"] = self.growing_places
         data["notes"] = [str(note) for note in self.notes]
         data["diagnostics"] = [note.to_dict() for note in self.list_notes()]
         return data
@@ -575,6 +587,11 @@ class Result(Tabular):
             and name in (options.get("precise_for") or self.measures)
             and (e.is_provisional or not (e.error or 0.0) <= max(relative * abs(e.value), absolute))
         ]
+        # No accuracy can be expected of a measure that diverges, and another note says so.
+        explained = {m for note in self.notes if note.kind in GROWTH_KINDS for m in note.measures}
+        names = [name for name in names if name not in explained]
+        if not names and (explained or self.growing_places):
+            return
         subject = ", ".join(names) if 0 < len(names) < len(self.measures) else "the values"
         message = f"NOT CONVERGED: {subject} did not reach the requested accuracy"
         yield Note(message, NoteKind.NOT_CONVERGED, tuple(names))

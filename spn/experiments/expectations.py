@@ -181,7 +181,7 @@ def _evaluate(
 def decide(e: Expectation, left: float, right: float, half_width: float | None) -> Outcome:
     """Decide an expectation from its sides and the half-width of their difference."""
     if math.isnan(left) or math.isnan(right):
-        return Outcome.FAIL
+        return Outcome.UNDECIDED if half_width == math.inf else Outcome.FAIL
     finite = math.isfinite(left) and math.isfinite(right)
     gap = 0.0 if left == right else left - right
     scale = 1.0 if e.absolute else abs(right)

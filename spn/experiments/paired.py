@@ -93,6 +93,8 @@ def linear_combination(
     total = replace(weighted[0][1], value=sum(w * e.value for w, e in weighted), note="")
     if any(e.is_provisional for _, e in weighted):
         total = replace(total, note=NOT_CONVERGED, is_provisional=True)
+    if not math.isfinite(total.value):
+        return replace(total, error=None, interval=None)
     numerical = sum(abs(w) * (e.error or 0.0) for w, e in weighted if not e.confidence)
     confidence = next((e.confidence for _, e in weighted if e.confidence), None)
     if confidence is None:

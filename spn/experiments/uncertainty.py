@@ -100,7 +100,7 @@ def add_input_uncertainty(
                 independent=not context.paired,
             )
             for name, e in row.measures.items()
-            if name in computed
+            if name in computed and math.isfinite(e.value)
         }
         rows.append(_drop_confidence_note(row.with_measures(widened)))
     if (reached := 1 - 2 / (replicates + 1)) < confidence:

@@ -68,6 +68,7 @@ from spn.simulation.replicas import copy_replicas
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.cyclic_counters import wrap_cyclic_counters
+from spn.structural.growth import apply_growth
 from spn.structural.lint import lint_built_model
 from spn.structural.replicas.counts import NotFoldableError
 from spn.structural.replicas.tokens import average_over_replicas, is_marked_graph
@@ -359,7 +360,7 @@ def _estimate_each_kind(
     result = (
         results[0] if len(parts) == 1 else merge_results(drop_measures(model, failures), results)
     )
-    result = with_failures(result, model.measures, failures)
+    result = apply_growth(with_failures(result, model.measures, failures), model)
     if not errors:
         return result
     details = {**result.details, "interrupted": control.interrupted}

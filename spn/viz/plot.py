@@ -257,7 +257,8 @@ def _estimate_series(
 ) -> Series:
     missing = Estimate(value=math.nan)
     estimates = [row.measures.get(y, missing).scaled(1 / factor) for row in rows]
-    # The value of an overloaded queue only says how long it was simulated, and dwarfs the others.
+    estimates = [missing if math.isinf(e.value) else e for e in estimates]
+    # A value without a bound on its error may be far off, and would dwarf the others.
     if any(e.half_width != math.inf for e in estimates):
         estimates = [missing if e.half_width == math.inf else e for e in estimates]
     ends = [(e.low, e.high) if e.cells()[1] else (math.nan, math.nan) for e in estimates]
@@ -315,7 +316,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
             low=None if log_y or is_availability or min(ys) < 0 else 0.0,
         ),
         series=tuple(series),
-        note="Crosses on the axis mark failed points." if has_gaps else "",
+        note="Crosses on the axis mark points without a finite value." if has_gaps else "",
     )
 
 

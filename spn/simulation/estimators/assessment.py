@@ -27,6 +27,7 @@ from spn.core.measure import (
     Utilisation,
     atoms,
 )
+from spn.core.note import NoteKind
 from spn.core.result import NEAR_ZERO, NOT_CONVERGED, Estimate
 from spn.simulation.estimators.convergence.facts import LONG_RUN, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
@@ -179,6 +180,11 @@ class Assessment:
             if problem.message and not is_allowed_for and not problem.measures <= explained:
                 explained |= problem.measures
                 yield problem
+
+    def list_growing(self) -> list[str]:
+        """Return the places that grow without bound, and that can affect a measure."""
+        certain = (p for p in self.problems if p.kind is NoteKind.NO_STEADY_STATE and p.measures)
+        return [place for problem in certain for place in problem.places]
 
     def plan_growth(self, min_growth: float) -> list[float]:
         """Return the factor by which each source of variance must grow to meet all targets.

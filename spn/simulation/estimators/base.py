@@ -52,7 +52,7 @@ from spn.core.measure import (
     ratio,
 )
 from spn.core.model import Model
-from spn.core.note import Note, NoteKind, merge_notes, note_undefined
+from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes, note_undefined
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.proofs.constant_measures import prove_value_at_firings
@@ -238,11 +238,18 @@ class Estimation:
         # A limit can end the run with a larger sample than the one that was last judged.
         self._assess(sample)
         is_doubtful = self.control.interrupted or self.assessment.blocked(Severity.UNSAMPLED)
+        converged = self._meets_target(sample) and not is_doubtful
+        estimates = self.assessment.estimates()
+        if growing := self.assessment.list_growing():
+            for name in self.facts.list_saturated(growing) & self.assessment.unseen.keys():
+                if estimates[name].error == math.inf:
+                    estimates[name] = replace(estimates[name], error=None)
+                    del self.assessment.unseen[name]
         return Result(
             method="simulate",
             reason=self.reason,
-            measures=self.assessment.estimates(),
-            converged=self._meets_target(sample) and not is_doubtful,
+            measures=estimates,
+            converged=converged,
             classes=self._classes(sample),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
@@ -692,7 +699,9 @@ class Estimation:
         assessment = self.assessment
         if stopped := self.control.exhausted():
             yield Note(stopped, NoteKind.SHORT_RUN)
-        yield from merge_notes(p.to_note() for p in islice(assessment.find_causes(), MAX_REPORTED))
+        growth = [p for p in assessment.problems if p.kind in GROWTH_KINDS and p.measures]
+        causes = islice(assessment.find_causes(), MAX_REPORTED)
+        yield from merge_notes(problem.to_note() for problem in (*causes, *growth))
         is_explained = assessment.blocked(Severity.UNSAMPLED) or self.control.interrupted
         if not (self._meets_target(sample) or is_explained):
             yield notes.explain_missed_target(assessment, sample)

@@ -38,6 +38,7 @@ from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import PRECISION, collect_rewards
 from spn.simulation.estimators.batch_means import Outcome
+from spn.simulation.estimators.convergence.facts import Severity
 from spn.simulation.estimators.intervals import Function, Interval
 from spn.simulation.estimators.quantiles import (
     CLOSE,
@@ -211,6 +212,8 @@ class SteadyStateQuantiles(AverageEstimation):
     def _decide(self, sample: Outcome) -> Decision:
         """End a run whose cuts are too coarse, once it is twice as long as the previous one."""
         decision = super()._decide(sample)
+        if self.assessment.list_growing() and self.assessment.blocked(Severity.UNRESOLVABLE):
+            self.finer_cuts = set()  # An overloaded queue outgrows any cuts.
         if not self.finer_cuts:
             return decision
         firings = self.control.firings - self.firings_at_start

@@ -39,7 +39,7 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking
-from spn.core.note import Note
+from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers.auto.mixed import merge_results
@@ -152,9 +152,7 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
         ),
         notes=(
             *result.notes,
-            *map(
-                Note, (_growth_note(place, rate, model.unitless) for place, rate in growing.items())
-            ),
+            *(_note_growth(place, rate, means, model) for place, rate in growing.items()),
         ),
     )
     remaining = [m for m in measures if m.name not in values]
@@ -254,10 +252,12 @@ def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> 
     return replace(model, net=net, properties=(), expectations=())
 
 
-def _growth_note(place: str, rate: Estimate, unitless: bool) -> str:
+def _note_growth(place: str, rate: Estimate, means: Iterable[Measure], model: Model) -> Note:
     amount = f"{rate.value:.6g}" + (f" ± {rate.error:.2g}" if rate.error else "")
-    unit = "time unit" if unitless else "second"
-    return (
-        f"{place} has no steady state: it grows by {amount} tokens per {unit}, so its long-run "
-        "mean is infinite"
+    unit = "time unit" if model.unitless else "second"
+    message = (
+        f"the place {place} has no steady state: it grows by {amount} tokens per {unit}, so its "
+        "long-run mean is infinite"
     )
+    measures = tuple(m.name for m in means if place in _places_read(m.body))
+    return Note(message, NoteKind.NO_STEADY_STATE, measures, (place,))

@@ -321,9 +321,8 @@ def _choose_and_solve(
     if isinstance(outcome, Result):
         return outcome
     result = _simulate_remaining(model, options, _summarise(outcome), folded)
-    # Pass on that an open queue seems overloaded: a run cannot tell a load of 1 from just below it.
-    if truncation.UNSTABLE in outcome[0].notes:
-        result = replace(result, notes=(*result.notes, Note(truncation.UNSTABLE)))
+    if isinstance(outcome[0], truncation.Overload):
+        return truncation.add_overload(result)
     return result
 
 

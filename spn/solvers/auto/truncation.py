@@ -12,26 +12,29 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import fields, replace
 from fractions import Fraction
 
 from spn.core import budget
-from spn.core.errors import LimitExceededError, NotApplicableError
+from spn.core.errors import Diagnostic, LimitExceededError, NotApplicableError
 from spn.core.expr import nodes
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Call
 from spn.core.formatting import DIGITS
+from spn.core.immutable import immutable
 from spn.core.measure import Average, Delay, Horizon, Measure, Passage, atoms, expressions_in
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.general_clock import general_transitions
 from spn.core.net.model import INPUT, OUTPUT, Immediate, Net, timed_transitions
 from spn.core.net.tagged import ignores_later_arrivals
+from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import TOLERANCE, ChainSolver, CTMCSolver
 from spn.structural.bounds import bounds
+from spn.structural.growth import name_places
 
 UNBOUNDED = "E0600"
 TOO_MANY_STATES = "E0602"
@@ -54,6 +57,28 @@ UNSETTLED = "truncation failed: the net is unstable, heavy-tailed or too costly 
 POPULATION = "mean population"
 BOUNDARY = "population at the limit"
 _COMPARISONS = (BinaryOp.LT, BinaryOp.LE, BinaryOp.GT, BinaryOp.GE, BinaryOp.EQ, BinaryOp.NE)
+
+
+@immutable(kw_only=True, enforced=True)
+class Overload(Diagnostic):
+    """The reason for giving up on a net whose queues fill whatever room they get."""
+
+
+def add_overload(result: Result) -> Result:
+    """Tell the reader of a simulation about an :class:`Overload`, unless the run has shown it.
+
+    A run cannot tell a load of 1 from one just below it, and sees only that the queue drifts.
+    """
+    if result.growing_places:
+        return result
+    drift = next((n for n in result.notes if n.kind is NoteKind.DRIFT), Note("", NoteKind.DRIFT))
+    queues = name_places(drift.subjects or ["its queues"])
+    message = (
+        f"the net seems to have no steady state: the number of tokens in {queues} does not settle, "
+        f"even with room for over {LONG_QUEUE:,}; check that the load is below 1"
+    )
+    others = (note for note in result.notes if note is not drift)
+    return replace(result, notes=(replace(drift, message=message), *others))
 
 
 def applies(solver: Solver, net: Net) -> bool:
@@ -83,7 +108,9 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
         if isinstance(outcome, Result):
             result = outcome
         elif cause.code == UNBOUNDED:
-            raise NotApplicableError(replace(cause, notes=(*cause.notes, outcome))) from None
+            kind = Overload if outcome is UNSTABLE else Diagnostic
+            values = {f.name: getattr(cause, f.name) for f in fields(cause)}
+            raise NotApplicableError(kind(**values | {"notes": (*cause.notes, outcome)})) from None
         else:
             result = solver.solve(model)
     assert result.provenance is not None

@@ -17,6 +17,7 @@ from itertools import chain
 from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, make_error
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Atom, Exact, Node, exact, places_of
+from spn.core.failures import drop_measures
 from spn.core.formatting import count, format_fractions
 from spn.core.measure import (
     Delay,
@@ -70,6 +71,7 @@ from spn.solvers.deterministic.transient import (
 )
 from spn.solvers.deterministic.unboundedness import Growth
 from spn.statespace.space import Limits
+from spn.structural.growth import find_limit, note_growth, set_limit
 from spn.structural.token_delay import is_mean
 
 NAME = max_plus.NAME
@@ -172,32 +174,43 @@ def _solve_schedule(model: Model, options: DeterministicSolver) -> Result:
         graph = explore(model.net, options.max_states, growing=not queries.special_queries(model))
     except TooManyStatesError as error:
         raise state_limit_error(model.net, error.state, options.max_states) from None
-    if graph.growth is not None:
-        _reject_unbounded_measures(model, graph.growth)
-    solution = _Solution(model, graph)
+    limits = _find_limits(model, graph.growth) if graph.growth else {}
+    solution = _Solution(drop_measures(model, limits), graph)
+    measures = {}
+    for m in model.measures:
+        if m.name in limits:
+            blank = Estimate(value=math.nan, unit=m.unit, unit_factor=float(m.unit_factor))
+            measures[m.name] = set_limit(blank, limits[m.name])
+        else:
+            measures[m.name] = solution.estimate(m)
+    growth = [note_growth(list(graph.growth.more), limits)] if graph.growth else []
     return Result(
         method=NAME,
         reason=solution.reason(),
-        measures={m.name: solution.estimate(m) for m in model.measures},
+        measures=measures,
         classes=solution.recurrent_classes(),
         details=solution.details(),
-        notes=tuple(solution.notes()),
+        notes=(*growth, *solution.notes()),
     )
 
 
-def _reject_unbounded_measures(model: Model, growth: Growth) -> None:
-    """Raise E0695 if a measure reads a place that grows without bound."""
+def _find_limits(model: Model, growth: Growth) -> dict[str, float]:
+    """Return the values of the measures that read a growing place, or raise E0695."""
+    limits = {}
     for m in model.measures:
-        for p in measure_rewards(m.body, model.net):
-            if isinstance(p, TimeAverage | FiringRate) and places_of(p.value) & growth.more.keys():
-                raise make_error(
-                    AnalysisError,
-                    "E0695",
-                    f"measure {m.name} has no long-run value: {_describe_growth(growth, model)}, "
-                    "without end",
-                    span=m.span,
-                    help="make the net stable, or use a transient measure",
-                )
+        rewards = measure_rewards(m.body, model.net)
+        read = (places_of(p.value) for p in rewards if isinstance(p, TimeAverage | FiringRate))
+        if all(places.isdisjoint(growth.more) for places in read):
+            continue
+        limit = find_limit(m.body, model.net, growth.more)
+        if limit is None or math.isnan(limit):
+            message = (
+                f"measure {m.name} has no known long-run value: {_describe_growth(growth, model)}"
+            )
+            help = "make the net stable, or use a transient measure"
+            raise make_error(AnalysisError, "E0695", message, span=m.span, help=help)
+        limits[m.name] = limit
+    return limits
 
 
 def _describe_growth(growth: Growth, model: Model) -> str:
@@ -451,11 +464,6 @@ class _Solution:
             yield Note(
                 f"the schedule repeats every {period}, from {start} on; long-run values are "
                 "averages over that time"
-            )
-        if g.growth is not None:
-            yield Note(
-                f"{_describe_growth(g.growth, self.model)}, without bound; the measures do not "
-                "depend on them"
             )
         if len(self.classes) > 1:
             yield Note(

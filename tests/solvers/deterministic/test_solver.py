@@ -280,7 +280,7 @@ def test_state_limit_is_reported() -> None:
     b.timed("arrive", (), "q", distribution=1)
     b.timed("serve", "q", (), distribution=2)
     with pytest.raises(AnalysisError) as error:
-        solve(model(b, x=E("q")))
+        solve(model(b, x=E("q") / E("q")))
     assert error.value.diagnostics[0].code == "E0695"
     assert "tokens accumulate in q (0.5 a" in error.value.diagnostics[0].message
     assert exact(model(b, a=X("arrive"), s=X("serve")), "schedule") == {"a": 1, "s": F(1, 2)}

@@ -14,11 +14,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.arrays import Floats
+from spn.core.note import NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -33,15 +35,23 @@ from spn.structural.bounds import bounds
 # The statistic r is about 0 for a stationary series, 0.83 for a random walk and 0.98 for a trend
 # of 16 values. The threshold between them is a judgement.
 MAX_TOKEN_CORRELATION = 0.65
+# Standard errors by which the mean step of a count must exceed 0 for its growth to be certain. A
+# queue at load 1 can rise throughout one run by chance, but is far from this in all runs together.
+MIN_GROWTH_SCORE = 6
 
 
 def check_drift(
-    facts: NetFacts, runs: Sequence[Activity], counters: Floats, *, only_trends: bool = False
+    facts: NetFacts,
+    runs: Sequence[Activity],
+    counters: Floats,
+    *,
+    awaits_event: bool = True,
+    only_trends: bool = False,
 ) -> Iterator[Problem]:
     """Report token counts that move like a trend or a random walk (von Neumann's ratio).
 
     With `only_trends`, a count must rise or fall throughout a run, as the steps since the last
-    checkpoint do.
+    checkpoint do. With `awaits_event`, the runs may have missed a firing that would end a trend.
     """
     # One run at a time, since these arrays are the peak of the memory for a large net.
     statistics = np.stack([_describe_steps(run.tokens) for run in runs], axis=1)
@@ -69,29 +79,37 @@ def check_drift(
             continue
         measures = facts.affected(("place", name))
         direct_measures = facts.measuring(("place", name))
-        if is_growing[p] and is_saturated[p]:
-            # Further tokens change nothing, so only the measures of this place are undefined.
-            message = (
-                f"the token count of {name} keeps growing, so it has no steady state; lower the "
-                "load, or set a horizon"
-            )
-            severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
-            yield Problem(severity, message, direct_measures, math.inf)
-            yield Problem(Severity.MINOR, message, measures)
-            continue
         message = (
             f"the token count of {name} still drifts: the run is too short, or there is no steady state; "
             f"{RUN_LONGER}"
         )
-        if is_lasting and name not in bounds(facts.net).most:
+        kind = NoteKind.SHORT_RUN
+        if (is_growing[p] or is_lasting) and name not in bounds(facts.net).most:
+            kind = NoteKind.DRIFT
+        if is_growing[p] and is_saturated[p]:
+            is_permanent = kind is NoteKind.DRIFT and is_lasting and not awaits_event
+            if is_permanent and _rises_clearly(p, runs):
+                kind = NoteKind.NO_STEADY_STATE
+            # Further tokens change nothing, so only the measures of this place are undefined.
+            severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
+            yield Problem(severity, message, direct_measures, math.inf, kind=kind, places=(name,))
+            yield Problem(Severity.MINOR, message, measures, kind=kind, places=(name,))
+            continue
+        problem = Problem(Severity.UNSAMPLED, message, measures, kind=kind, places=(name,))
+        if is_lasting and kind is NoteKind.DRIFT:
             # An M/M/1 queue at load 1 wanders without a bound, so each run is about one observation
             # of its length. The growth that this implies usually makes the estimator give up.
             tolerance = facts.precision * np.mean([run.tokens[:, p] for run in runs])
             growth = float(variance[p] / tolerance**2)
-            yield Problem(Severity.UNSAMPLED, message, direct_measures, math.inf, growth)
+            yield replace(problem, measures=direct_measures, bias=math.inf, growth=growth)
         if not is_shrinking[p] and _is_balanced(facts, p, runs, counters):
-            measures = direct_measures
-        yield Problem(Severity.UNSAMPLED, message, measures)
+            problem = replace(problem, measures=direct_measures)
+        yield problem
+
+
+def _rises_clearly(p: int, runs: Sequence[Activity]) -> bool:
+    steps = np.concatenate([np.diff(run.tokens[:, p]) for run in runs])
+    return bool(steps.mean() * math.sqrt(len(steps)) > MIN_GROWTH_SCORE * steps.std())
 
 
 def _describe_steps(tokens: Floats) -> list[Floats]:

@@ -85,6 +85,8 @@ class Problem:
         Whether the intervals must allow for a transient that decays as slowly as 1 / sqrt(t).
     kind : NoteKind
         The kind of the note that reports it.
+    places : tuple of str
+        The places that grow or drift, if that is the problem.
     """
 
     severity: Severity
@@ -94,10 +96,11 @@ class Problem:
     growth: float = 2.0
     slow_start: bool = False
     kind: NoteKind = NoteKind.SHORT_RUN
+    places: tuple[str, ...] = ()
 
     def to_note(self) -> Note:
         """Return the note that reports this problem in a result."""
-        return Note(self.message, self.kind, tuple(sorted(self.measures)))
+        return Note(self.message, self.kind, tuple(sorted(self.measures)), self.places)
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
@@ -228,6 +231,23 @@ class NetFacts:
             for name, read in self._measured.items()
             if not self._cone(read).isdisjoint(elements)
         )
+
+    def list_saturated(self, places: Iterable[str]) -> frozenset[str]:
+        """Return the measures that read only some queues and their servers.
+
+        An overloaded queue keeps its servers busy, so it is no surprise if such a measure is constant.
+        If an immediate transition starts the service, its other places hold the idle and busy servers.
+        """
+        elements: set[Element] = set()
+        for place in places:
+            elements.add(("place", place))
+            for i in self.graph.consumers[place]:
+                if i not in self.timed:
+                    elements.update(("place", arc.place) for arc in self.net.transitions[i].arcs)
+        for t in self.net.transitions:
+            if any(("place", arc.place) in elements for arc in t.arcs):
+                elements.add(("transition", t.name))
+        return frozenset(name for name, read in self._measured.items() if read <= elements)
 
     def affected_by_group(self, i: int) -> frozenset[str]:
         """Return the measures that the group of a transition can influence."""

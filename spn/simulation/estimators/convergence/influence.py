@@ -25,6 +25,8 @@ from spn.core.expr.nodes import (
     COMPARISONS,
     ONE,
     Binary,
+    Call,
+    Function,
     Node,
     Number,
     Tokens,
@@ -98,6 +100,8 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
 def _is_only_compared(node: Node, place: str) -> bool:
     """Return whether an expression reads a place only to compare it with constants."""
     match node:
+        case Call(function=Function.MIN, arguments=(Tokens(), Number()) | (Number(), Tokens())):
+            return True
         case (
             Binary(op=op, left=Tokens(), right=Number())
             | Binary(op=op, left=Number(), right=Tokens())
@@ -203,11 +207,11 @@ class InfluenceGraph:
                 largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
                 for name in places:
                     influences.append(("place", name))
-                    # A count that only grows is irrelevant beyond its last threshold, as in a step
-                    # that is slower while #steps < 100.
-                    is_counter = not self.consumers[name] and _is_only_compared(expression, name)
+                    # A count is irrelevant beyond its last threshold, as in a step that is slower
+                    # while #steps < 100, or a service at the rate min(#queue, 3) * mu.
+                    has_threshold = _is_only_compared(expression, name)
                     self.saturation[name] = max(
-                        self.saturation[name], largest + 1 if is_counter else math.inf
+                        self.saturation[name], largest + 1 if has_threshold else math.inf
                     )
 
     def cone(self, elements: Iterable[Element]) -> set[Element]:

@@ -19,7 +19,7 @@ from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.events import EventCheck, check_replicated_events
-from spn.simulation.estimators.convergence.facts import MIN_FIRINGS, NetFacts, Problem
+from spn.simulation.estimators.convergence.facts import MIN_FIRINGS, NetFacts, Problem, Severity
 from spn.simulation.estimators.convergence.start import check_diffusion, check_renewals
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
 
@@ -28,10 +28,14 @@ def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
     """Return the problems of independent long runs."""
     counters = np.sum([run.counters for run in runs], axis=0)
     duration = sum(run.duration for run in runs)
+    rare = _check_rare_draws(facts, runs, counters, duration, MIN_FIRINGS)
+    renewals = list(check_renewals(facts, counters, duration, len(runs)))
+    # A queue that grows during a long outage may shrink after a repair that no run has seen.
+    awaits_event = any(p.severity >= Severity.UNSAMPLED for p in (*rare, *renewals))
     return [
-        *_check_rare_draws(facts, runs, counters, duration, MIN_FIRINGS),
-        *check_drift(facts, runs, counters),
-        *check_renewals(facts, counters, duration, len(runs)),
+        *rare,
+        *check_drift(facts, runs, counters, awaits_event=awaits_event),
+        *renewals,
         *check_diffusion(facts, runs, counters, duration),
     ]
 
