@@ -367,7 +367,7 @@ class AnalysisCommand(ModelCommand):
 
     def describe_inputs(self, model: Model) -> Iterator[str | Note]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
-        from spn.core.model import describe_layers
+        from spn.core.training import describe_layers
         from spn.structural.gradient_flow import describe_missing_roles
 
         yield from describe_layers({model.name: model})

@@ -14,7 +14,7 @@ from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, mak
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node, Tokens
 from spn.core.expr.text import name as quote
-from spn.core.formatting import count, join_names
+from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
 from spn.core.net.folding import Unfoldable
@@ -343,29 +343,6 @@ def _format_parameter(p: Parameter) -> str:
     if re.fullmatch(r"[\d.]+ ?[A-Za-z/%]*|true|false", p.text):
         return p.text
     return p.word or f"{float(p.value):.6g} {base_unit(p.dimension)}".rstrip()
-
-
-def describe_layers(models: Mapping[str, Model]) -> list[str]:
-    """Return the sentence that says how many layers models of training have by default.
-
-    The layers decide how much communication overlaps, and ``spn predict`` assumes another number.
-    """
-    owners: dict[int, list[str]] = {}
-    for name, model in models.items():
-        if not model.traits:
-            continue
-        for p in model.parameters:
-            if p.name == "layers" and not p.given:
-                owners.setdefault(int(p.value), []).append(name)
-    entries = []
-    for n, names in owners.items():
-        scope = "" if len(names) == len(models) else f" in {join_names(names)}"
-        entries.append(count(n, "layer") + scope)
-    if not entries:
-        return []
-    return [
-        f"The neural network is modelled as {', and as '.join(entries)}; the parameter `layers` changes that."
-    ]
 
 
 def shadowing_notes(model: Model, options: Mapping[str, Any]) -> list[Note]:

@@ -10,7 +10,7 @@ import re
 import stat
 import tempfile
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error
@@ -35,20 +35,21 @@ def folder(name: str) -> Path:
     )
 
 
+@lru_cache(maxsize=128)
 def is_bundled(source: Source) -> bool:
-    """Return whether a file has the text of a bundled model, whatever its name or imports."""
-    return _strip_imports(source.text) in _read_bundled_texts()
+    """Return whether a file has the text of a bundled model, apart from comments and imports."""
+    return _strip_text(source.text) in _read_bundled_texts()
 
 
 @cache
 def _read_bundled_texts() -> frozenset[str]:
     paths = folder("models").glob("*/*.spn")
-    return frozenset(_strip_imports(path.read_text(encoding="utf-8")) for path in paths)
+    return frozenset(_strip_text(path.read_text(encoding="utf-8")) for path in paths)
 
 
-def _strip_imports(text: str) -> str:
-    """Remove the lines that a copy in another folder has to change."""
-    return re.sub(r'(?m)^import "[^"]*"$\n?', "", text).strip()
+def _strip_text(text: str) -> str:
+    """Remove comments, spacing, and the imports that a copy in another folder has to change."""
+    return " ".join(re.sub(r'//.*|import "[^"]*"', "", text).split())
 
 
 def cache_folder(name: str) -> Path | None:

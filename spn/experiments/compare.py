@@ -8,12 +8,13 @@ from dataclasses import fields, replace
 from functools import partial
 from typing import Any
 
+from spn.core import training
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
 from spn.core.immutable import immutable
 from spn.core.keywords import convert_mapping
-from spn.core.model import Model, describe_layers
+from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
@@ -26,9 +27,6 @@ from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import Setting
 from spn.simulation.options import require
 from spn.solvers import Solver
-
-# A rate can be expected to grow in proportion to the declared size or, without one, to these.
-MACHINE_COUNTS = ("workers", "nodes", "gpus", "servers", "processors")
 
 
 @immutable(kw_only=True, slots=False)
@@ -81,8 +79,8 @@ class Analyses:
         table = replace(table, measure=measure, x=self.x or "", rows=tuple(rows))
         if self.difference and table.varying:
             table = derived.add_differences(table, table.varying[0])
-        sizes = {model.size_parameter for model in models} - {""}
-        if over in (sizes or MACHINE_COUNTS) and derived.is_scaling(table, over):
+        sizes = {size.name for size in map(training.find_size, models) if size}
+        if over in sizes and derived.is_scaling(table, over):
             table = derived.add_efficiency(table, over)
         return derived.add_cost(table, self.prices) if self.prices else table
 
@@ -176,7 +174,9 @@ def run_comparison(
             table = replace(table, complete=False, interrupted=True)
     table = _add_caveats(table, caveats)
     table = replace(
-        table, appendix=(*table.appendix, *describe_layers(loaded)), call=describe_call(table)
+        table,
+        appendix=(*table.appendix, *training.describe_layers(loaded)),
+        call=describe_call(table),
     )
     return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
 
@@ -233,10 +233,9 @@ def _select_measure(
         raise make_error(ModelError, "E0691", "there is no model or parameter value to compare")
     declared = {label: [m.name for m in model.measures] for label, model in models.items()}
     first, *others = declared.values()
-    if "examples" in first and any(
-        p.name == "stages" for m in models.values() for p in m.parameters
-    ):
-        first = ["examples", *first]  # the stages of a pipeline share one batch in each step
+    has_pipeline = any(training.find_parameter(m, training.STAGES) for m in models.values())
+    if has_pipeline and training.EXAMPLES in first:
+        first = [training.EXAMPLES, *first]  # The stages of a pipeline share one batch in a step.
     name = name or next((n for n in first if all(n in own for own in others)), first[0])
     names = list(dict.fromkeys([name, analyses.x or name]))
     dimensions = {}

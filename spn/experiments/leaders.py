@@ -17,6 +17,7 @@ from spn.core.measure import Throughput
 from spn.core.model import Model, get_folded
 from spn.core.result import ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
+from spn.core.training import EXAMPLES, STEPS, is_training
 from spn.experiments.paired import significant_difference
 
 EXTREMES = {1: "highest", -1: "lowest"}
@@ -48,20 +49,14 @@ def _is_estimated(row: Row, measure: str) -> bool:
     return estimate.error != math.inf and not estimate.is_provisional
 
 
-def is_mechanism(model: Model) -> bool:
-    """Return whether a model declares a step, or has the measures of one that should."""
-    roles = (model.net.folded or model.net).roles
-    return bool(roles.step) or {"steps", "step_time"} <= {m.name for m in model.measures}
-
-
 def _is_speed(model: Model, name: str) -> bool:
     """Return whether a measure is a mechanism's standard rate, or that of its declared step."""
     model = get_folded(model) or model
     measure = next((m for m in model.measures if m.name == name), None)
     if measure is None or measure.dimension != RATE:
         return False
-    if name in ("steps", "examples"):
-        return is_mechanism(model) or bool(model.traits)
+    if name in (STEPS, EXAMPLES):
+        return is_training(model)
     return (
         isinstance(measure.body, Throughput) and (measure.body.transition,) == model.net.roles.step
     )

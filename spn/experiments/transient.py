@@ -39,6 +39,7 @@ from spn.core.model import Model, validate_model, with_default_measures
 from spn.core.note import Note, NoteKind, merge_notes, separate_point_notes
 from spn.core.result import NEAR_ZERO, Estimate, Result
 from spn.core.result_table import ResultTable, Row
+from spn.core.training import is_training
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
 from spn.simulation.options import require
@@ -181,10 +182,10 @@ def _may_solve_chain(model: Model, method: str) -> bool:
 
 def _select_measures(model: Model, of: str | Sequence[str] | None) -> list[Measure]:
     if of is None:
-        measures = [m for m in model.measures if _has_curve(m) and not _is_quotient(m.body)]
+        measures = [m for m in model.measures if _has_curve(m, model) and not _is_quotient(m.body)]
     else:
         measures = [_find_measure(model, text) for text in dict.fromkeys(list_names(of))]
-    unsuitable = [m.name for m in measures if not _has_curve(m)]
+    unsuitable = [m.name for m in measures if not _has_curve(m, model)]
     if unsuitable or not measures:
         names = join_names(unsuitable) if unsuitable else f"the measures of {model.name}"
         help = (
@@ -206,7 +207,7 @@ def _find_measure(model: Model, text: str) -> Measure:
     return model.reader(text)
 
 
-def _has_curve(measure: Measure) -> bool:
+def _has_curve(measure: Measure, model: Model) -> bool:
     """Return whether a measure has a value at each time.
 
     A measure with its own time must stand alone or as a complement. In a measure such as
@@ -220,7 +221,7 @@ def _has_curve(measure: Measure) -> bool:
     if isinstance(body, Passage):
         return body.within is not None
     terms = atoms(body)
-    if not terms or measure.name == STALENESS:
+    if not terms or (measure.name == STALENESS and is_training(model)):
         return False
     return all(isinstance(a, Throughput) or (isinstance(a, Average) and not a.given) for a in terms)
 

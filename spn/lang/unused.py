@@ -12,6 +12,7 @@ from spn.core.model import RECORDED_STEPS
 from spn.core.net.model import Net
 from spn.core.resources import is_bundled
 from spn.core.source import Span
+from spn.lang.bundled import is_from_library
 from spn.lang.compose import kind_of_formal
 from spn.lang.scope import INHERITED, Kind, Scope
 from spn.lang.syntax import ast
@@ -68,7 +69,7 @@ def _is_misspelt(name: ast.Name, scope: Scope) -> bool:
 
     It is then reported even in an imported file, whose other declarations may serve other models.
     """
-    if is_bundled(name.span.source):
+    if is_bundled(name.span.source) or is_from_library(name.span):
         return False
     others = (x.name for x in scope.values.values() if x.name.span.source is not name.span.source)
     # Names such as rate_a and rate_b belong to a series.

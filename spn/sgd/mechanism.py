@@ -22,7 +22,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import field, replace
+from dataclasses import field
 from enum import StrEnum
 from functools import cache, cached_property, lru_cache, partial
 from itertools import count
@@ -32,8 +32,10 @@ from spn.core import resources
 from spn.core.errors import ModelError, hide_location, make_error, suggest
 from spn.core.immutable import immutable
 from spn.core.model import Model, Override, Parameter
-from spn.core.source import Source, Span
+from spn.core.source import Source
+from spn.core.training import STEPS, WORKERS
 from spn.io.loading import Files, Setting, evaluate_settings, get_definition, open_source, parse
+from spn.lang.bundled import extract_meaning, is_from_library
 from spn.lang.file_settings import FileSetting
 from spn.lang.include import resolve_includes
 from spn.lang.syntax import ast
@@ -133,7 +135,7 @@ class Mechanism:
         roles = [s for s in ast.list_roles(self.syntax.statements) if s.name.text == "size"]
         # The library's nets have `workers` workers, even if proofs are for all numbers of groups.
         if not roles or any(is_from_library(s.span) for s in self.syntax.statements):
-            return "workers"
+            return WORKERS
         return roles[0].targets[0].text
 
     @cached_property
@@ -179,16 +181,18 @@ class Mechanism:
         parts: set[object] = set()
         declarations = set(map(id, self._declarations.values()))
         for statement in self.syntax.statements:
-            if isinstance(statement, ast.Measure) and statement.name.text == "steps":
-                parts.add(replace(statement, doc=""))
+            if isinstance(statement, ast.Measure) and statement.name.text == STEPS:
+                parts.add(extract_meaning(statement))
             elif (
                 isinstance(statement, ast.Param)
                 and statement.default
                 and statement.default.span.source != statement.span.source
             ):
-                parts.add((statement.name, statement.default))  # the column of an imported table
+                parts.add(
+                    (statement.name, _get_value(statement))
+                )  # the column of an imported table
             elif id(statement) not in declarations and not isinstance(statement, _STUDIES):
-                parts.add(replace(statement, doc=""))
+                parts.add(extract_meaning(statement))
         return frozenset(parts)
 
     def redeclares(self, name: str) -> bool:
@@ -248,26 +252,16 @@ class Mechanism:
         return _read_defaults(self, **params)[name]
 
 
-def _get_value(declaration: ast.Param | ast.Dist) -> ast.Expr | None:
-    return declaration.default if isinstance(declaration, ast.Param) else declaration.distribution
+def _get_value(declaration: ast.Param | ast.Dist) -> Hashable:
+    if isinstance(declaration, ast.Param):
+        return extract_meaning(declaration.default)
+    return extract_meaning(declaration.distribution)
 
 
 @lru_cache(maxsize=64)
 def _read_defaults(mechanism: Mechanism, /, **params: float) -> dict[str, float]:
     declared = {name: value for name, value in params.items() if name in mechanism.parameters}
     return {name: float(p.value) for name, p in mechanism.read_parameters(declared).items()}
-
-
-def is_from_library(span: Span) -> bool:
-    """Return whether some text is in a file of ``library/``, or in a copy of one."""
-    return span.source.text in _read_folders("library")
-
-
-@cache
-def _read_folders(*names: str) -> frozenset[str]:
-    """Return the texts of the bundled models in some folders."""
-    files = (f for name in names for f in (resources.folder("models") / name).glob("*.spn"))
-    return frozenset(open_source(file)[0].text for file in files)
 
 
 def _load_source(source: Source, base: Path, serial: int, /, **params: Setting) -> Model:
@@ -292,7 +286,11 @@ def _hiding_library_location() -> Iterator[None]:
         first = error.diagnostics[0]
         is_out_of_range = first.code == "E0401"
         span = first.span
-        if is_out_of_range and span and span.source.text in _read_folders("library", "sgd"):
+        if (
+            is_out_of_range
+            and span
+            and (is_from_library(span) or resources.is_bundled(span.source))
+        ):
             raise hide_location(error) from None
         raise
 

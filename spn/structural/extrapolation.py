@@ -11,17 +11,18 @@ from spn.core.errors import Diagnostic, Severity
 from spn.core.formatting import count
 from spn.core.model import Model
 from spn.core.net.model import timed_transitions
+from spn.core.training import find_size
 
 
 def flag_extrapolation(model: Model, sample_sizes: Iterable[int]) -> Model:
-    """Add W0403 if the declared size, or else ``workers``, is too large for the smallest sample.
+    """Add W0403 if a model of training has too many workers for the smallest sample.
 
     The sizes of the samples behind the net's distributions are added to `sample_sizes`.
     """
-    name = model.size_parameter or "workers"
-    workers = next((int(p.value) for p in model.parameters if p.name == name), 0)
-    if not workers:
+    parameter = find_size(model)
+    if parameter is None:
         return model
+    workers = int(parameter.value)
     net = model.net.folded or model.net
     used = {id(t.distribution): t.distribution for t in timed_transitions(net)}
     listed = (leaf.distribution.sample_size for d in used.values() for leaf in leaves(d))

@@ -22,7 +22,7 @@ from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable
 from spn.core.table import Column, Table
-from spn.experiments.leaders import is_mechanism
+from spn.core.training import is_mechanism
 from spn.io.loading import load, overridable_names, read_declarations, split_net_name
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Outline

@@ -40,13 +40,13 @@ from spn.core.model import Model, Property
 from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
+from spn.lang.bundled import is_from_library
 from spn.proofs import Z3_LOCK
 from spn.proofs.progress import exclude_timeouts, guess_survived, needs_every_worker, prove_progress
 from spn.proofs.prover import Prover, create_provers, find_property
 from spn.proofs.smt import list_values
 from spn.proofs.staleness import guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
-from spn.sgd.mechanism import is_from_library
 from spn.solvers.verification.verdicts import (
     ALL_TECHNIQUES,
     NO_TIME,

@@ -17,8 +17,8 @@ from spn.core import budget
 from spn.core.formatting import label_with_unit
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.core.table import Column, Table
+from spn.core.training import is_mechanism
 from spn.experiments.compare import first_models, run_comparison
-from spn.experiments.leaders import is_mechanism
 from spn.experiments.runner import Point
 from spn.experiments.sweep import Grid, Models
 from spn.io.loading import Setting

@@ -30,10 +30,11 @@ from pathlib import Path
 import numpy as np
 
 from spn.core.errors import ModelError
+from spn.lang.bundled import is_from_library
 from spn.lang.syntax import ast
 from spn.sgd.job.profile import OperationGraph, Profile, reduces_every_pass, select_typical
 from spn.sgd.job.schedule import Schedule
-from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, is_from_library, read_bundled
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, read_bundled
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.settings import Settings
 

@@ -1,0 +1,116 @@
+"""A queue that grows without bound is named once, and its measures get their limits.
+
+An overloaded server is always busy, so its throughput is its rate of service. Twice the half-width
+has a false-alarm probability of 1e-4 per simulated value.
+"""
+
+import math
+
+import pytest
+
+import spn
+from spn.cli.main import main
+
+ARRIVALS = """units none  param load : number = 1.2  place q
+    timed arrive : -> q ~ exp(rate = load)
+    measure length = E(#q)  measure served = throughput(serve)
+"""
+QUEUE = ARRIVALS + "timed serve : q -> ~ exp(rate = 1) servers 1\n"
+CONSTANT = QUEUE.replace("exp(rate = load)", "det(1 / load)").replace("exp(rate = 1)", "det(1)")
+SERVICES = [
+    "timed serve : q -> ~ uniform(0, 4) servers 2",
+    "timed serve : q -> ~ exp(rate = min(#q, 2) / 2) servers 1",
+    "timed serve : q -> ~ exp(rate = 1) servers 1 when #q > 0",
+    """place idle = 2, busy  immediate start : q, idle -> busy  measure working = E(#busy)
+       timed serve : busy -> idle ~ gamma(mean = 2, cv = 0.6) servers inf""",
+]
+LIMITS = {
+    "sojourn(q)": math.inf,
+    "E(#q | arrive)": math.inf,
+    "E(max(0, #q - 1))": math.inf,
+    "E(time from arrive to serve)": math.inf,
+    "5 * served - length": -math.inf,
+    "P(#q > 5)": 1,
+    "P(#q == 0)": 0,
+    "utilisation(serve)": 1,
+}
+
+
+def check_overload(result):
+    (note,) = result.list_notes()
+    assert (note.kind, note.subjects) == ("no_steady_state", ("q",))
+    assert "length" in note.measures and "served" not in note.measures
+    assert result.growing_places == ["q"] and result["length"] == math.inf
+    assert abs(result["served"] - 1) <= 2 * (result.measures["served"].error or 0)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("service", SERVICES)
+def test_ways_to_write_a_server(service):
+    check_overload(spn.simulate(spn.parse(ARRIVALS + service), seed=1))
+
+
+@pytest.mark.parametrize("net", [QUEUE, CONSTANT], ids=["simulated", "exact"])
+def test_limits_of_measures(net):
+    measures = "\n".join(f"measure m{k} = {text}" for k, text in enumerate(LIMITS))
+    result = spn.solve(spn.parse(net + measures), seed=1)
+    check_overload(result)
+    assert [result[f"m{k}"] for k in range(len(LIMITS))] == pytest.approx([*LIMITS.values()])
+    data = result.to_dict()
+    length = data["measures"]["length"]
+    assert (length["value"], length["low"], length["high"]) == ("inf", None, None)
+    assert data["growing_places"] == ["q"] and data["notes"] == [data["diagnostics"][0]["message"]]
+
+
+@pytest.mark.heavy
+def test_quantiles_and_unknown_limits():
+    text = """measure q90 = quantile(0.9, #q)  measure p90 = quantile(0.9, time from arrive to serve)
+        measure prompt = P(time from arrive to serve <= 5)  measure ratio = length / sojourn(q)"""
+    result = spn.simulate(spn.parse(QUEUE + text), seed=1)
+    check_overload(result)
+    assert (result["q90"], result["p90"], result["prompt"]) == (math.inf, math.inf, 0)
+    assert math.isnan(result["ratio"])
+
+
+@pytest.mark.heavy
+def test_a_load_of_one_has_no_finite_length():
+    result = spn.solve(spn.parse(QUEUE, load=1), seed=1)
+    assert math.isnan(result["length"]) and not result.converged
+    assert [(note.kind, note.subjects) for note in result.list_notes()] == [("drift", ("q",))]
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "net",
+    [
+        QUEUE.replace("place q", "place q capacity 1000000000"),
+        QUEUE + "timed leave : q -> ~ exp(rate = 1e-9) servers inf",
+        QUEUE + "place shut = 1, open  timed hire : shut -> open ~ det(1e9)"
+        "  timed help : q -> ~ exp(rate = 1) servers 1 when #open > 0",
+    ],
+    ids=["capacity", "abandonment", "later server"],
+)
+def test_growth_that_must_end_is_not_called_unbounded(net):
+    result = spn.simulate(spn.parse(net), seed=1, max_firings=10_000_000)
+    assert not result.growing_places and not result.converged and result["length"] != math.inf
+
+
+def test_a_horizon_gives_a_finite_length():
+    """The queue grows by 0.2 per time unit, and is ahead of that trend by at most 1 / 0.2 jobs."""
+    length = spn.simulate(spn.parse(QUEUE), horizon=10_000, seed=1).measures["length"]
+    assert abs(length.value - 1000) <= 2 * length.error + 5
+
+
+def test_the_command_says_it_first_and_once(tmp_path, capsys):
+    (tmp_path / "queue.spn").write_text(QUEUE)
+    assert main(["solve", str(tmp_path / "queue.spn"), "--seed", "1"]) == 3
+    text = capsys.readouterr().out
+    assert text.startswith("The net has no steady state") and text.count("steady state") == 1
+    assert "± inf" not in text and "note:" not in text
+
+
+@pytest.mark.parametrize("loads", [[0.5, 2], [2, 4]])
+def test_a_plot_has_no_value_for_an_overloaded_point(loads):
+    table = spn.sweep(spn.parse(CONSTANT), {"load": loads}, n_jobs=1)
+    (series,) = spn.plot(table, y="length").charts[0].series
+    assert [math.isnan(y) for y in series.y] == [load > 1 for load in loads]
