@@ -1,7 +1,9 @@
 """Ways to rewrite the text of a model without changing its meaning."""
 
 import re
+from dataclasses import replace
 from decimal import Decimal
+from itertools import groupby
 
 from spn.core.source import Source
 from spn.lang.source.format import format_source
@@ -71,13 +73,20 @@ def change_units(text):
 
 
 def reorder_statements(text):
-    """Reverse the statements of each kind in each block, except values, which precede their uses."""
+    """Reverse the statements of each kind, but never move one before a value that it may use."""
     file = read(text)
     blocks = [s.body for s in statements(file) if isinstance(s, ast.For | ast.Component)]
     edits = {}
-    for block in (file.statements, *blocks):
+    sections = [
+        list(section)
+        for block in (file.statements, *blocks)
+        for _, section in groupby(block, lambda s: isinstance(s, ast.Param | ast.Dist))
+    ]
+    for block in sections:
         for kind in (ast.Places, ast.Transition, ast.Link, ast.Join, ast.Role, ast.Property):
             spans = [s.span for s in block if isinstance(s, kind)]
+            # The span of a join without outputs ends before its arrow.
+            spans = [replace(s, end=re.compile("( *->)?").match(text, s.end).end()) for s in spans]
             for old, new in zip(spans, reversed(spans), strict=True):
                 edits[old.start, old.end] = new.text
     return substitute(text, edits)

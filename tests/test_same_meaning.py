@@ -20,6 +20,7 @@ MODELS = Path(__file__).parents[1] / "models"
 POOL = DATA / "ordinary/pool-size-named-workers/model.spn"
 QUICK = {"seed": 1, "n_jobs": 1, "precision": 0.05}
 JOB = {"compute": "1 s", "size": "2.5 GB", "spread": 0, "exact": "all"}
+WORKLOAD = {"compute", "update", "spread", "size", "layers", "bucket", "bandwidth", "operations"}
 REWRITES = {
     "copy": str,
     "comments": rewriting.add_comments,
@@ -94,7 +95,9 @@ def predict(path, names, trace=(), params=JOB):
     return {
         # The interval of a prediction is that of its inputs, and much wider than the simulation's.
         "steps": spn.Estimate(value=steps.value, error=0.01 * steps.value),
-        ":inputs": {names.get(x.name, x.name): (x.text, x.origin) for x in prediction.assumptions},
+        ":inputs": {
+            x.name: (x.text, x.origin) for x in prediction.assumptions if x.name in WORKLOAD
+        },
         ":warnings": [caveat.code for caveat in prediction.caveats],
     }
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.test_same_meaning import MODELS, check_variant, compare, label, predict, prove, solve
 
-MECHANISMS = ["1f1b", "backup_workers", "hsdp", "k_async", "local_sgd", "ssp", "sync_ps", "zero2"]
+MECHANISMS = ["1f1b", "backup_workers", "gossip", "k_async", "local_sgd", "ssp", "sync_ps", "zero2"]
 CASES = [(solve, path) for path in sorted((MODELS / "basics").iterdir())]
 for name in MECHANISMS:
     CASES += [(x, MODELS / f"sgd/{name}.spn") for x in (solve, prove, compare, predict)]
