@@ -6,9 +6,16 @@ The public names are listed in ``__init__.pyi`` and imported on first use.
 import lazy_loader
 
 from spn.core.display import NotebookDisplay as _NotebookDisplay
+from spn.core.removed import TRACE_ADVICE as _TRACE_ADVICE
 from spn.core.version import __version__ as __version__
 
-__getattr__, __dir__, __all__ = lazy_loader.attach_stub(__name__, __file__)
+_import_name, __dir__, __all__ = lazy_loader.attach_stub(__name__, __file__)
+
+
+def __getattr__(name: str) -> object:
+    if name in ("calibrate", "Calibration"):
+        raise AttributeError(f"spn.{name} was removed: {_TRACE_ADVICE}")
+    return _import_name(name)
 
 
 def _render_html(subject: object) -> str | None:

@@ -40,8 +40,6 @@ from .sgd.hardware.cluster import read_cluster as read_cluster
 from .sgd.job.profile import Profile as Profile
 from .sgd.planning.result import Recommendation as Recommendation
 from .sgd.planning.run import plan as plan
-from .sgd.prediction.calibrate import Calibration as Calibration
-from .sgd.prediction.calibrate import calibrate as calibrate
 from .sgd.prediction.result import Prediction as Prediction
 from .sgd.prediction.run import predict as predict
 from .sgd.reading.read import read_profile as read_profile

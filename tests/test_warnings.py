@@ -11,7 +11,7 @@ import spn
 from spn.cli.main import main
 from spn.core.model import check_overrides
 from spn.core.provenance import digest
-from spn.sgd.prediction.calibrate import read_settings
+from spn.io.parameter_files import read_settings
 from tests.marks import slow
 
 TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
@@ -101,13 +101,10 @@ measure steps = throughput(send)""")
     assert str(table).count("W0303") == 1
 
 
-def test_calibrated_values_are_not_reported(tmp_path, capsys):
+def test_varied_value_replaces_that_of_a_parameter_file(tmp_path, capsys):
     (tmp_path / "net.spn").write_text(TEXT)
-    (tmp_path / "job.spn").write_text(
-        "param mean : time = 2 s\ndist work = det(2 s)\nparam recorded_steps : count = 99"
-    )
+    (tmp_path / "job.spn").write_text("param mean : time = 2 s\ndist work = det(2 s)")
     common = [str(tmp_path / "net.spn"), "--params", str(tmp_path / "job.spn")]
-    assert main(["solve", *common]) == 0 and "no effect" not in "".join(capsys.readouterr())
     assert main(["compare", *common, "--over", "mean=3s,4s", "-On_jobs=1", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["notes"] == [
         "warning[W0202]: parameter mean has no effect with these settings"

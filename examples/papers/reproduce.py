@@ -41,14 +41,16 @@ def analyse_mean_values(profile, workers):
 
     This is the recursion of Reiser and Lavenberg (1980), doi:10.1145/322186.322195.
     """
-    job = spn.calibrate(profile).parameters
+    compute = np.mean([step.local - step.update for step in profile.steps])
+    update = np.mean([step.update + step.server_update for step in profile.steps])
+    bandwidth = profile.link.bandwidth
     sizes = np.array(list(profile.servers.values()))
-    seconds = [profile.weights / job["bandwidth"], profile.size / job["bandwidth"], job["update"]]
+    seconds = [profile.weights / bandwidth, profile.size / bandwidth, update]
     demands = np.outer(sizes / sizes.sum(), seconds)
     queues = np.zeros_like(demands)
     for n in range(1, workers + 1):
         waits = demands * (1 + queues)
-        throughput = n / (job["compute"] + waits.sum())
+        throughput = n / (compute + waits.sum())
         queues = throughput * waits
     return throughput
 

@@ -12,6 +12,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from spn.cli.command import Command
+from spn.core.removed import TRACE_ADVICE
 from spn.core.version import __version__
 
 COMMANDS_BY_TASK = {
@@ -47,7 +48,6 @@ COMMANDS_BY_TASK = {
     "Get delays from measurements": {
         "trace": ("spn.cli.trace:ShowTrace", "Summarise profiling traces."),
         "fit": ("spn.cli.fit:FitDurations", "Fit a distribution to measured durations."),
-        "calibrate": ("spn.cli.calibrate:Calibrate", "Derive model parameters from traces."),
     },
 }
 COMMANDS = {name: entry for group in COMMANDS_BY_TASK.values() for name, entry in group.items()}
@@ -59,6 +59,11 @@ EXIT_CODES = (
 
 class _TaskGroup(TyperGroup):
     """Lists the commands by task."""
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        if args[0] == "calibrate":
+            ctx.fail(f"the command calibrate was removed: {TRACE_ADVICE}")
+        return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         width = max(map(len, COMMANDS))
@@ -77,6 +82,8 @@ class _StrictCommand(TyperCommand):
             key = name[2:].replace("-", "_")
             if name == "--all" and "--verbose" in flags:
                 ctx.fail(f"No such option: {name}. Use -v.")
+            if name == "--trace" and "--params" in flags:
+                ctx.fail(f"the option {name} was removed: {TRACE_ADVICE}")
             if name.startswith("--") and name not in flags and f" {key}=" in (self.help or ""):
                 ctx.fail(f"No such option: {name}. Use -O {key}=VALUE.")
         values, _, order = self.make_parser(ctx).parse_args(args=list(args))

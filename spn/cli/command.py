@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -22,7 +21,6 @@ from spn.cli.inputs import (
     parse_fraction,
     parse_names,
     parse_options,
-    trace_path,
     usage_error,
 )
 from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_note, status
@@ -137,9 +135,7 @@ class Command:
     def check_outputs(self) -> None:
         """Fail before any work if an output cannot be written or would overwrite an input."""
         inputs = [
-            path
-            for path in self._paths("file", "files", "params", "trace", "measured")
-            if path.is_file()
+            path for path in self._paths("file", "files", "params", "measured") if path.is_file()
         ]
         for target in self._paths("output", "plot", "draw", "checkpoint", "trajectory"):
             writable(target)
@@ -193,43 +189,29 @@ class ModelCommand(Command):
         if self.params:
             existing_file(self.params)
 
-    def read_parameters(self) -> dict[str, Any]:
-        """Return the parameter values that come from files."""
-        if self.params is None:
-            return {}
-        from spn.sgd.prediction.calibrate import read_settings
-
-        return read_settings(existing_file(self.params))
-
     @cached_property
-    def _file_parameters(self) -> dict[str, Any]:
-        return self.read_parameters()
+    def _file_parameters(self) -> dict[str, str]:
+        from spn.io.parameter_files import read_settings
+
+        return read_settings(existing_file(self.params)) if self.params else {}
 
     def overrides(self, *models: Path | Source) -> dict[str, Any]:
-        """Return the values of -p, and those from files that any of the models declares."""
+        """Return the values of -p, and those of --params that any of the models declares."""
         from spn.io.loading import overridable_names
-        from spn.lang.file_settings import FileSetting, is_optional
 
         explicit = parse_assignments(self.parameter)
-        available = self._file_parameters
-        if not available and self.params is None:
+        if self.params is None:
             return explicit
+        available = self._file_parameters
         declared = {name for model in models for name in overridable_names(model)}
-        source = self.params or "the trace"
         if declared.isdisjoint(available):
             help = f"it provides {', '.join(available) or 'nothing'}"
             raise make_error(
-                ModelError, "E0201", f"{source} sets no parameter of the model", help=help
+                ModelError, "E0201", f"{self.params} sets no parameter of the model", help=help
             )
-        optional = {n for n, v in available.items() if is_optional(n, v)}
-        scales = {
-            v.refers_to[0]
-            for v in map(available.get, declared)
-            if isinstance(v, FileSetting) and v.refers_to
-        }
-        if unused := [n for n in available if n not in declared | optional | scales]:
-            print_note(f"no model uses {', '.join(unused)} from {source}")
-        return {n: v for n, v in available.items() if n in declared | optional} | explicit
+        if unused := [n for n in available if n not in declared]:
+            print_note(f"no model uses {', '.join(unused)} from {self.params}")
+        return {n: v for n, v in available.items() if n in declared} | explicit
 
     def load(self, file: str | Path, *, warn: bool = True, is_tested: bool = False) -> Model:
         """Load a model with its overrides, and print its warnings."""
@@ -256,9 +238,6 @@ class ModelCommand(Command):
 class AnalysisCommand(ModelCommand):
     """A command that computes a Result or a ResultTable."""
 
-    trace: Annotated[
-        list[str] | None, option("Calibrate parameters from a profiling trace. Repeatable.", "FILE")
-    ] = None
     seed: Seed = None
     precision: Precision = None
     precise_for: PreciseFor = None
@@ -328,34 +307,6 @@ class AnalysisCommand(ModelCommand):
 
                 options["executor"] = stack.enter_context(cluster(self.scheduler))
             return self.analyse(options)
-
-    def read_parameters(self) -> dict[str, Any]:
-        values = super().read_parameters()
-        if not self.trace:
-            return values
-        from spn.sgd.prediction.calibrate import calibrate_without_layout
-
-        paths = [trace_path(name) for name in self.trace]
-        note = "options for reading traces belong to `spn calibrate`; pass its output with --params"
-        try:
-            calibration = calibrate_without_layout(paths)
-        except DataError as error:
-            raise DataError(
-                *(replace(d, notes=(*d.notes, note)) for d in error.diagnostics)
-            ) from None
-        varied = [text.partition("=")[0].strip() for text in getattr(self, "over", None) or ()]
-        given = frozenset({*values, *parse_assignments(self.parameter), *varied})
-        for line in str(replace(calibration, given=given)).splitlines():
-            if line.startswith("// "):
-                print_note(line.removeprefix("// "))
-            else:
-                status.print(f"  {line}", sys.stderr)
-        if "--warmup" in str(calibration) or "--mark" in str(calibration):
-            print_note(note)
-        print_note("results describe this coarse model; for the cluster itself, use spn predict")
-        if replaced := [name for name in calibration.settings() if name in values]:
-            print_note(f"--trace overrides {', '.join(replaced)} of {self.params}")
-        return values | calibration.settings()
 
     def ensure_measures(self, model: Model) -> Model:
         """Give a model without measures the default ones."""

@@ -85,7 +85,7 @@ class Compare(AnalysisCommand):
                 )
             options["crossing"] = (name, *ends)
         paths = [model_file(file) for file in self.files]
-        # A varied parameter replaces a calibrated one, but conflicts with -p.
+        # A varied parameter replaces one from --params, but conflicts with -p.
         replaced = {*grid, *options.get("crossing", ())[:1]} - parse_assignments(
             self.parameter
         ).keys()

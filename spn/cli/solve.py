@@ -94,7 +94,7 @@ class Solve(AnalysisCommand):
             return self._explain(model)
         is_swept = model.has_free_sweep
         swept = {name for s in model.sweeps for name in s.names} & self._file_parameters.keys()
-        if fixed := [p.name for p in model.parameters if p.fixed and p.name in swept]:
+        if fixed := [p.name for p in model.parameters if p.given and p.name in swept]:
             print_note(f"the given value of {', '.join(fixed)} replaces its sweep")
         if self.cdf or self.histogram or self.transient:
             return self._tabulate(model, options)

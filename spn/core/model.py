@@ -30,8 +30,7 @@ class Parameter:
     """A model parameter with its value in base units.
 
     ``kind`` is the declared type (count, time, ...), and ``low`` and ``high`` are the declared
-    bounds. ``given`` is true if the user overrode the default, and ``fixed`` if that also keeps
-    it out of sweeps, which a value from a calibration does not.
+    bounds. ``given`` is true if the user overrode the default, which also keeps it out of sweeps.
     """
 
     name: str
@@ -41,7 +40,6 @@ class Parameter:
     low: Exact | None = None
     high: Exact | None = None
     given: bool = False
-    fixed: bool = field(default=False, compare=False)
     text: str = field(default="", compare=False)
     doc: str = field(default="", compare=False)
     span: Span | None = field(default=None, compare=False, repr=False)
@@ -159,7 +157,7 @@ class Model(NotebookDisplay):
     @property
     def has_free_sweep(self) -> bool:
         """Whether a ``sweep`` statement varies a parameter that was not overridden."""
-        fixed = {p.name for p in self.parameters if p.fixed}
+        fixed = {p.name for p in self.parameters if p.given}
         return any(set(s.names) - fixed for s in self.sweeps)
 
     @property

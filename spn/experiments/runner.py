@@ -39,7 +39,6 @@ from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
 from spn.io.loading import ModelSource, Setting, load
 from spn.lang.dependencies import list_effective
-from spn.lang.file_settings import FileSetting
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
@@ -293,7 +292,7 @@ def describe_unused(
     first_points = {id(p.model): p for p in reversed(points)}
     given = []
     for point in points:
-        names = [n for n, value in point.params.items() if not isinstance(value, FileSetting)]
+        names = list(point.params)
         names += [o.name for o in list_overrides(first_points[id(point.model)])]
         given += [(name, point) for name in dict.fromkeys(names)]
     users: dict[str, dict[str, list[Point]]] = {}  # by model and parameter
@@ -509,7 +508,6 @@ def _build_rows(
     for i, outcome in sorted(outcomes.items()):
         # A model that failed to load, or lacks the parameter, takes the value from another one.
         shared = {n: evaluated.get(n, {}).get(v, v) for n, v in points[i].coordinates.items()}
-        shared |= {n: v.text for n, v in shared.items() if isinstance(v, FileSetting)}
         rows.append(Row(shared | own[i], outcome.result, outcome.error, settings=outcome.settings))
     smallest = {
         n: min((abs(x) for x in v.values() if x and not isinstance(x, str)), default=0)

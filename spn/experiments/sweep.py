@@ -21,7 +21,6 @@ from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import ModelSource, Setting, overridable_names
-from spn.lang.file_settings import is_optional
 from spn.solvers import Solver
 
 MAX_ARGUMENT = 300  # characters; a parameter can be a long array
@@ -173,10 +172,8 @@ def grid_points(
         for label, m in sources.items()
     }
     notes = []
-    # A calibration has its own way to adapt to models without these parameters.
-    optional = {name for name, value in params.items() if is_optional(name, value)}
     for name in requested:
-        if name not in optional and (lacking := [x for x in sources if name not in declared[x]]):
+        if lacking := [x for x in sources if name not in declared[x]]:
             message = f"there is no parameter {name} in {', '.join(lacking)}"
             if len(lacking) == len(sources) or (is_shared and name == next(iter(grid), None)):
                 raise make_error(
@@ -187,11 +184,10 @@ def grid_points(
     axes = {name: dict.fromkeys(map(_freeze, axis)) for name, axis in grid.items()}
     points = []
     for label, source in sources.items():
-        accepted = {*declared[label], *optional}
-        varied = [name for name in grid if is_shared or name in accepted]
+        varied = [name for name in grid if is_shared or name in declared[label]]
         for combination in product(*(axes[name] for name in varied)):
             values = dict(zip(varied, combination, strict=True))
-            own = {n: v for n, v in {**params, **values}.items() if n in accepted}
+            own = {n: v for n, v in {**params, **values}.items() if n in declared[label]}
             points.append(Point({MODEL: label, **values}, source, own))
     return points, notes
 
@@ -209,7 +205,7 @@ def _freeze(value: Any) -> Any:
 
 def declared_sweeps(model: Model) -> Iterator[list[dict[str, Setting]]]:
     """Yield the points of each ``sweep`` statement. Overridden parameters are not swept."""
-    fixed = {p.name for p in model.parameters if p.fixed}
+    fixed = {p.name for p in model.parameters if p.given}
     for statement in model.sweeps:
         points = (zip(statement.names, values, strict=True) for values in statement.points)
         free = [tuple((n, v) for n, v in point if n not in fixed) for point in points]

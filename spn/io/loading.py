@@ -50,7 +50,6 @@ from spn.lang.build import Instantiation
 from spn.lang.dependencies import has_effect
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
-from spn.lang.file_settings import FileSetting, adapt_settings, check_adaptation, is_optional
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
@@ -165,7 +164,7 @@ def load(
     return _check_lossy(model, lossy)
 
 
-def load_unexpanded(path: Path, params: Mapping[str, Setting], min_size: int) -> Model | None:
+def load_unexpanded(path: Path, settings: Mapping[str, Setting], min_size: int) -> Model | None:
     """Check a model file and its parameters, but leave its net empty.
 
     This is enough for an overview, and takes no longer for more workers. The result is None unless
@@ -174,7 +173,6 @@ def load_unexpanded(path: Path, params: Mapping[str, Setting], min_size: int) ->
     if not path.is_file() or format_of(_read_bytes(path), path.name):
         return None
     file = parse_text(_read(path))
-    settings = _apply_fallbacks(file, path.parent, params)
     files = Files(path.parent, overrides=settings)
     instance = Instantiation(file, path.stem, settings, files, files)
     resolved = instance.template.file
@@ -303,8 +301,7 @@ def _import_model(
     """Read another tool's format, rejecting overrides of parameters that it does not have."""
     values = {**choice.values, **(overrides or {})}
     declared = file_format.settable(data, name, choice.net) if values else ()
-    kept = {n: v for n, v in values.items() if n in declared or not is_optional(n, v)}
-    choice = replace(choice, values=kept)
+    choice = replace(choice, values=values)
     if unknown := [key for key in choice.values if key not in declared]:
         suggestion = closest_match(unknown[0], declared)
         available = f"there are {', '.join(declared)}" if declared else "it has no parameters"
@@ -395,16 +392,6 @@ def elaborate_file(file: File, base: Path) -> Model:
     return _build_model(file, _title(file.source.name), base, {})
 
 
-def _apply_fallbacks(
-    file: File, base: Path, settings: Mapping[str, Setting]
-) -> Mapping[str, Setting]:
-    """Replace the values from a calibration that need a parameter which the model lacks."""
-    if not any(isinstance(v, FileSetting) and (v.needs or v.refers_to) for v in settings.values()):
-        return settings
-    resolved = resolve_includes(file, Files(base))
-    return adapt_settings(settings, resolved, names(resolved))
-
-
 def _get_value(model: Model, name: str) -> Exact:
     """Return the value of a parameter, or 0 if the model lacks it."""
     return next((p.value for p in model.parameters if p.name == name), Fraction(0))
@@ -418,7 +405,7 @@ def evaluate_settings(
     Raises ModelError if the text or a value is invalid.
     """
     file = parse_text(_source(source.name, source.text))
-    settings = _apply_fallbacks(file, base, _merge_overrides(params, {}))
+    settings = _merge_overrides(params, {})
     files = Files(base, overrides=settings)
     instance = Instantiation(file, source.name, settings, files, files)
     if instance.errors:
@@ -433,18 +420,11 @@ def _build_model(
     settings: Mapping[str, Setting],
     bootstrap_seed: int | None = None,
 ) -> Model:
-    requested = settings
-    settings = _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
     instance = Instantiation(file, name, settings, files, files)
     model = elaborate(instance)
-    model = replace(
-        model, warnings=(*model.warnings, *check_adaptation(model, requested, settings))
-    )
     sizes = {n: getattr(value, "sample_size", 0) for n, value in settings.items()}
-    if "step" in settings:  # It takes the place of the recorded steps.
-        sizes.pop("spread", None)
-    else:
+    if "step" not in settings:  # It takes the place of the recorded steps.
         sizes[RECORDED_STEPS] = int(_get_value(model, RECORDED_STEPS))
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
     model = flag_extrapolation(model, [*files.sample_sizes, *sizes.values()])
@@ -462,9 +442,8 @@ def _list_overrides(instance: Instantiation, settings: Mapping[str, Setting]) ->
     """Yield the given values, and those with which the file replaces imported ones."""
     find_effect = partial(has_effect, instance)
     spans = {p.name: p.span for p in instance.parameters}
-    for name, value in settings.items():
-        if not isinstance(value, FileSetting):
-            yield Override(name, spans.get(name), find_effect)
+    for name in settings:
+        yield Override(name, spans.get(name), find_effect)
     file = instance.template.file
     declared = [s for s in file.statements if isinstance(s, Param) and s.span.source == file.source]
     # An export lists all recorded values before their sample size.
@@ -764,7 +743,7 @@ def _decode(data: bytes, path: Path | str) -> str:
 def _not_a_model_error(path: Path | str, kind: str) -> SpnError:
     help = (
         "a model is a text in the model language; profiling traces are for spn trace, fit and "
-        "calibrate"
+        "predict"
     )
     if kind == "JSON":
         help += "; solve a JANI model with Storm"

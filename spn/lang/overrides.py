@@ -11,15 +11,27 @@ import numpy as np
 
 from spn.core.distributions.base import Distribution, FitLike, to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
+from spn.core.immutable import immutable
 from spn.core.source import Source
-from spn.lang.file_settings import FileSetting
 from spn.lang.infer import Type, kind_of
 from spn.lang.parameters import Given
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 from spn.lang.syntax.parse import parse_constant
 
-Setting = Given | Distribution | FitLike | Sequence[float]
+
+@immutable()
+class FittedText:
+    """The text of a fitted distribution, with the sample size that its literal would lose."""
+
+    text: str
+    sample_size: int
+
+    def __str__(self) -> str:
+        return self.text
+
+
+Setting = Given | Distribution | FittedText | FitLike | Sequence[float]
 
 
 def names(file: ast.File) -> tuple[str, ...]:
@@ -37,7 +49,7 @@ def select_texts(file: ast.File, overrides: Mapping[str, Setting]) -> dict[str, 
         s.name.text: str(value)
         for s in file.statements
         if isinstance(s, ast.Dist) or (isinstance(s, ast.Param) and s.index and not s.derived)
-        if isinstance(value := overrides.get(s.name.text), str | FileSetting)
+        if isinstance(value := overrides.get(s.name.text), str | FittedText)
     }
 
 

@@ -15,7 +15,6 @@ from spn.core.model import Parameter
 from spn.core.source import Source, Span
 from spn.lang.check import Checker
 from spn.lang.evaluate import type_problem
-from spn.lang.file_settings import FileSetting
 from spn.lang.infer import Context, Type, kind_of
 from spn.lang.scope import EvaluationError, Report, Scope
 from spn.lang.syntax import ast
@@ -23,7 +22,7 @@ from spn.lang.syntax.keywords import quoted
 from spn.lang.syntax.parse import parse_constant
 
 # A number in base units, or model source such as "10 Gbit/s".
-Given = int | float | Fraction | str | bool | FileSetting
+Given = int | float | Fraction | str | bool
 
 
 Evaluate = Callable[[ast.Expr, str], Exact]  # takes a constant and its description
@@ -56,7 +55,6 @@ def bind_parameter(
         low=low,
         high=high,
         given=override is not None,
-        fixed=override is not None and not isinstance(override, FileSetting),
         text=text,
         doc=p.doc,
         span=p.span,
@@ -90,8 +88,6 @@ def _convert_override(
     override: Given, p: ast.Param, evaluate: Evaluate, report: Report, scope: Scope
 ) -> Exact:
     """Convert an override to a number in base units."""
-    if isinstance(override, FileSetting):
-        override = override.text
     words = [word.text for word in ast.choices(p.type)]
     if words and isinstance(override, str):
         word = override.strip().replace("-", "_")

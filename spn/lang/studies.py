@@ -119,7 +119,7 @@ class SweepEvaluator:
                 )
                 raise EvaluationError
             longer.extend((*point, value) for value in along)
-        if parameter is None or not parameter.fixed:
+        if parameter is None or not parameter.given:
             return longer
         # A range that depends on earlier axes says at which of their points a value makes sense.
         inside = [p for p in longer if axis.high is not None and p[-1] == parameter.value]

@@ -7,21 +7,11 @@ assumed and workers wait for 40 % of a step, the effect is 0.4.
 
 from __future__ import annotations
 
-from spn.core.errors import Diagnostic, Severity
 from spn.core.note import Note, NoteKind
 
 # The rank of a warning whose effect cannot be estimated. It is a judgement: large enough to be
 # printed, but behind any warning that is known to matter much.
 UNKNOWN_EFFECT = 0.1
-# A log of step times does not show whether each step had one pass or several.
-UNKNOWN_PASSES = Diagnostic(
-    code="W0405",
-    message="the recording does not show its passes, so accumulation multiplies the whole recorded step",
-    help="leave it out if that step already includes all passes",
-    severity=Severity.WARNING,
-)
-
-
 GENERAL_CODE = "W0800"  # of a warning without a more specific one
 
 

@@ -36,7 +36,6 @@ from spn.core.source import Source
 from spn.core.training import STEPS, WORKERS
 from spn.io.loading import Files, Setting, evaluate_settings, get_definition, open_source, parse
 from spn.lang.bundled import extract_meaning, is_from_library
-from spn.lang.file_settings import FileSetting
 from spn.lang.include import resolve_includes
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
@@ -305,12 +304,7 @@ def _are_literal(values: Iterable[Setting]) -> bool:
 
     Text in quotes names a data file, which may change while the text stays the same.
     """
-    return all(
-        isinstance(x, Hashable)
-        and not (isinstance(x, str) and '"' in x)
-        and not isinstance(x, FileSetting)
-        for x in values
-    )
+    return all(isinstance(x, Hashable) and not (isinstance(x, str) and '"' in x) for x in values)
 
 
 def canonical_name(name: str) -> str:

@@ -22,7 +22,7 @@ ROOT = HERE.parents[1]
 PAGE = ROOT / "docs/benchmarks.md"
 COMPARE = (
     "compare sgd/async_ps.spn sgd/sync_ps.spn sgd/ring.spn --over workers=1..16 "
-    "--trace examples/training_trace.json.gz --seed 1 -o"
+    "--params tests/bench/training_job.spn --seed 1 -o"
 )
 RESNET = ROOT.parent / "shared/traces/kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz"
 EXAMPLE = "examples/plain_trace.json.gz"

@@ -87,9 +87,8 @@ def test_measured_durations(spn):
     Path("loop.spn").write_text(
         'dist step = empirical("a.csv") place p = 1 timed t : p -> p ~ step measure x = throughput(t)'
     )
-    assert run_json(spn, "solve loop.spn --trace a.csv --trace b.csv")["measures"]["x"][
-        "value"
-    ] == pytest.approx(50)
+    assert spn("predict", "a.csv", "b.csv", "--workers", "1", "-o", "job.spn").code == 0
+    assert run_json(spn, "solve job.spn")["measures"]["steps"]["value"] == pytest.approx(50)
     assert run_json(spn, "fit a.csv --family gamma")["distribution_mean"] == pytest.approx(0.013)
     x = run_json(spn, "solve loop.spn -O uncertainty=20 --seed 1")["measures"]["x"]
     assert 58 < x["low"] < x["value"] < x["high"] < 101

@@ -160,11 +160,12 @@ def test_malformed_files_are_reported(name: str, content: bytes, spn: Run) -> No
     assert named.code == 2 and name in named.err
 
 
-CALIBRATED = """\
+MECHANISM = """\
+param workers : count = 1
 param size : bytes = 1 MB
 dist step  = exp(mean = 1 s)
 dist apply = exp(mean = 1 s)
-place idle = 1
+place idle = workers
 place computed
 timed train  : idle -> computed ~ step
 timed absorb : computed -> idle ~ apply
@@ -176,33 +177,14 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
     """One worker alone: the throughput is the reciprocal of the mean computation (that of the
     trace) and update (1 s, or as set).
     """
-    Path("train.spn").write_text(CALIBRATED)
+    Path("train.spn").write_text(MECHANISM)
     _trace(Path("trace.json.gz"))
     # This is the period of the steps without the all-reduce, so it includes host gaps.
     compute = (1000 - 300) * 1e-6
-    done = spn(
-        "simulate",
-        "train.spn",
-        "--trace",
-        "trace.json.gz",
-        "-p",
-        "apply=det(1 ms)",
-        "--seed",
-        "1",
-        "--precision",
-        "1%",
-        "--json",
-    )
+    options = ["--mechanism", "train.spn", "--workers", "1", "--layout", "data=1", "-p", "size=1MB"]
+    assert spn("predict", "trace.json.gz", *options, "-o", "job.spn").code == 0
+    done = spn("simulate", "job.spn", "-p", "apply=det(1 ms)", "--seed", "1", "--json")
     assert done.code == 0
-    assert "dist step = " in done.err
     steps = json.loads(done.out)["measures"]["steps"]["value"]
     # Both times are constant, so there is no sampling error.
     assert steps == pytest.approx(1 / (compute + 1e-3))
-
-
-def test_missing_trace_is_reported(spn: Run) -> None:
-    done = spn(
-        "compare", "mm1k.spn", "--over", "room=1..2", "--measure", "rate", "--trace", "none.json"
-    )
-    assert (done.code, done.out) == (2, "")
-    assert "there is no file none.json" in done.err

@@ -81,7 +81,7 @@ def test_unwritable_output_fails_early(
         "sensitivity mm1k.spn -o link.spn",
         "compare mm1k.spn --over rho=0.5,1 -o mm1k.spn",
         "compare mm1k.spn --over rho=0.5,1 -o a.svg -o mm1k.spn",
-        "calibrate steps.csv -o steps.csv",
+        "predict steps.csv -o steps.csv",
         "trace steps.csv -o steps.csv",
     ],
 )

@@ -35,7 +35,6 @@ PRINTED_BY = {
     "sgd": "predict",
     "sgd/prediction/frameworks": "",  # These are the flags of launchers.
     "sgd/comparison": "compare",
-    "sgd/calibrate": "calibrate",
     "simulation/estimators/notes": f"{SOLVING} simulate",
     "simulation/history": "simulate",
     "simulation/timeline": "simulate",
@@ -44,9 +43,9 @@ PRINTED_BY = {
     "solvers/verification/prove": "prove",
     "solvers/verification/verdicts": SOLVING,
     "structural/summary_format": "structure",
-    "traces": "trace fit calibrate predict",
+    "traces": "trace fit predict",
     "traces/fitting/result": "fit",
-    "traces/readers/registry": "trace calibrate",
+    "traces/readers/registry": "trace",
     "viz/diagram": "draw",
     "viz/server": "play watch",
     "viz/tokengame": "play",
@@ -63,7 +62,7 @@ MODES = [
     "structure mm1k.spn", "structure mm1k.spn --json", "states mm1k.spn",
     "draw mm1k.spn", "draw mm1k.spn --results --method ctmc", "play mm1k.spn -o game.html",
     "export mm1k.spn -o net.pnml", "trace times.csv", "fit times.csv --family gamma",
-    "calibrate times.csv", "test mm1k.spn", "test mm1k.spn --json",
+    "test mm1k.spn", "test mm1k.spn --json",
     "predict times.csv --workers 2 -p size=1MB --seed 1 --precision 0.3",
     "format mm1k.spn", "format mm1k.spn --unroll",
 ]  # fmt: skip
@@ -89,7 +88,7 @@ def files(spn):
 
 def test_the_interface_stays_small():
     """Version 0.3.0 added record, prove and plan, and plan needs the options of predict too."""
-    assert len(COMMANDS) <= 21 and max(len(options(name)) for name in COMMANDS) <= 24
+    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 24
 
 
 def messages(path):
@@ -182,7 +181,8 @@ def test_every_option_is_read_or_rejected(spn, files, monkeypatch, line):
     ("solve mm1k.spn --seed 1 --seed 2", "only once"),
     ("solve mm1k.spn --for ''", "must not be empty"),
     ("solve mm1k.spn --for typo", "E0201"),
-    ("solve mm1k.spn --trace times.csv", "E0201"),
+    ("solve mm1k.spn --trace times.csv", "spn predict TRACE -o job.spn"),
+    ("calibrate times.csv", "spn predict TRACE -o job.spn"),
     ("solve mm1k.spn --method state-classes", "was removed. Use auto"),
     ("solve mm1k.spn --lump off", "-O lump="),
     ("solve mm1k.spn -O lumps=off", "did you mean lump?"),

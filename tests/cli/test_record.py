@@ -11,8 +11,9 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from spn import DataError, calibrate, predict, read_profile, read_trace
+from spn import DataError, predict, read_profile, read_trace
 from spn.recorder import StepTimer
+from tests.sgd.inputs import read_values
 from tests.sgd.synthetic import write_job
 
 TRACES = Path(__file__).parents[1] / "data/traces"
@@ -38,7 +39,7 @@ def test_exit_code_and_existing_sitecustomize(spn, tmp_path, monkeypatch):
 def test_invalid_input(spn):
     shutil.copytree(RECORDING, "run")
     assert spn("record", "-o", "new", "--", "no-such-program").code == 2
-    assert "not a log" in spn("calibrate", "run/rank0.steps.csv", "--step-time", "1s").err
+    assert "not a log" in spn("predict", "run/rank0.steps.csv", "--step-time", "1s").err
     Path("run/rank0.recording.json").write_text("{")
     assert "damaged" in spn("trace", "run").err
 
@@ -191,7 +192,6 @@ def test_overhead_is_removed_and_reported(spn):
     assert {a.name: a.value for a in prediction.assumptions}["profiler overhead"] == overhead
     facts = json.loads(spn("trace", RECORDING, "--json").out)["recording"]
     assert facts["profiler overhead"] == overhead and facts["batch size"] == 8
-    assert "profiler overhead" in spn("calibrate", RECORDING).out
 
 
 @pytest.mark.parametrize("later", [[0.13] * 40 + [60], [0.15] * 40], ids=["pause", "slower"])
@@ -199,7 +199,7 @@ def test_size_and_time_come_from_the_recording(tmp_path, later):
     write_job(tmp_path, gap=20, shapes=False)[0].rename(tmp_path / TRACE.name)
     times = [0.13] * 20 + later
     add_recording(tmp_path, times, device="cuda", steps_before_profile=20, trainable_bytes=1000)
-    values = calibrate(tmp_path).parameters
+    values = read_values(tmp_path)
     assert values["size"] == 1000
     assert values["compute"] + values["update"] == pytest.approx(0.13, abs=1e-4)
 
@@ -215,9 +215,9 @@ def test_given_step_time_keeps_the_network(tmp_path):
 def test_warning_about_likely_overhead(spn):
     trace = json.loads(gzip.decompress(TRACE.read_bytes()))
     Path("stock.json").write_text(json.dumps({"with_stack": 1, **trace}))
-    assert "with_stack" in spn("calibrate", "stock.json").out
-    assert "slowed" not in spn("calibrate", "stock.json", "--step-time", "12ms").out
-    assert "slowed" not in str(calibrate(TRACES / "torch_gloo/plain_w1_r0.json.gz"))
+    assert "with_stack" in str(read_profile("stock.json").warnings)
+    assert "slowed" not in str(read_profile("stock.json", step_time=0.012).warnings)
+    assert "slowed" not in str(read_profile(TRACES / "torch_gloo/plain_w1_r0.json.gz").warnings)
 
 
 def test_lightning_folder(tmp_path):

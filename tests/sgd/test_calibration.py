@@ -1,4 +1,4 @@
-"""Calibration keeps what a prediction measures, and no input is dropped silently."""
+"""Models keep what a trace shows, and no input is dropped silently."""
 
 import json
 import re
@@ -9,30 +9,25 @@ import numpy as np
 import pytest
 
 import spn
-from spn.cli.main import main
 from spn.core import budget
 from spn.core.errors import DataError
 from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.slow_steps import find_periodic_steps
 from spn.sgd.mechanism import find_mechanism
-from spn.sgd.prediction.calibrate import read_settings
 from spn.sgd.prediction.measured import read_runs
+from tests.sgd.inputs import export_job, read_values
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 from tests.sgd.test_stragglers import write_trace
-from tests.tolerances import CALIBRATION_GUARD
+from tests.tolerances import CALIBRATION_GUARD, SIMULATION_TOLERANCE
 
 ROOT = Path(__file__).parents[2]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
+COARSE = {"workers": 2, "bandwidth": 250e6, "detail": "coarse"}
 
 
-def find_model(name):
-    return "intro/ring.spn" if name == "ring" else f"sgd/{name}.spn"
-
-
-def solve(model, calibration, **params):
-    """Return the step time of a library model with two workers and 250 MB/s."""
-    params = calibration.settings() | {"workers": 2, "bandwidth": 250e6} | params
-    return 2 / spn.solve(spn.load(find_model(model), params=params))["steps"]
+def solve(file, **params):
+    """Return the step time of an exported model with two workers."""
+    return 2 / spn.solve(spn.load(file, workers=2, **params), seed=1)["steps"]
 
 
 def edit(file, change):
@@ -70,98 +65,57 @@ def test_compression_is_kept(tmp_path):
             if event["args"].get("dtype") == "Float":
                 event["args"]["dtype"] = "BFloat16"
 
-    calibration = spn.calibrate([edit(file, halve) for file in write_job(tmp_path, 2)])
-    measured = calibration.parameters["bandwidth"]
-    assert calibration.parameters["compression"] == 0.5
-    assert solve("all_reduce", calibration, bandwidth=measured) == pytest.approx(step_time(2), 1e-3)
-    assert solve("ring", calibration, bandwidth=measured) == pytest.approx(step_time(2), 1e-3)
+    files = [edit(file, halve) for file in write_job(tmp_path, 2)]
+    assert read_values(files)["compression"] == 0.5
+    job = export_job(files, tmp_path, workers=2, detail="coarse")
+    assert solve(job) == pytest.approx(step_time(2), 1e-3)
 
 
-@pytest.mark.parametrize(("model", "passes"), [("all_reduce", 4), ("ring", 1)])
-def test_distributions_follow_their_means(tmp_path, model, passes):
-    calibration = spn.calibrate(write_job(tmp_path, passes=4))
-    seconds = solve(model, calibration, compute="100 ms", update="30 ms", size="25 MB")
+@pytest.mark.parametrize(("mechanism", "passes"), [("all-reduce", 4), ("intro/ring.spn", 1)])
+def test_distributions_follow_their_means(tmp_path, mechanism, passes):
+    job = export_job(write_job(tmp_path, passes=4), tmp_path, mechanism=mechanism, **COARSE)
+    seconds = solve(job, compute="100 ms", update="30 ms", size="25 MB")
     assert seconds == pytest.approx(passes * 0.1 + 0.03 + 0.1, 1e-3)
 
 
-@pytest.mark.parametrize(("header", "passes"), [("", 4), ("param accumulation : count = 1", 1)])
-def test_model_without_means(tmp_path, header, passes):
-    calibration = spn.calibrate(write_job(tmp_path, passes=4))
-    text = f"{header}\ndist step = det(1 s)\nplace a = 1\ntimed t : a -> a ~ step"
-    model = spn.parse(text, params={"step": calibration.settings()["step"]})
-    mean = model.net.transitions[0].distribution.mean()
-    one_pass = calibration.parameters["compute"] + calibration.parameters["host"]
-    assert mean == pytest.approx(passes * one_pass)
-
-
-def test_whole_steps_have_the_batch_of_all_passes(tmp_path):
-    settings = spn.calibrate(write_job(tmp_path, passes=4)).settings()
-    del settings["accumulation"]  # as on the command line, since the model lacks it
-    result = spn.solve(spn.load("intro/ring.spn", params=settings))
-    assert result["examples"] == pytest.approx(4 * 32 * result["steps"])
-
-
 @pytest.mark.parametrize(
-    ("model", "params", "passes"),
-    [
-        ("all_reduce", {}, 4),
-        ("all_reduce", {"accumulation": 4}, 4),
-        ("all_reduce", {"accumulation": 2}, 2),
-        ("ring", {}, 4),
-    ],
+    ("params", "passes"), [({}, 4), ({"accumulation": 4}, 4), ({"accumulation": 2}, 2)]
 )
-def test_accumulation_replaces_the_traced_passes(tmp_path, model, params, passes):
-    calibration = spn.calibrate(write_job(tmp_path, passes=4))
-    assert solve(model, calibration, **params) == pytest.approx(step_time(2, passes=passes), 1e-3)
-    loaded = spn.load(find_model(model), params=calibration.settings() | params)
-    result = spn.solve(loaded)
+def test_accumulation_replaces_the_traced_passes(tmp_path, params, passes):
+    job = export_job(write_job(tmp_path, passes=4), tmp_path, params={"bucket": "1 GB"}, **COARSE)
+    assert solve(job, **params) == pytest.approx(step_time(2, passes=passes), 1e-3)
+    result = spn.solve(spn.load(job, params=params))
     assert result["examples"] == pytest.approx(32 * passes * result["steps"])
-    assert "W0405" not in [warning.code for warning in loaded.warnings]
 
 
 def test_passes_add_up_to_the_mean_and_variance_of_a_step(tmp_path):
     passes = np.random.default_rng(0).gamma(25, 0.01, (40, 4))
-    calibration, times = spn.calibrate(write_trace(tmp_path / "t.json", passes)), passes.sum(axis=1)
-    (tmp_path / "p.spn").write_text(str(calibration))
-    model = spn.load("intro/ring.spn", params=read_settings(tmp_path / "p.spn"))
-    values = {p.name: float(p.value) for p in model.parameters}
+    times = passes.sum(axis=1)
+    values = read_values(
+        write_trace(tmp_path / "t.json", passes), mechanism="intro/ring.spn", params={"size": 1}
+    )
     assert values["compute"] == pytest.approx(times.mean(), 1e-3)
-    assert values["spread"] == pytest.approx(
+    assert values["step"].cv() == pytest.approx(
         times.std(ddof=1) / times.mean(), rel=CALIBRATION_GUARD
     )
 
 
 def test_accumulation_of_a_log_is_unknown(table):
     params = {"accumulation": 4, "size": "1 MB"}
-    model = spn.load("sgd/all_reduce.spn", params=spn.calibrate(table).settings() | params)
-    assert "W0405" in [warning.code for warning in model.warnings]
     assert "multiplies" in str(spn.predict(table, workers=1, params=params, **QUICK))
 
 
-def test_update_of_a_log_is_constant(table):
-    seconds = solve("all_reduce", spn.calibrate(table), update="100 ms", size="25 MB")
-    assert seconds == pytest.approx(0.2 + 0.1 + 0.1)
-    spn.parse("dist apply = det(1 s)\nplace a = 1\ntimed t : a -> a ~ apply",
-              params={"apply": spn.calibrate(table).settings()["apply"]})  # fmt: skip
-
-
-@pytest.mark.parametrize(
-    ("job", "warning"),
-    [({"late": 60}, "lasting differences"), ({"passes": 2, "no_sync": False}, "once per step"),
-     ({"passes": 2}, "")],
-)  # fmt: skip
-def test_calibration_says_what_it_loses(tmp_path, job, warning):
-    text = " ".join(spn.calibrate(write_job(tmp_path, 2, **job)).warnings)
-    assert warning in text and bool(text) == bool(warning)
+def test_update_of_a_log_is_constant(table, tmp_path):
+    job = export_job(table, tmp_path, params={"size": "25 MB"}, **COARSE)
+    assert solve(job, update="100 ms") == pytest.approx(0.2 + 0.1 + 0.1)
 
 
 def test_benchmark_within_a_node(tmp_path):
     trace, local = write_job(tmp_path), write_nccl(tmp_path / "local.txt", "aaaa")
     both = [*trace, local, write_nccl(tmp_path / "nodes.txt", "abcd")]
-    calibration = spn.calibrate(both)
-    assert calibration.parameters["local_bandwidth"] == pytest.approx(1e9, 0.01)
-    assert not calibration.warnings
-    assert "within one machine" in spn.calibrate([*trace, local]).warnings[0]
+    assert read_values(both)["local_bandwidth"] == pytest.approx(1e9, 0.01)
+    one_node = spn.predict([*trace, local], workers=8, **QUICK)
+    assert "W0803" in [caveat.code for caveat in one_node.caveats]
     assert "local.txt is within one machine and is not" in str(
         spn.predict(both, workers=2, **QUICK)
     )
@@ -180,9 +134,9 @@ def test_collectives_with_equal_rates(tmp_path, hosts, options):
 
 def test_doubtful_nccl_tests(tmp_path):
     file = write_nccl(tmp_path / "out.txt", "abcd", sizes=[2**20])
-    assert "separate latency" in spn.calibrate(file).warnings[0]
+    assert "separate latency" in read_benchmark(file).warnings[0]
     file.write_text(2 * f"{write_nccl(file, 'abcd').read_text()}\n")
-    assert "2 runs" in spn.calibrate(file).warnings[0]
+    assert "2 runs" in read_benchmark(file).warnings[0]
 
 
 def test_doubtful_iperf(tmp_path):
@@ -223,7 +177,7 @@ def test_two_optimizer_steps_within_one_mark(tmp_path):
             events.remove(second)
 
     file = edit(write_job(tmp_path, steps=8)[0], merge)
-    assert "between the backward passes" in spn.calibrate(file).warnings[0]
+    assert "between the backward passes" in spn.read_profile(file).warnings[0]
 
 
 def test_time_between_marks(tmp_path):
@@ -236,23 +190,13 @@ def test_time_between_marks(tmp_path):
     assert spn.read_profile(file).step_time == pytest.approx(0.181, rel=1e-3)
 
 
-def test_tables_with_and_without_step_numbers_are_pooled(tmp_path, capsys):
+def test_tables_with_and_without_step_numbers_are_pooled(tmp_path):
     (tmp_path / "a.csv").write_text("duration_ms\n" + "100\n" * 20)
     (tmp_path / "b.csv").write_text(
         "step,duration_ms\n" + "".join(f"{i},46.4\n" for i in range(20))
     )
-    assert main(["calibrate", str(tmp_path / "b.csv"), str(tmp_path / "a.csv")]) == 0
-    text = "".join(capsys.readouterr())
+    text = str(spn.predict([tmp_path / "b.csv", tmp_path / "a.csv"], workers=1, **QUICK))
     assert "73.2 ms" in text and "not used" not in text and "0000" not in text
-
-
-def test_distribution_keeps_its_mean_without_the_other_settings(tmp_path):
-    (tmp_path / "a.csv").write_text("duration_ms\n" + "40\n60\n" * 20)
-    step = spn.calibrate(tmp_path / "a.csv").settings()["step"]
-    for params, mean in (({}, 0.05), ({"compute": 0.2}, 0.2)):
-        model = spn.load("intro/async_ps.spn", step=step, **params)
-        (train,) = (t for t in model.net.transitions if t.name == "train")
-        assert train.distribution.mean() == pytest.approx(mean, rel=1e-6)
 
 
 def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
@@ -298,12 +242,17 @@ def test_given_distributions_set_the_local_time(step):
     assert "example value is used" not in " ".join(table.notes)
 
 
-def test_settings_suit_predictions_and_comparisons():
-    settings = spn.calibrate(ROOT / "examples/training_trace.json.gz").settings()
-    assert "W0202" not in str(spn.predict(workers=2, params=settings, **QUICK))
-    models = ["intro/ring.spn", "intro/async_ps.spn"]
-    table = spn.compare(models, {"workers": [1]}, params=settings, guarantees=False, n_jobs=1)
-    assert all(row.result for row in table.rows)
+@pytest.mark.heavy
+def test_exported_server_agrees_with_predictions_of_other_sizes(tmp_path):
+    """This is the job of the README."""
+    trace = ROOT / "examples/worker_trace.json.gz"
+    options = {"mechanism": "async-ps", "bandwidth": "50 Mbit/s"}
+    job = export_job(trace, tmp_path, workers=4, **options)
+    predicted = spn.predict(trace, workers=[2, 8], **options, **QUICK)["steps"]
+    for workers, steps in zip([2, 8], predicted, strict=True):
+        result = spn.simulate(spn.load(job, workers=workers), seed=1, precise_for=["steps"])
+        # Both sides have sampling error.
+        assert result["steps"] == pytest.approx(steps, rel=np.sqrt(2) * SIMULATION_TOLERANCE)
 
 
 def test_prediction_intervals_have_a_fixed_level():
@@ -333,7 +282,7 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
     expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
     assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=CALIBRATION_GUARD)
     assert np.isnan(table.breakdowns[0].median) == periodic
-    assert (spn.calibrate(tmp_path / "a.csv").parameters["spread"] < 0.05) == periodic
+    assert (read_values(tmp_path / "a.csv")["step"].cv() < 0.05) == periodic
 
 
 @pytest.mark.parametrize(
@@ -355,11 +304,13 @@ def test_periodic_patterns_leave_only_the_jitter(tmp_path, patterns):
     for period, remainder, low, high in patterns:
         times[remainder::period] += rng.uniform(low, high, len(times[remainder::period]))
     np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
-    parameters = spn.calibrate(tmp_path / "a.csv", warmup=0).parameters
+    parameters = read_values(tmp_path / "a.csv", warmup=0)
     assert parameters["compute"] == pytest.approx(times.mean())
     # Four standard errors of the deviation of a normal sample: a false-alarm probability of 1e-4.
     regular = sum(all(i % period != rest for period, rest, *_ in patterns) for i in range(600))
-    assert parameters["spread"] * times.mean() == pytest.approx(0.004, rel=4 / np.sqrt(2 * regular))
+    assert parameters["step"].cv() * times.mean() == pytest.approx(
+        0.004, rel=4 / np.sqrt(2 * regular)
+    )
 
 
 @pytest.mark.slow
@@ -376,7 +327,7 @@ def test_random_slow_steps_are_seldom_taken_for_periodic():
 def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):
     rows = "".join(f"{10 * k},{2 * k + k % 3 / 10}\n" for k in range(1, 30))
     (tmp_path / "a.csv").write_text("step,elapsed_s\n" + rows)
-    assert "steps apart" in " ".join(spn.calibrate(tmp_path / "a.csv").warnings)
+    assert "steps apart" in " ".join(spn.read_profile(tmp_path / "a.csv").warnings)
 
 
 @pytest.mark.parametrize(
@@ -390,7 +341,7 @@ def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):
 def test_log_of_accumulated_passes(tmp_path, line, advice):
     lines = (line.format(count=k, step=k // 8, micro=k % 8, ms=400 + k % 7) for k in range(161))
     (tmp_path / "a.log").write_text("\n".join(lines))
-    warnings = " ".join(spn.calibrate(tmp_path / "a.log").warnings)
+    warnings = " ".join(spn.read_profile(tmp_path / "a.log").warnings)
     assert advice in warnings and ("accumulation" in warnings) == bool(advice)
 
 
@@ -422,18 +373,18 @@ def test_optimizer_with_a_closure(tmp_path, workers):
             call |= {"ts": mark["ts"], "dur": call["ts"] + call["dur"] - mark["ts"]}
 
     files = [edit(file, enclose) for file in write_job(tmp_path, workers)]
-    parameters = spn.calibrate(files).parameters
+    parameters = read_values(files)
     assert (parameters["compute"], parameters["update"]) == pytest.approx((0.12, 0.01), rel=0.01)
 
 
 def test_weight_with_the_shape_of_an_activation(tmp_path):
     (file,) = write_job(tmp_path)
-    size, shapes = spn.calibrate(file).parameters["size"], {"Input Dims": [[ELEMENTS], [7, 7]]}
+    size, shapes = spn.read_profile(file).size, {"Input Dims": [[ELEMENTS], [7, 7]]}
     edit(file, lambda events: add_before(events, "aten::linear", args=shapes))
-    assert "shape of a layer's input" in str(spn.calibrate(file).warnings)
+    assert "shape of a layer's input" in str(spn.read_profile(file).warnings)
     weights = {"Input Dims": [[4, 4, 7], [], [[ELEMENTS], [7]]]}
     edit(file, lambda events: add_before(events, "aten::lstm", args=weights))
-    assert spn.calibrate(file).parameters["size"] == size
+    assert spn.read_profile(file).size == size
 
 
 @pytest.mark.parametrize("pattern", ["broadcast", "all_to_all"])
@@ -456,7 +407,8 @@ def test_large_collective_before_the_gradients(tmp_path, pattern):
             )
 
     files = [edit(file, broadcast) for file in write_job(tmp_path, 2)]
-    assert ": all-reduce, workers = 2" in str(spn.calibrate(files))
+    profile = spn.read_profile(files)
+    assert (profile.mechanism, profile.workers) == ("all-reduce", 2)
     prediction = spn.predict(files, workers=2, mechanism=["all-reduce", "local-sgd"], seed=1)
     assert "do not load the network" in str(prediction.warnings)
     assert "use local-sgd" not in str(prediction)
@@ -471,13 +423,13 @@ def test_large_collective_before_the_gradients(tmp_path, pattern):
 )
 def test_overlap_that_a_trace_cannot_show(tmp_path, name, duration, warning):
     (file,) = write_job(tmp_path, gap=50)
-    assert warning not in str(spn.calibrate(file).warnings)
+    assert warning not in str(spn.predict(file, workers=1, **QUICK).warnings)
     edit(file, lambda events: add_before(events, name, dur=duration))
-    assert warning in str(spn.calibrate(file).warnings)
+    assert warning in str(spn.predict(file, workers=1, **QUICK).warnings)
 
 
 def test_accumulation_of_a_fitted_pass_needs_no_warning():
     step = spn.fit(np.random.default_rng(0).gamma(25, 0.01, 200))
     params = {"step": step, "accumulation": 2, "size": 1e6}
     prediction = spn.predict(workers=2, params=params, **QUICK)
-    assert "W0405" not in [caveat.code for caveat in prediction.caveats]
+    assert "multiplies" not in str(prediction.warnings)

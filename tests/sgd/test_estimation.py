@@ -10,6 +10,7 @@ from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.variation import expected_wait, sample_steps
 from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.measured import read_runs
+from tests.sgd.inputs import read_values
 
 ROOT = Path(__file__).parents[2]
 IPERF = "[ ID] Interval  Transfer  Bitrate\n[  5] 0.00-10.00 sec  1.1 GBytes  {} receiver\n"
@@ -62,9 +63,9 @@ def test_ten_steps_give_the_wait_for_the_slowest_of_64(family):
     assert 0.7 < wait / (population.max(axis=1).mean() - population.mean()) < 1.5
 
 
-def test_calibration_agrees_with_prediction():
+def test_coarse_model_has_the_inputs_of_the_fine_one():
     trace = spn.read_profile(ROOT / "examples/training_trace.json.gz")
-    parameters = spn.calibrate(trace).parameters
+    parameters = read_values(trace)
     assert parameters["size"] == 4 * 1_323_018  # the weights of the recorded network
     inputs = {
         a.name: a.value for a in spn.predict(trace, workers=1, explain=False, n_jobs=1).assumptions

@@ -52,10 +52,10 @@ def write_trace(path: Path, steps: list[list[list[int]]]) -> list[float]:
 )
 def test_each_tensor_counts_once(tmp_path, steps, passes, tensors):
     write_trace(tmp_path / "trace.json", steps)
-    calibration = spn.calibrate(tmp_path / "trace.json")
-    assert calibration.parameters["accumulation"] == passes
-    assert calibration.parameters["size"] == 4 * sum(tensors)
-    assert any("different gradients" in warning for warning in calibration.warnings)
+    profile = spn.read_profile(tmp_path / "trace.json")
+    assert profile.settings["accumulation"] == passes
+    assert profile.size == 4 * sum(tensors)
+    assert any("different gradients" in warning for warning in profile.warnings)
 
 
 @pytest.mark.parametrize(
@@ -78,9 +78,9 @@ def test_two_calls_of_backward_in_one_pass(tmp_path, parts):
 
 def test_accumulation_is_the_mean_number_of_passes(tmp_path):
     write_trace(tmp_path / "trace.json", [[MODEL] * n for n in (3, 5, 3, 4, 5, 3, 5)])
-    calibration = spn.calibrate(tmp_path / "trace.json", warmup=0)
-    assert calibration.parameters["accumulation"] == 4
-    assert any("3 to 5 passes" in warning for warning in calibration.warnings)
+    profile = spn.read_profile(tmp_path / "trace.json", warmup=0)
+    assert profile.settings["accumulation"] == 4
+    assert any("3 to 5 passes" in warning for warning in profile.warnings)
 
 
 @pytest.mark.parametrize("varies", ["layers", "passes"])
@@ -127,4 +127,4 @@ def test_workers_need_not_be_numbered_from_zero(tmp_path, labels):
     ]
     path = tmp_path / "steps.csv"
     path.write_text("\n".join(["rank,step,op,start_ms,duration_ms,bytes", *rows]))
-    assert spn.calibrate(path).parameters["bandwidth"] == pytest.approx(5e9)
+    assert spn.read_profile(path).link.bandwidth == pytest.approx(5e9)

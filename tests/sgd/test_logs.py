@@ -6,6 +6,7 @@ import pytest
 import spn
 from spn.sgd.job.slow_steps import find_level_change
 from spn.traces.summary import summary
+from tests.sgd.inputs import read_values
 from tests.sgd.test_predict import inputs_of, predict
 
 # A ring of 4 workers sends 2 * 3/4 of the gradients, which takes 150 ms.
@@ -53,7 +54,7 @@ def test_workers_of_a_table(tmp_path, operation, workers):
 @pytest.mark.parametrize("column", ["world_size", "num_gpus"])
 def test_column_of_workers(tmp_path, column):
     (path := tmp_path / "steps.csv").write_text(f"{column},duration_ms\n" + "4,500\n" * 8)
-    assert "workers = 4" in str(spn.calibrate(path))
+    assert spn.read_profile(path).logged_workers == 4
     assert predict(path, workers=1, **RING)["step_time"][0] == pytest.approx(0.35, rel=0.01)
 
 
@@ -104,13 +105,13 @@ def test_change_of_level_names_the_warmup(tmp_path, is_table):
     path = write_log(tmp_path, times)
     if is_table:
         (path := tmp_path / "steps.csv").write_text("\n".join(["duration_s", *map(str, times)]))
-    warnings = str(spn.calibrate(path).warnings)
+    warnings = str(spn.read_profile(path).warnings)
     assert "at step 41" in warnings
     assert "--warmup 40" in warnings
-    steady = spn.calibrate(path, warmup=40)
+    steady = spn.read_profile(path, warmup=40)
     assert "changes" not in str(steady.warnings)
     # The log rounds each time to four decimals.
-    assert steady.parameters["compute"] == pytest.approx(times[40:].mean(), abs=5e-5)
+    assert read_values(steady)["compute"] == pytest.approx(times[40:].mean(), abs=5e-5)
 
 
 def test_noise_is_no_change_of_level():
@@ -134,7 +135,7 @@ def test_noise_is_no_change_of_level():
 def test_timers_of_other_activities(tmp_path, lines):
     (path := tmp_path / "train.log").write_text("\n".join(lines))
     with pytest.raises(spn.SpnError, match="no known format"):
-        spn.calibrate(path)
+        spn.read_profile(path)
 
 
 def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
@@ -149,4 +150,4 @@ def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
 def test_exports_of_tensorboard_and_wandb_are_in_seconds(tmp_path, header):
     rows = "".join(f"{100 + 0.4 * step:.1f},{step},2.1\n" for step in range(10, 300, 10))
     (path := tmp_path / "run.csv").write_text(f"{header}\n{rows}")
-    assert spn.calibrate(path).parameters["compute"] == pytest.approx(0.4)
+    assert read_values(path)["compute"] == pytest.approx(0.4)

@@ -14,9 +14,10 @@ from spn.cli.main import main
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.model import check_overrides
 from spn.io.loading import format_model, unroll_model
-from spn.sgd.prediction.calibrate import read_settings
+from spn.io.parameter_files import read_settings
 from spn.traces.fitting.maxima import MAX_DIFFERENCE, estimate_maximum
 from tests.oracles.maxima import resampled_maximum
+from tests.sgd.inputs import export_job
 from tests.tolerances import CALIBRATION_GUARD, SIMULATION_TOLERANCE
 
 TIMES = np.random.default_rng(0).lognormal(-1.5, 0.3, 40).round(5)  # support 10 workers
@@ -172,28 +173,6 @@ def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
     assert result.converged and "omit the uncertainty of step," in str(result)
 
 
-@pytest.mark.parametrize(
-    ("line", "given", "message"),
-    [
-        ("param accumulation : count = 4", {}, ""),
-        ("param accumulation : count = 4", {"compute": "1 s"}, "compute is not multiplied by 4"),
-        ("param compression : number = 0.1", {}, "size is not multiplied by 0.1"),
-        ("param compression : number = 0.1  param size : bytes = 1 MB", {}, ""),
-        ("dist step = det(1 s)", {}, "compute has no effect"),
-    ],
-)
-def test_calibrated_values_that_a_model_does_not_get(
-    tmp_path: Path, line: str, given: dict[str, str], message: str
-) -> None:
-    file = tmp_path / "params.spn"
-    file.write_text(f"param recorded_steps : count = 80  param compute : time = 0.1 s  {line}")
-    result = spn.solve(spn.load("intro/ring.spn", params=read_settings(file) | given))
-    notes = " ".join(note for note in result.notes if "W0202" in note)
-    assert message in notes if message else not notes
-    unrolled = spn.parse(unroll_model("intro/ring.spn", params=read_settings(file) | given)[1])
-    assert spn.solve(unrolled)["steps"] == pytest.approx(result["steps"])
-
-
 def test_heavy_tail_keeps_the_expected_maximum() -> None:
     for seed in range(3):
         times = np.sort(0.1 * (1 + np.random.default_rng(seed).pareto(1.3, 500)))
@@ -208,12 +187,12 @@ def test_heavy_tail_keeps_the_expected_maximum() -> None:
 
 def test_files_that_differ(table: str) -> None:
     np.savetxt("slow.csv", 3 * TIMES, header="step_time_s", comments="")
-    assert "s in one file and" in str(spn.calibrate([table, "slow.csv"]))
+    assert "s in one file and" in str(spn.read_profile([table, "slow.csv"]).warnings)
     Path("train.log").write_text("".join(f"iter {i}: loss 1.0, time 9{i}ms\n" for i in range(9)))
     with pytest.raises(spn.DataError, match="do not record the same durations"):
-        spn.calibrate([table, "train.log"])
+        spn.read_profile([table, "train.log"])
     trace = Path(__file__).parents[2] / "examples" / "plain_trace.json.gz"
-    assert "train.log is not used" in str(spn.calibrate([trace, "train.log"]))
+    assert "train.log is not used" in str(spn.read_profile([trace, "train.log"]).warnings)
 
 
 @pytest.mark.heavy
@@ -265,9 +244,10 @@ def test_mechanisms_on_different_networks(table: str, is_given: bool) -> None:
     assert ("use local-sgd" in report) == is_given
 
 
-def test_sweep_of_a_calibrated_value(table: str) -> None:
-    text = 'import "intro/ring.spn"  sweep compute in [100 ms, 1 s]'
-    model = spn.parse(text, params=spn.calibrate(table).settings(), workers=1)
+def test_sweep_of_an_exported_value(table: str) -> None:
+    export_job(table, Path(), mechanism="intro/ring.spn", workers=1, params=JOB)
+    text = 'import "job.spn"  sweep compute in [100 ms, 1 s]'
+    model = spn.parse(text)
     assert list(spn.sweep(model)["steps"]) == pytest.approx([10, 1], rel=1e-4)
     assert "W0202" not in str(spn.sweep(model))
     assert "compute has no effect" in str(spn.sweep(spn.parse(text, step="det(1 s)")))
@@ -340,16 +320,3 @@ def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: flo
     expected = np.nan if shared > 0.1 else np.quantile(times.max(axis=1), 0.99)
     # A regression guard, since 60 steps give only a rough reference for this percentile.
     assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)
-
-
-def test_calibration_in_a_folder_with_the_name_of_a_parameter(tmp_path: Path) -> None:
-    folder = tmp_path / "compute"
-    folder.mkdir()
-    (folder / "passes.csv").write_text("time_s\n1\n2\n3\n")
-    (folder / "params.spn").write_text(
-        "param recorded_steps : count = 3  param accumulation : count = 2  "
-        'dist step = empirical("passes.csv")'
-    )
-    text = "dist step = det(1 s)  place ready = 1  timed work : ready -> ready ~ step"
-    model = spn.parse(text, params=read_settings(folder / "params.spn"))
-    assert model.net.transitions[0].distribution.mean() == pytest.approx(4)

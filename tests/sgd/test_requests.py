@@ -96,10 +96,10 @@ def test_models_keep_their_values(tmp_path):
 def test_traces_and_profiles_stand_for_their_files(tmp_path):
     files = write_job(tmp_path, 2)
     profile = spn.read_profile(files)
-    expected = describe(predict(files, cluster="h100-efa")), str(spn.calibrate(files))
+    expected = describe(predict(files, cluster="h100-efa"))
     for source in (profile, spn.read_trace(files), [spn.read_trace(file) for file in files]):
         prediction = predict(source, cluster=spn.read_cluster("h100-efa"))
-        assert (describe(prediction), str(spn.calibrate(source))) == expected
+        assert describe(prediction) == expected
     with pytest.raises(spn.DataError, match="whole job"):
         predict([profile, profile])
     with pytest.raises(spn.DataError, match="need a trace"):

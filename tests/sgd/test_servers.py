@@ -157,17 +157,8 @@ def test_unrecorded_transfers_count_once(file, options, low, high):
 def test_sparse_and_frozen_parameters(job, measured):
     file = DATA / f"traces/tf1_variants/{job}-300mbit.tar.gz"
     assert predict(file, 1)["steps"][0] == pytest.approx(measured, rel=0.1)
-    model = spn.load("sgd/async_ps.spn", params=spn.calibrate(file).settings(), workers=1)
-    # A calibration omits the overlap of transfers with computation. The fine-tuning job is 8 % too
-    # slow here.
-    assert spn.solve(model, seed=1)["steps"] == pytest.approx(measured, rel=0.1)
-
-
-def test_a_calibration_gives_its_servers_to_no_other_shards():
-    settings = spn.calibrate(read(TWO_SERVERS)).settings()
-    for name, shards in (("async_ps", 2), ("fsdp", 4)):
-        model = spn.load(f"sgd/{name}.spn", params=settings, workers=4)
-        assert {p.name: p.value for p in model.parameters}["shards"] == shards
+    # The coarse model omits the overlap of transfers with computation.
+    assert predict(file, 1, detail="coarse")["steps"][0] == pytest.approx(measured, rel=0.1)
 
 
 def test_unrecorded_transfers_need_their_size():

@@ -14,6 +14,7 @@ import pytest
 
 import spn
 from spn.core.arrays import Floats
+from tests.sgd.inputs import export_job
 from tests.sgd.synthetic import BANDWIDTH, write_job
 
 WORKERS, STEPS = 32, 200
@@ -126,7 +127,7 @@ def test_two_generations_of_workers(tmp_path: Path):
 def test_phases_of_several_ranks_may_contain_waiting(tmp_path: Path):
     rows = (f"{i // 2},{i % 2},{100 + i % 7},{200 - i % 7}" for i in range(40))
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,fwd_ms,bwd_ms", *rows, ""]))
-    assert "wait for peers" in str(spn.calibrate(path))
+    assert "wait for peers" in str(spn.read_profile(path).warnings)
 
 
 def test_slow_worker_beside_shared_pauses(tmp_path: Path):
@@ -204,8 +205,8 @@ def test_periodic_slow_optimizer(tmp_path: Path, ranks: int, usual: float):
     rows = (f"{i},{k},{x:.6f},{usual + 0.5 * (i % 10 == 7)}" for (i, k), x in np.ndenumerate(times))
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
     assert predict_step_time(path) == pytest.approx(0.15 + usual, rel=TOLERANCE)
-    params = spn.calibrate(path).settings() | {"size": 1, "delay": 0, "workers": 8}
-    result = spn.solve(spn.load("intro/ring.spn", params=params))
+    job = export_job(path, tmp_path, mechanism="intro/ring.spn", workers=8, params={"size": 1})
+    result = spn.solve(spn.load(job))
     assert result["round"] == pytest.approx(0.15 + usual, rel=TOLERANCE)
 
 
@@ -223,7 +224,6 @@ def test_slow_optimizer_of_one_rank(tmp_path: Path):
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
     for mechanism in ("all-reduce", "local-sgd"):
         assert predict_step_time(path, mechanism=mechanism) == pytest.approx(2.1, rel=TOLERANCE)
-    assert "lasting differences" in str(spn.calibrate(path))
 
 
 def test_copies_of_an_unreliable_rank_are_reported(tmp_path: Path):
@@ -245,7 +245,7 @@ def test_ranks_that_start_with_different_step_numbers(tmp_path: Path, is_offset:
     )
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
     assert predict_step_time(path) == pytest.approx(shared.mean(), rel=TOLERANCE)
-    assert ("offset from" in str(spn.calibrate(path))) == is_offset
+    assert ("offset from" in str(spn.read_profile(path).warnings)) == is_offset
 
 
 @pytest.mark.parametrize("workers", [1, 4])

@@ -320,8 +320,7 @@ def test_phases_of_several_devices(tmp_path: Path, column: str) -> None:
 def test_matched_line_is_shown(tmp_path: Path) -> None:
     path = write(tmp_path, lambda i, t, _: f"step {i} took 1.0 s")
     prediction = spn.predict(path, workers=1, params={"size": 1}, bandwidth=1e9, explain=False)
-    for result in (spn.calibrate(path), prediction):
-        assert "120 steps from 'took' in line 1: step 1 took" in str(result)
+    assert "120 steps from 'took' in line 1: step 1 took" in str(prediction)
 
 
 def test_ranks_of_different_lengths(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 import numpy as np
 
 import spn
+from tests.sgd.inputs import read_values
 from tests.validation import (
     first_estimate,
     gpu,
@@ -94,7 +95,7 @@ def mean_value_analysis():
     rows = []
     for name, group in recordings.PARAMETER_SERVER.items():
         series = group[0]
-        values = spn.calibrate(series.files()).parameters
+        values = read_values(series.files())
         params = {n: values[n] for n in ("compute", "update", "size", "bandwidth")}
         model = spn.load("intro/async_ps.spn", apply="exp(mean = update)", **params)
         analytic = [

@@ -60,9 +60,9 @@ def check_recording(steps=10, workers=1):
     assert facts["optimizer_bytes"] == 2 * TRAINABLE + 4 * 4  # two moments, and four counters
     assert spn.read_profile("run").recording.batch == 8
     assert len(os.listdir("run")) == 3 * workers
-    parameters = spn.calibrate("run", warmup=0).parameters
-    assert parameters["accumulation"] == 2
-    assert parameters["size"] == TRAINABLE
+    profile = spn.read_profile("run", warmup=0)
+    assert profile.settings["accumulation"] == 2
+    assert profile.size == TRAINABLE
     assert len(spn.read_trace("run").mark_number) == steps * workers
 
 
@@ -131,7 +131,7 @@ def test_end_while_profiling(features, code):
 
 def test_end_before_profiling():
     assert "no trace was written" in record("short").stderr
-    assert spn.calibrate("run").parameters["size"] == TRAINABLE
+    assert spn.read_profile("run").size == TRAINABLE
 
 
 def test_failure_does_not_stop_training():

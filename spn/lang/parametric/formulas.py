@@ -25,7 +25,6 @@ from spn.lang.distributions import is_distribution
 from spn.lang.elaborate import fold_model
 from spn.lang.evaluate import Frame, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring
-from spn.lang.file_settings import FileSetting
 from spn.lang.lower import Lowering
 from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
@@ -115,8 +114,8 @@ class Formulas(Lowering):
             if isinstance(s, ast.Param):
                 given = source.given.get(s.name.text)
                 definition = s.default if given is None else None
-                if isinstance(given, str | FileSetting):
-                    definition = parse_constant(Source(f"<{s.name.text}>", str(given)))
+                if isinstance(given, str):
+                    definition = parse_constant(Source(f"<{s.name.text}>", given))
                 self._definitions[id(s.name)] = s, definition
 
     def express(self, node: ast.Expr, frame: Frame) -> Node:

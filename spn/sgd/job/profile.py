@@ -29,7 +29,6 @@ from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import Schedule, list_reductions
 from spn.sgd.job.steps import MeasuredStep, count_bytes
 from spn.sgd.mechanism import Trait, find_mechanism
-from spn.traces.records import Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 # Pauses below this share of a step do not suggest a hidden server, since any Python program spends
@@ -228,8 +227,6 @@ class Profile:
         What ``spn record`` or the user added to the trace.
     path : str
         Name of the input, for messages.
-    problems : tuple of Problem
-        Defects of the files.
     source : str
         For a log or table, what was read as a step.
     notes : tuple
@@ -256,7 +253,6 @@ class Profile:
     overheads: Floats = field(default_factory=lambda: np.zeros(0))
     recording: Recording = field(default_factory=Recording)
     path: str = ""
-    problems: tuple[Problem, ...] = ()
     source: str = ""
     notes: tuple[Note, ...] = ()
     with_size: Callable[[float], Profile] | None = None

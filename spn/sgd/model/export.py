@@ -81,7 +81,7 @@ def export_model(
             examples = path.with_suffix(f".{name}s.csv")
             is_scaled = MEANS.get(name) in values
             text = (
-                format_scaled(value, MEANS[name], examples.name)
+                _format_scaled(value, MEANS[name], examples.name)
                 if is_scaled
                 else value.literal("s")
             )
@@ -106,7 +106,7 @@ def export_model(
     return list(files)
 
 
-def format_scaled(distribution: Distribution, parameter: str, examples: str = "") -> str:
+def _format_scaled(distribution: Distribution, parameter: str, examples: str) -> str:
     """Write a distribution whose mean is a `parameter`. `examples` is the file of its phases."""
     if not distribution.variance():
         return f"det({parameter})"

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from spn.core.distributions.base import Distribution
 from spn.core.net.model import timed_transitions
-from spn.lang.file_settings import FileSetting
+from spn.lang.overrides import FittedText
 from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.configuration import configure
 from spn.sgd.model.inputs import Inputs
@@ -35,14 +35,15 @@ def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
         inputs, mechanism, workers, inputs.params
     ):
         text = inputs.params[name]
-        warning = text.warn_if_set if isinstance(text, FileSetting) else None
         mean = distribution.mean()
+        sample_size = 0
         # A text that mentions the parameter would change with its new value.
-        if not isinstance(text, str | FileSetting) or parameter in str(text):
+        if not isinstance(text, str) or parameter in text:
             text = distribution.literal("s")
-        scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
-        if size := distribution.sample_size:
-            scaled = FileSetting(str(scaled), size, warn_if_set=warning)
+            sample_size = distribution.sample_size
+        if mean:
+            text = f"scale({text}, {parameter} / {mean:.12g} s)"
+        scaled = FittedText(text, sample_size) if sample_size else text
         inputs = inputs.with_params({parameter: float(f"{mean:.12g}"), name: scaled})
     return inputs
 

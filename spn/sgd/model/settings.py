@@ -20,7 +20,6 @@ from spn.core.errors import ModelError
 from spn.core.immutable import immutable
 from spn.io.loading import Setting
 from spn.lang.evaluate import type_problem
-from spn.lang.file_settings import FileSetting
 from spn.sgd.hardware.cluster import parse_parameter
 from spn.simulation.options import require
 
@@ -94,9 +93,7 @@ class Settings:
                     parsed[name] = _parse_setting(name, value)
             elif name in SETTINGS:
                 parsed[name] = _parse_setting(name, value)
-                # A value from a calibration has to keep its fallback for simpler models.
-                if not isinstance(value, FileSetting):
-                    params[name] = parsed[name]
+                params[name] = parsed[name]
         return replace(self, params=params, **parsed)
 
 
@@ -138,7 +135,7 @@ def convert_value(value: Any) -> Any:
     if is_sequence(value):
         items = tuple(map(convert_value, value))
         # Items with units, as in ["1 ms", "2 ms"], become one list of the model language.
-        if any(isinstance(item, str | FileSetting) for item in items):
+        if any(isinstance(item, str) for item in items):
             return f"[{', '.join(map(str, items))}]"
         return items
     if isinstance(value, np.timedelta64):

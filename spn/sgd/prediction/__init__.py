@@ -10,6 +10,5 @@
    ``validation`` compares the result with held-out runs.
 5. ``breakdown`` explains the step time, and adds ``advice`` in the terms of the ``frameworks``.
 
-``result`` formats the prediction. ``calibrate`` is the separate command that writes parameter
-files.
+``result`` formats the prediction.
 """

@@ -5,8 +5,7 @@ result with the recorded step time (:mod:`spn.sgd.prediction.replay`). A *run* i
 throughput of some number of workers. Runs update the priors of the uncertain inputs, such as the
 rate that a link really delivers, to a posterior (:mod:`spn.sgd.prediction.fitting`).
 
-The result is a :class:`Basis`, from which any plan can be predicted. The command ``spn calibrate``,
-which writes a parameter file, is in :mod:`spn.sgd.prediction.calibrate`.
+The result is a :class:`Basis`, from which any plan can be predicted.
 """
 
 from __future__ import annotations

@@ -22,8 +22,7 @@ from spn.core.model import Override, describe_overrides, override_warnings
 from spn.core.note import Note
 from spn.core.provenance import canonical
 from spn.io.loading import Setting
-from spn.lang.file_settings import FileSetting
-from spn.sgd.caveat import UNKNOWN_PASSES, make_caveat
+from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, list_mechanisms, read_bundled
 from spn.sgd.model.compute import advise_step_time
 from spn.sgd.model.configuration import Configuration, configure
@@ -184,7 +183,10 @@ def _warn_unused(
         if is_traced_bucket(job, inputs.settings):
             names.pop("bucket", None)
         if "accumulation" in names and not job.shows_passes:
-            yield make_caveat(f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
+            yield make_caveat(
+                "the recording does not show its passes, so accumulation multiplies the whole "
+                "recorded step: leave it out if that step already includes all passes"
+            )
 
     # The standard mechanisms share their parameters, so an effect on one of them is enough. A
     # user's mechanism may disable a parameter by mistake, and is checked on its own.
@@ -202,9 +204,7 @@ def _warn_unused(
 def _find_overrides(inputs: Inputs, cases: Sequence[_Case], name: str) -> Iterator[Override]:
     """Yield, for each model that is given a parameter, the record of whether it has an effect."""
     for mechanism, workers, params in cases:
-        # A calibration serves many models, so its values need not affect each of them.
-        is_given = name in params and not isinstance(params[name], FileSetting)
-        if not is_given or name not in mechanism.parameters:
+        if name not in params or name not in mechanism.parameters:
             continue
         with suppress(ModelError):  # The table reports an invalid configuration.
             configuration = configure(inputs.with_only(params), mechanism, workers)

@@ -32,7 +32,6 @@ from spn.sgd.mechanism import ZERO_STAGES
 from spn.sgd.reading.groups import Groups, ask_for_layout
 from spn.traces.records import Collective
 
-UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"
 # 32-bit gradients that are sent in 16 bits, as by DDP's fp16_compress_hook, or in 8 bits.
 COMPRESSION_RATIOS = (0.5, 0.25)
 # A judgement. With a wide tolerance, any miscounted size would pass for compression.
@@ -126,7 +125,8 @@ def _find_layout(job: Profile, groups: Groups) -> Layout:
     has_kernels = any("Kernel" in t.name or "CollectiveReduce" in t.name for t in step.transfers)
     seconds = np.median([sum(t.end - t.start for t in s.transfers) for s in job.steps])
     if groups.world is None and (has_kernels or seconds > job.step_time / 10):
-        raise ask_for_layout(UNKNOWN_WORLD, "data=8")
+        message = "the trace has collectives, but does not record how many devices took part"
+        raise ask_for_layout(message, "data=8")
     # Hybrid sharding reduces within a group, and then each part across the groups.
     layout = groups.complete()
     reductions = list_reductions(step)

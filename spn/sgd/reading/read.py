@@ -239,7 +239,6 @@ def _detect_job(
     return replace(
         job,
         path=trace.origin.path,
-        problems=trace.problems,
         notes=tuple(dict.fromkeys(warnings)),
     )
 

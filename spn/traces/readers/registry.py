@@ -21,7 +21,7 @@ from spn.traces.readers import (
     stepstats,
     xplane,
 )
-from spn.traces.records import Problem, Trace
+from spn.traces.records import Trace
 
 
 @immutable(kw_only=True)
@@ -127,20 +127,15 @@ read_trace = read  # as `spn.read_trace`
 
 def sound(trace: Trace) -> Trace:
     """Return the trace unchanged, or raise DataError (E0809) if it has any problems."""
-    reject_problems(trace.origin.path, trace.problems)
-    return trace
-
-
-def reject_problems(path: str, problems: Sequence[Problem]) -> None:
-    """Raise DataError (E0809) if a file has any problems."""
-    if problems:
+    if problems := trace.problems:
         raise make_error(
             DataError,
             "E0809",
-            f"{path} is not sound: {problems[0]}",
+            f"{trace.origin.path} is not sound: {problems[0]}",
             help="omit --strict to read the valid records",
             notes=tuple(str(p) for p in problems[1:]),
         )
+    return trace
 
 
 def _read(source: Source, options: Mapping[str, str]) -> list[Trace]:

@@ -11,9 +11,9 @@ import pytest
 
 import spn
 from spn.core.distributions.arithmetic import maximum
-from spn.sgd.prediction.calibrate import read_settings
 from spn.traces.fitting.families import AUTO, ESTIMATED
 from spn.traces.fitting.maxima import estimate_maximum, find_mismatch, match_mean
+from tests.sgd.inputs import read_values
 
 TRACE = Path(__file__).parents[3] / "examples" / "training_trace.json.gz"
 
@@ -55,15 +55,13 @@ def test_a_rare_straggler_is_kept():
 
 
 @pytest.mark.heavy
-def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
-    calibration = spn.calibrate(TRACE)
-    distribution = calibration.distributions["step"]
-    x = np.array([step.local - step.update for step in calibration.inputs.job.steps])
-    assert len(x) == 79 and distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
-    (tmp_path / "p.spn").write_text(str(calibration))
+def test_traced_step_keeps_the_mean_and_warns_beyond_the_sample():
+    profile = spn.read_profile(TRACE)
+    x = np.array([step.local - step.update for step in profile.steps])
+    assert len(x) == 79 and read_values(profile)["step"].mean() == pytest.approx(x.mean(), rel=1e-9)
+    distribution = spn.fit(x, samples=0).distribution
     for step in (
         distribution,
-        read_settings(tmp_path / "p.spn")["step"],
         f'fit("{TRACE.as_posix()}", name = "compute")',
     ):
         assert "W0403" not in [

@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.traces import steps
+from tests.sgd.inputs import read_values
 from tests.traces.writing import message
 
 MS, STEPS = 10**6, 12
@@ -99,7 +100,7 @@ def test_jax_marks_that_time_only_the_dispatch(tmp_path, device, calls):
         else encode_plane("/host:CPU", "worker", work)
     )
     (path := tmp_path / "a.xplane.pb").write_bytes(content)
-    assert spn.calibrate(path).parameters["compute"] == pytest.approx(0.05 * calls, rel=0.01)
+    assert read_values(path)["compute"] == pytest.approx(0.05 * calls, rel=0.01)
 
 
 @pytest.mark.parametrize(
@@ -149,9 +150,9 @@ def test_steps_without_marks_on_several_devices(tmp_path):
     for device in range(4):
         content += encode_plane(f"/device:TPU:{device}", "XLA Ops", work)
     (path := tmp_path / "a.xplane.pb").write_bytes(content)
-    calibration = spn.calibrate(path)
+    profile = spn.read_profile(path)
     assert steps(spn.read_trace(path)).step.tolist() == [100 * MS] * (STEPS - 1)
-    assert any("steps are guessed" in warning for warning in calibration.warnings)
+    assert any("steps are guessed" in warning for warning in profile.warnings)
 
 
 def test_keras_profile_in_json(tmp_path):
@@ -178,8 +179,8 @@ def test_keras_profile_in_json(tmp_path):
         ]
     document = {"metadata": {"highres-ticks": True}, "traceEvents": events}
     (path := tmp_path / "trace.json").write_text(json.dumps(document))
-    parameters = spn.calibrate(path).parameters
-    assert (parameters["compute"], parameters["host"]) == pytest.approx((0.13, 0.03))
+    (step,) = spn.read_profile(path).steps
+    assert (step.local - step.idle, step.idle) == pytest.approx((0.13, 0.03))
 
 
 @pytest.mark.parametrize("spacing", [1, 50], ids=["asynchronous", "blocking"])

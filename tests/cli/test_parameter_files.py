@@ -1,4 +1,4 @@
-"""The calibrate command, and parameter files."""
+"""Parameter files, and the values that models get from traces."""
 
 import json
 from pathlib import Path
@@ -10,8 +10,9 @@ from tests.sgd.synthetic import write_job
 
 FIELD = Path(__file__).parents[1] / "data" / "field"
 MODEL = """\
+param workers : count = 1
 param compute : time = 1 s
-place idle = 1
+place idle = workers
 timed train : idle -> idle ~ exp(mean = compute)
 measure steps = throughput(train)
 """
@@ -20,8 +21,7 @@ measure steps = throughput(train)
 @pytest.fixture
 def params(spn: Run) -> str:
     Path("train.spn").write_text(MODEL)
-    done = spn("calibrate", *write_job(Path(), gap=30), "-o", "p.spn")
-    assert done.code == 0 and "does not show bandwidth" in done.err
+    Path("p.spn").write_text("param compute : time = 150 ms")
     return "p.spn"
 
 
@@ -43,14 +43,25 @@ def test_every_command_takes_parameter_files(spn: Run, params: str, command: lis
     assert missing.code == 2 and "there is no file q.spn" in missing.err
 
 
-def test_host_gaps_reach_the_model_by_every_route(spn: Run, params: str) -> None:
+def test_values_reach_the_model_by_every_route(spn: Run, params: str) -> None:
     def throughput(*arguments):
-        output = spn("solve", "train.spn", "--json", *arguments).out
+        output = spn("solve", "--json", *arguments).out
         return json.loads(output)["measures"]["steps"]["value"]
 
-    assert throughput("--params", params) == pytest.approx(1 / 0.150, rel=0.01)
-    assert throughput("--trace", "rank0.json") == throughput("--params", params)
-    assert throughput("--params", params, "-p", "compute=2 s") == 0.5
+    options = ["--mechanism", "train.spn", "--workers", "1", "-o", "job.spn"]
+    assert spn("predict", *write_job(Path(), gap=30), *options).code == 0
+    assert throughput("job.spn") == pytest.approx(1 / 0.150, rel=0.01)
+    assert throughput("train.spn", "--params", params) == pytest.approx(1 / 0.150)
+    assert throughput("train.spn", "--params", params, "-p", "compute=2 s") == 0.5
+
+
+def test_file_from_calibrate_is_rejected(spn: Run, params: str) -> None:
+    """Version 0.5.0 added host to compute when it read such a file."""
+    Path(params).write_text(
+        "param compute : time = 120 ms  param host : time = 30 ms  param recorded_steps : count = 6"
+    )
+    done = spn("solve", "train.spn", "--params", params)
+    assert done.code == 2 and "spn predict TRACE -o job.spn" in done.err
 
 
 @pytest.mark.parametrize(
@@ -62,15 +73,16 @@ def test_host_gaps_reach_the_model_by_every_route(spn: Run, params: str) -> None
         "link-from-nccl-tests",
     ],
 )
-def test_field_cases(spn: Run, case: str) -> None:
+def test_field_cases(spn: Run, case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     expected = json.loads((FIELD / case / "expected.json").read_text())
-    files = [FIELD / case / name for name in expected["command"][1:]]
-    parameters = json.loads(spn("calibrate", *files, "--json").out)["parameters"]
+    monkeypatch.chdir(FIELD / case)
+    assumptions = json.loads(spn(*expected["command"], "--json").out)["assumptions"]
+    parameters = {entry["name"]: entry["value"] for entry in assumptions}
     values = {name: parameters[name] for name in expected["values"]}
     assert values == pytest.approx(expected["values"], rel=expected["rel"])
 
 
 def test_a_table_beside_traces_is_reported_as_unused(spn: Run) -> None:
     Path("times.csv").write_text("step_ms\n100\n110\n120\n")
-    done = spn("calibrate", *write_job(Path()), "times.csv")
+    done = spn("predict", *write_job(Path()), "times.csv", "--workers", "1")
     assert "times.csv is not used" in done.out + done.err
