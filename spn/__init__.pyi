@@ -31,9 +31,9 @@ from .experiments.sweep import sweep as sweep
 from .experiments.transient import transient as transient
 from .io.analyses import states as states
 from .io.analyses import structure as structure
-from .io.loading import export as export
 from .io.loading import load as load
 from .io.loading import parse as parse
+from .io.writing import export as export
 from .sgd.comparison.run import compare as compare
 from .sgd.hardware.cluster import Cluster as Cluster
 from .sgd.hardware.cluster import read_cluster as read_cluster

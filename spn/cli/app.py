@@ -12,6 +12,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from spn.cli.command import Command
+from spn.cli.inputs import OPTION_TYPES
 from spn.core.removed import TRACE_ADVICE
 from spn.core.version import __version__
 
@@ -84,7 +85,12 @@ class _StrictCommand(TyperCommand):
                 ctx.fail(f"No such option: {name}. Use -v.")
             if name == "--trace" and "--params" in flags:
                 ctx.fail(f"the option {name} was removed: {TRACE_ADVICE}")
-            if name.startswith("--") and name not in flags and f" {key}=" in (self.help or ""):
+            if (
+                name.startswith("--")
+                and name not in flags
+                and "-O" in flags
+                and key in OPTION_TYPES
+            ):
                 ctx.fail(f"No such option: {name}. Use -O {key}=VALUE.")
         values, _, order = self.make_parser(ctx).parse_args(args=list(args))
         typed = ctx.meta["typed"] = {}

@@ -66,7 +66,8 @@ class Compare(AnalysisCommand):
     def analyse(self, options: dict[str, Any]) -> int:
         from spn.experiments.compare import first_models
         from spn.experiments.sweep import grid_points
-        from spn.io.loading import STDIN, load
+        from spn.io.loading import load
+        from spn.io.sources import STDIN
         from spn.sgd.comparison.run import compare
 
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:

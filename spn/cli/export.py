@@ -31,7 +31,8 @@ class Export(ModelCommand):
     ] = False
 
     def run(self) -> int:
-        from spn.io.loading import serialize_model, warn_needless_lossy
+        from spn.io.loading import warn_needless_lossy
+        from spn.io.writing import serialize_model
 
         model = self.load(self.file, warn=False)
         exported = serialize_model(model, self.to or "", self.output, lossy=self.lossy)

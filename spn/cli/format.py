@@ -66,10 +66,11 @@ class FormatFiles(ModelCommand):
 
     def _format(self, path: Path | None) -> bool:
         """Format a file, or stdin for None, and return whether the text changed."""
-        from spn.io.loading import format_model, source, unroll_model
+        from spn.io.sources import decode_source
+        from spn.io.writing import format_model, unroll_model
 
         data = b"" if path else sys.stdin.buffer.read()
-        subject = path or source(data, "<stdin>")
+        subject = path or decode_source(data, "<stdin>")
         if self.unroll:
             sys.stdout.write(unroll_model(subject, params=self.overrides(subject))[1])
             if path:

@@ -52,7 +52,7 @@ def trace_path(text: str) -> Path:
 
 def model_file(text: str) -> Path:
     """Return the path of a model, which may be bundled, ``FILE#NET``, or ``-`` for stdin."""
-    from spn.io.loading import STDIN, describe_replacement, split_net_name
+    from spn.io.sources import STDIN, describe_replacement, split_net_name
 
     if text == "-":
         return STDIN

@@ -139,6 +139,12 @@ def make_error(
     )
 
 
+def require(valid: bool, name: str, requirement: str, value: object) -> None:
+    """Raise AnalysisError E0705 unless an option is valid."""
+    if not valid:
+        raise make_error(AnalysisError, "E0705", f"{name} must be {requirement}, got {value!r}")
+
+
 def closest_match(name: str, names: Iterable[str]) -> str | None:
     """Return the name most similar to ``name``, or None if none is close."""
     candidates = list(names)

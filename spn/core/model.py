@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field, replace
 from itertools import tee
@@ -78,6 +79,35 @@ class Sweep:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
+class Definition(ABC):
+    """The file and the given values from which a model was built; see :mod:`spn.io.definitions`."""
+
+    @abstractmethod
+    def rebuild(self, values: Mapping[str, Any]) -> Model:
+        """Build the model with further given values."""
+
+
+class TextDefinition(Definition):
+    """A definition in the model language, as opposed to the file of another tool."""
+
+    @property
+    @abstractmethod
+    def reads_data(self) -> bool:
+        """Whether the model reads measured durations."""
+
+    @abstractmethod
+    def resample(self, seed: int) -> Model:
+        """Build the model from a bootstrap sample of its data."""
+
+    @abstractmethod
+    def instantiate(self) -> Any:
+        """Return the checked file with its constants, from which proofs build a parametric net."""
+
+    @abstractmethod
+    def parse_measure(self, text: str) -> Measure:
+        """Parse a measure such as ``E(#q)`` in the scope of the model."""
+
+
 @immutable(kw_only=True, repr=False, enforced=True)
 class Model(NotebookDisplay):
     """A net with its measures, for fixed parameter values.
@@ -100,19 +130,13 @@ class Model(NotebookDisplay):
         Problems that do not invalidate the model. They are repeated in the notes of its results.
     overrides : tuple
         The given values. An analysis warns (W0202) about those that have no effect.
-    variant : callable or None
-        Rebuilds the model with other parameter values, in base units. None if built by hand.
+    definition : Definition or None
+        The file and the values from which it was built. None if it was built by hand.
     overridable : tuple of str
         The ``param`` and ``dist`` names of the model file.
-    resample : callable or None
-        Rebuilds the model from a bootstrap sample of its data, given a seed. None without data.
     fixed_fits : tuple of str
         The given values that were fitted to data which the model does not read, and
         ``recorded_steps`` if the file declares it. They cannot be resampled.
-    instantiate : callable or None
-        Returns the checked file with its constants, from which proofs build a parametric net.
-    reader : callable or None
-        Parses a measure such as ``E(#q)`` in the scope of the model. None if built by hand.
 
     Examples
     --------
@@ -139,20 +163,21 @@ class Model(NotebookDisplay):
     warnings: tuple[Diagnostic, ...] = field(default=(), compare=False, repr=False)
     overrides: tuple[Override, ...] = field(default=(), compare=False, repr=False)
     source: Source | None = field(default=None, compare=False, repr=False)
-    variant: Callable[[Mapping[str, Exact]], Model] | None = field(
-        default=None, compare=False, repr=False
-    )
-    reader: Callable[[str], Measure] | None = field(default=None, compare=False, repr=False)
-    instantiate: Callable[[], Any] | None = field(default=None, compare=False, repr=False)
+    definition: Definition | None = field(default=None, compare=False, repr=False)
     overridable: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    resample: Callable[[int], Model] | None = field(default=None, compare=False, repr=False)
     fixed_fits: tuple[str, ...] = field(default=(), compare=False, repr=False)
     _original: tuple[object, ...] = field(default=(), compare=False, repr=False)
 
     def __post_init__(self) -> None:
         # Copies made by dataclasses.replace inherit this, which reveals their edits.
-        if self.variant is None or not self._original:
-            object.__setattr__(self, "_original", (self.net, self.measures) if self.variant else ())
+        if self.definition is None or not self._original:
+            original = (self.net, self.measures) if self.definition else ()
+            object.__setattr__(self, "_original", original)
+
+    @property
+    def text_definition(self) -> TextDefinition | None:
+        """The definition, if it is written in the model language."""
+        return self.definition if isinstance(self.definition, TextDefinition) else None
 
     @property
     def has_free_sweep(self) -> bool:
@@ -195,12 +220,12 @@ class Model(NotebookDisplay):
         """
         if not params:
             return self
-        if self.variant is None or self._original != (self.net, self.measures):
+        if self.definition is None or self._original != (self.net, self.measures):
             message = (
                 f"cannot set parameters of {self.name}: it has none, or was built or edited by hand"
             )
             raise make_error(AnalysisError, "E0631", message, help="load it from a model file")
-        return self.variant({name: unwrap_fit(value) for name, value in params.items()})
+        return self.definition.rebuild({name: unwrap_fit(value) for name, value in params.items()})
 
     def __repr__(self) -> str:
         """Summarise the size, parameters, measures and warnings."""

@@ -10,7 +10,7 @@ from numbers import Real
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, make_error, require
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import Node, exact
 from spn.core.formatting import common_unit, number
@@ -21,7 +21,6 @@ from spn.core.result_table import ResultTable, split_result
 from spn.experiments.transient import merge_point_notes
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
-from spn.simulation.options import require
 from spn.solvers import Simulation, solve
 from spn.solvers.auto.methods import AUTO
 

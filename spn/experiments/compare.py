@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from spn.core import training
-from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
+from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error, require
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
 from spn.core.immutable import immutable
@@ -24,8 +24,7 @@ from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.staleness import add_staleness
 from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
-from spn.io.loading import Setting
-from spn.simulation.options import require
+from spn.lang.overrides import Setting
 from spn.solvers import Solver
 
 

@@ -15,13 +15,12 @@ from itertools import combinations, pairwise
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error
+from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error, require
 from spn.core.formatting import with_unit
 from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.paired import significant_difference
 from spn.experiments.runner import Context, Point, run
-from spn.simulation.options import require
 from spn.solvers import Solver
 
 SCAN_POINTS = 17

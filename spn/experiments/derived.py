@@ -7,13 +7,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from numbers import Real
 
-from spn.core.errors import ModelError, make_error, suggest
+from spn.core.errors import ModelError, make_error, require, suggest
 from spn.core.formatting import join_names, percent
 from spn.core.note import Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.paired import linear_combination
-from spn.simulation.options import require
 
 PLATEAU = 0.05  # a curve has saturated once it stays within this fraction of its maximum
 

@@ -10,7 +10,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Floats
-from spn.core.errors import Diagnostic
+from spn.core.errors import Diagnostic, require
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result import NOT_CONVERGED, Estimate, Result
@@ -19,7 +19,7 @@ from spn.simulation.control import Control
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE
 from spn.simulation.estimators.intervals import interval, student
-from spn.simulation.options import SimulationOptions, check_options, check_types, require
+from spn.simulation.options import SimulationOptions, check_options, check_types
 from spn.solvers import Simulation, Solver
 
 DEFAULT_SECONDS = 60.0  # per point, as for any simulation

@@ -21,6 +21,7 @@ from spn.core.errors import (
     RunInterruptedError,
     SpnError,
     make_error,
+    require,
     suggest,
 )
 from spn.core.expr.dimensions import NUMBER
@@ -37,11 +38,12 @@ from spn.core.version import __version__
 from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
-from spn.io.loading import ModelSource, Setting, load
+from spn.io.loading import ModelSource, load
 from spn.lang.dependencies import list_effective
+from spn.lang.overrides import Setting
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
-from spn.simulation.options import check_types, require
+from spn.simulation.options import check_types
 from spn.simulation.streams import fresh_seed
 from spn.solvers import Simulation, Solver, solve
 from spn.solvers.auto.methods import AUTO
@@ -137,8 +139,8 @@ def _add_expressions(model: Model, names: Sequence[str]) -> Model:
     added = []
     for name in names:
         text = STALENESS_COLUMNS.get(name, name)
-        if model.reader and name not in declared and "(" in text:
-            added.append(replace(model.reader(text), name=name))
+        if model.text_definition and name not in declared and "(" in text:
+            added.append(replace(model.text_definition.parse_measure(text), name=name))
     return replace(model, measures=(*model.measures, *added)) if added else model
 
 
@@ -325,9 +327,9 @@ class _Outcome:
 
 def _list_settings(model: Model, parameters: Iterable[Parameter]) -> Iterator[tuple[str, str, str]]:
     """Yield the name, value and source text of the settings that may have an effect."""
-    if model.instantiate is None:
+    if model.text_definition is None:
         return
-    names, definitions = list_effective(model.instantiate())
+    names, definitions = list_effective(model.text_definition.instantiate())
     for p in parameters:
         if p.name in names:
             yield p.name, p.word or quantity(p.value, p.dimension), p.text
@@ -481,7 +483,7 @@ class _Batch:
 
 def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
-    model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
+    model = replace(task.point.load(), overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
 
 

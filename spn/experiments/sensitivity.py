@@ -285,7 +285,7 @@ def _solve_neighbours(
 
 def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Iterator[_Factor]:
     model = origin.load()
-    if model.variant:
+    if model.definition:
         for p in model.parameters:
             kind = "derivative"
             step = p.value * relative

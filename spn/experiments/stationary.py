@@ -18,7 +18,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Floats, Ints
-from spn.core.errors import LimitExceededError, NotApplicableError
+from spn.core.errors import LimitExceededError, NotApplicableError, require
 from spn.core.expr.nodes import ONE, as_node, equal, tokens
 from spn.core.formatting import DIGITS, count, marking_text, number
 from spn.core.measure import Average, Measure
@@ -30,7 +30,6 @@ from spn.experiments.histogram import PILOT_SEED, solve_shares
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
 from spn.simulation.history import path
-from spn.simulation.options import require
 from spn.simulation.timeline import FURTHEST
 from spn.solvers import Simulation
 from spn.solvers.auto.methods import AUTO

@@ -20,7 +20,8 @@ from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
-from spn.io.loading import ModelSource, Setting, overridable_names
+from spn.io.loading import ModelSource, overridable_names
+from spn.lang.overrides import Setting
 from spn.solvers import Solver
 
 MAX_ARGUMENT = 300  # characters; a parameter can be a long array

@@ -18,6 +18,7 @@ from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
     make_error,
+    require,
     suggest,
 )
 from spn.core.expr.dimensions import NUMBER, TIME
@@ -42,7 +43,6 @@ from spn.core.result_table import ResultTable, Row
 from spn.core.training import is_training
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
-from spn.simulation.options import require
 from spn.solvers import CTMCSolver, Simulation, solve
 from spn.solvers.auto.methods import AUTO
 
@@ -201,10 +201,10 @@ def _find_measure(model: Model, text: str) -> Measure:
     declared = {m.name: m for m in model.measures}
     if text in declared:
         return declared[text]
-    if model.reader is None:
+    if model.text_definition is None:
         message = f"there is no measure {text}"
         raise make_error(AnalysisError, "E0201", message, help=suggest(text, list(declared)))
-    return model.reader(text)
+    return model.text_definition.parse_measure(text)
 
 
 def _has_curve(measure: Measure, model: Model) -> bool:

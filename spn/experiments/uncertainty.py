@@ -44,7 +44,8 @@ def bootstrap_points(points: Sequence[Point], replicates: int, seed: int) -> Ite
 
 
 def _resample(seed: int, transform: Callable[[Model], Model] | None, model: Model) -> Model:
-    model = model.resample(seed) if model.resample else model
+    if model.text_definition and model.text_definition.reads_data:
+        model = model.text_definition.resample(seed)
     return transform(model) if transform else model
 
 
@@ -62,7 +63,8 @@ def add_input_uncertainty(
         return table
     solved = [p for p, row in zip(points, table.rows, strict=True) if row.result]
     models = {p.coordinates.get(MODEL): p for p in solved[::-1]}
-    fixed = [label for label, point in models.items() if not point.load().resample]
+    definitions = {label: point.load().text_definition for label, point in models.items()}
+    fixed = [label for label, text in definitions.items() if not (text and text.reads_data)]
     if len(fixed) == len(models):
         message = "input uncertainty requires a model that reads measured durations itself"
         raise make_error(

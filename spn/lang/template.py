@@ -27,6 +27,8 @@ class Template:
 
     Attributes
     ----------
+    written : ast.File
+        The file as it was parsed.
     file : ast.File
         The statements, with those of included files and with the overrides given as text.
     home, libraries : Module
@@ -42,7 +44,7 @@ class Template:
     """
 
     def __init__(self, written: ast.File, texts: Mapping[str, str], reader: Reader | None) -> None:
-        self._written = written  # It is kept so that no other file gets its id.
+        self.written = written  # Keeping it also ensures that no other file gets its id.
         self._imports: list[tuple[str, Source, Source]] = []
         recorder = reader and _Recorder(reader, self._imports)
         self.file = substitute_texts(resolve_includes(written, recorder), texts)

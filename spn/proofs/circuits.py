@@ -125,10 +125,10 @@ class IndexedProver:
     """Answers questions about the arcs of a model file, for all values of some count parameters."""
 
     def __init__(self, model: Model, symbols: Sequence[str]) -> None:
-        if model.instantiate is None or model.has_edited_net:
+        if model.text_definition is None or model.has_edited_net:
             raise UnsupportedError("the model was not loaded from a model file")
         self.symbols = symbols
-        self.net = IndexedNet(model.instantiate(), symbols, list_values)
+        self.net = IndexedNet(model.text_definition.instantiate(), symbols, list_values)
         self._counts = _Counts(self.net)
         self._solver = Solver(self.net.domain)
         self._list_ends = cache(self._find_ends)

@@ -100,9 +100,12 @@ def create_provers(model: Model, symbols: Collection[str] = ()) -> list[Prover]:
     The cases are the ranges of the symbols in which the net has one structure. For example, ``if
     workers > 1`` gives two. A claim holds for all values if it is proved in every case.
     """
-    if model.instantiate is None or model.has_edited_net:
+    if model.text_definition is None or model.has_edited_net:
         raise UnsupportedError("the model was not loaded from a model file")
-    return [Prover(family) for family in list_cases(model.instantiate(), symbols, list_values)]
+    return [
+        Prover(family)
+        for family in list_cases(model.text_definition.instantiate(), symbols, list_values)
+    ]
 
 
 def find_property(properties: Sequence[Property], p: Property) -> Property:

@@ -34,9 +34,13 @@ from spn.core.immutable import immutable
 from spn.core.model import Model, Override, Parameter
 from spn.core.source import Source
 from spn.core.training import STEPS, WORKERS
-from spn.io.loading import Files, Setting, evaluate_settings, get_definition, open_source, parse
+from spn.io.definitions import ModelText
+from spn.io.files import Files
+from spn.io.loading import evaluate_settings, parse
+from spn.io.sources import open_source
 from spn.lang.bundled import extract_meaning, is_from_library
 from spn.lang.include import resolve_includes
+from spn.lang.overrides import Setting
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
 from spn.lang.syntax.parse import parse as parse_text
@@ -336,8 +340,15 @@ def find_mechanism(what: MechanismSource) -> Mechanism:
         If the name is unknown, or the model cannot be rebuilt with other values.
     """
     if isinstance(what, Model):
-        source, base, presets = get_definition(what)
-        return Mechanism(name=what.name, source=source, base=base, presets=presets)
+        text = what.definition
+        if what.has_edited_net or not isinstance(text, ModelText):
+            message = (
+                f"cannot set parameters of {what.name}: it was imported, or built or edited by hand"
+            )
+            raise make_error(ModelError, "E0631", message, help="write it in the model language")
+        return Mechanism(
+            name=what.name, source=text.file.source, base=text.files.base, presets=text.settings
+        )
     name = canonical_name(os.fspath(what))
     if name.endswith(".spn"):
         source, base, _ = open_source(name)

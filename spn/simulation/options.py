@@ -9,7 +9,7 @@ from typing import get_args
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import require
 from spn.core.immutable import immutable
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.streams import EngineChoice
@@ -37,12 +37,6 @@ class SimulationOptions:
             math.inf if self.absolute is None or not math.isfinite(size) else size / self.absolute
         )
         return 0.0 if interval.half_width == 0 else min(relative, absolute)
-
-
-def require(valid: bool, name: str, requirement: str, value: object) -> None:
-    """Raise AnalysisError E0705 unless an option is valid."""
-    if not valid:
-        raise make_error(AnalysisError, "E0705", f"{name} must be {requirement}, got {value!r}")
 
 
 def check_types(*, whole: Mapping[str, object], real: Mapping[str, object]) -> None:

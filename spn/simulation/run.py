@@ -17,7 +17,7 @@ from os import PathLike
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
+from spn.core.errors import AnalysisError, SpnError, closest_match, make_error, require
 from spn.core.failures import attribute_errors, drop_measures, find_unsupported, with_failures
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
@@ -57,13 +57,7 @@ from spn.simulation.estimators.transient import (
 from spn.simulation.executors import make_backend
 from spn.simulation.max_plus.estimation import MaxPlusEstimation
 from spn.simulation.max_plus.graph import NoRecursionError
-from spn.simulation.options import (
-    SimulationOptions,
-    check_engine,
-    check_options,
-    check_types,
-    require,
-)
+from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
 from spn.simulation.replicas import copy_replicas
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed

@@ -107,11 +107,11 @@ def _choose_size(model: Model, table: ResultTable) -> Model:
     from spn.viz.diagram.schedule import MAX_SHOWN
 
     name = model.size_parameter
-    if name and name in table.varying and model.variant:
+    if name and name in table.varying and model.definition:
         sizes = {row.coordinates.get(name, 0) for row in table}
         for size in sorted((n for n in sizes if 0 < n <= MAX_SHOWN), reverse=True):
             with suppress(ModelError):
-                return replace(model.variant({name: size}), name=model.name)
+                return replace(model.definition.rebuild({name: size}), name=model.name)
     return model
 
 

@@ -10,7 +10,7 @@ import spn
 from spn.cli.main import main
 from spn.core.net.model import Arc, Immediate, Place, Timed
 from spn.io.formats import TARGETS
-from spn.io.loading import serialize_model
+from spn.io.writing import serialize_model
 from tests.oracles.jani import JumpChain
 
 NET = """units none

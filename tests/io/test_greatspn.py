@@ -16,7 +16,8 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Timed
 from spn.io.formats.greatspn import write
-from spn.io.loading import load, overridable_names, parse, serialize_model
+from spn.io.loading import load, overridable_names, parse
+from spn.io.writing import serialize_model
 from spn.solvers import solve
 from tests.datasets import DATA, THIRD_PARTY, needs_third_party
 
@@ -73,8 +74,8 @@ def test_machines_and_a_repairman() -> None:
     model = parse(project(), mu=0.25)
     result = solve(measure_values(model))
     assert result["E(#q)"] == pytest.approx((1.5 + 3 + 2.25) / 4.75, rel=1e-9)
-    assert model.variant is not None
-    two = solve(measure_values(model.variant({"N": 2})))  # 1, 1, 1/2
+    assert model.definition is not None
+    two = solve(measure_values(model.definition.rebuild({"N": 2})))  # 1, 1, 1/2
     assert two["E(#q)"] == pytest.approx(2 / 2.5, rel=1e-9)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 import spn
-from spn.io.loading import serialize_model
+from spn.io.writing import serialize_model
 from tests.oracles.jani import JumpChain
 
 PNML = """<pnml><net id="n">

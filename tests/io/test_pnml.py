@@ -15,7 +15,8 @@ from spn.core.expr.nodes import Number
 from spn.core.model import Model
 from spn.core.net.model import ArcKind, Immediate, Net, Timed
 from spn.core.source import position
-from spn.io.loading import format_model, load, overridable_names, parse
+from spn.io.loading import load, overridable_names, parse
+from spn.io.writing import format_model
 from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
 from tests.datasets import THIRD_PARTY, malformed_files, needs_third_party

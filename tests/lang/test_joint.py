@@ -12,7 +12,8 @@ from spn.core.distributions.joint import Column
 from spn.core.errors import ModelError
 from spn.core.net.model import Timed, timed_transitions
 from spn.core.source import Source
-from spn.io.loading import load, parse, unroll_model
+from spn.io.loading import load, parse
+from spn.io.writing import unroll_model
 from spn.lang.syntax.parse import parse as tree_of
 
 LISTED = """

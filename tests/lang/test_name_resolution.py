@@ -8,7 +8,7 @@ import pytest
 
 import spn
 from spn.core.net.joint import correlated_rows
-from spn.io.loading import unroll_model
+from spn.io.writing import unroll_model
 
 PERIOD = "measure period = 1 / throughput(w.t)"
 

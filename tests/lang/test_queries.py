@@ -208,16 +208,16 @@ def test_a_variant_is_the_model_with_other_values(tmp_path: Path) -> None:
     path = tmp_path / "net.spn"
     path.write_text(NET)
     for model in (load(path, pace="3 s"), parse(NET, pace=3)):
-        assert model.variant is not None
-        other = model.variant({"k": Fraction(5)})
+        assert model.definition is not None
+        other = model.definition.rebuild({"k": Fraction(5)})
         assert [float(p.value) for p in other.parameters] == [5, 2, 3, 0]
         assert other.net.places[0].initial == 5 and model.net.places[0].initial == 2
-        assert other.variant is not None and other.variant({"k": Fraction(1)}) == model.variant(
+        assert other.definition is not None and other.definition.rebuild(
             {"k": Fraction(1)}
-        )
+        ) == model.definition.rebuild({"k": Fraction(1)})
     with pytest.raises(ModelError):
-        model.variant({"k": Fraction(50)})
+        model.definition.rebuild({"k": Fraction(50)})
 
 
 def test_a_net_built_by_hand_has_no_variants() -> None:
-    assert Model(name="m", net=parse(NET).net).variant is None
+    assert Model(name="m", net=parse(NET).net).definition is None

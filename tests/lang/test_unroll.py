@@ -12,7 +12,8 @@ from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, rebuild_expression
 from spn.core.model import Model
 from spn.core.net.model import OUTPUT, Net, Timed
 from spn.core.source import Source
-from spn.io.loading import format_model, load, parse, unroll_model
+from spn.io.loading import load, parse
+from spn.io.writing import format_model, unroll_model
 from spn.lang.source.format import format_source as canonical
 from spn.lang.source.write import decimal
 from spn.lang.syntax import ast

@@ -7,8 +7,8 @@ import pytest
 
 import spn
 from spn.core.net.model import timed_transitions
-from spn.io.loading import unroll_model
 from spn.io.parameter_files import read_settings
+from spn.io.writing import unroll_model
 
 JOB = "dist step = det(1 s)  place p = 1  timed t : p -> p ~ step"
 ARRAY = """param work[k in 1..2] : time = 1 s  place a[k in 1..2] = 1

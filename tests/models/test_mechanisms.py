@@ -10,7 +10,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
-from spn.io.loading import REPLACED
+from spn.io.sources import REPLACED
 from tests.models.shipped import MECHANISMS
 
 CONSTANT = {"spread": 0, "apply": "det(update)"}

@@ -13,8 +13,8 @@ import spn
 from spn.cli.main import main
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.model import check_overrides
-from spn.io.loading import format_model, unroll_model
 from spn.io.parameter_files import read_settings
+from spn.io.writing import format_model, unroll_model
 from spn.traces.fitting.maxima import MAX_DIFFERENCE, estimate_maximum
 from tests.oracles.maxima import resampled_maximum
 from tests.sgd.inputs import export_job

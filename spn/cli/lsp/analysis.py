@@ -9,7 +9,8 @@ from spn.core.errors import Diagnostic, ModelError, SpnError
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.source import Source, Span
-from spn.io.loading import Files, elaborate_file
+from spn.io.files import Files
+from spn.io.loading import elaborate_file
 from spn.lang.syntax import ast
 from spn.lang.syntax.parse import parse
 from spn.lang.syntax.scan import begins_statement, depth_after, tokens

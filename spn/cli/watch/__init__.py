@@ -24,7 +24,8 @@ from spn.cli.inputs import model_file, parse_assignments
 from spn.cli.serving import PageCommand
 from spn.core.errors import DataError, ModelError, SpnError, make_error, suggest
 from spn.core.formatting import join_names
-from spn.io.loading import overridable_names, split_net_name
+from spn.io.loading import overridable_names
+from spn.io.sources import split_net_name
 
 
 @dataclass(kw_only=True)

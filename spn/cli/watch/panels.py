@@ -23,7 +23,8 @@ from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable
 from spn.core.table import Column, Table
 from spn.core.training import is_mechanism
-from spn.io.loading import load, overridable_names, read_declarations, split_net_name
+from spn.io.loading import load, overridable_names, read_declarations
+from spn.io.sources import split_net_name
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Outline
 from spn.sgd.comparison.guarantees import derive_guarantees
@@ -65,9 +66,9 @@ def check_model(task: Task, report: Report) -> Panel:
 
 def _list_instances(model: Model) -> tuple[str, ...]:
     """Return the instances that have places or transitions to show when they are opened."""
-    if model.instantiate is None:
+    if model.text_definition is None:
         return ()
-    nodes = Outline(model.instantiate()).list_keys(Kind.PLACE, Kind.TRANSITION)
+    nodes = Outline(model.text_definition.instantiate()).list_keys(Kind.PLACE, Kind.TRANSITION)
     paths = (node.path[:depth] for node in nodes for depth in range(1, len(node.path)))
     return tuple(".".join(path) for path in dict.fromkeys(paths))
 

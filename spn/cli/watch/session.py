@@ -25,7 +25,7 @@ from spn.cli.watch.workers import Worker
 from spn.core.errors import SpnError
 from spn.core.files import FileVersion, read_version
 from spn.core.result import Estimate
-from spn.io.loading import split_net_name
+from spn.io.sources import split_net_name
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import choose_format
 from spn.viz.render_chart import render_charts

@@ -24,7 +24,7 @@ from multiprocessing.process import BaseProcess
 from spn.cli.main import DEBUG
 from spn.cli.watch.tasks import Panel, Report, Task
 from spn.core.errors import SpnError
-from spn.io.loading import track_files
+from spn.io.sources import track_files
 
 CAN_FORK = sys.platform != "win32"  # Without fork, each new process repeats the imports.
 CANCEL_INTERVAL = 0.02  # seconds between two checks whether a task is still wanted

@@ -94,7 +94,9 @@ def model_text(model: Model) -> str:
     net = model.net.unfold()
     statements: list[ast.Statement] = []
     units = _BASE_UNITS
-    if model.unitless or model.instantiate is None:  # A net from Python has no checked dimensions.
+    if (
+        model.unitless or model.text_definition is None
+    ):  # A net from Python has no checked dimensions.
         units = _Units(NUMBER, NUMBER)
         statements.append(ast.UnitsNone(span=_SPAN))
     statements += _declare_rows(net, units)

@@ -60,9 +60,9 @@ def find_weights(body: Node) -> dict[str, float]:
 
 def find_origins(model: Model) -> Origins | None:
     """Return the source expressions of a model, unless it was built or edited by hand."""
-    if model.instantiate is None or model.has_edited_net:
+    if model.text_definition is None or model.has_edited_net:
         return None
-    return Origins(model.instantiate(), is_folded=get_folded(model) is not None)
+    return Origins(model.text_definition.instantiate(), is_folded=get_folded(model) is not None)
 
 
 def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:

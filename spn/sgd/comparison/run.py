@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from spn.core import budget
+from spn.core.errors import require
 from spn.core.formatting import label_with_unit
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.core.table import Column, Table
@@ -21,10 +22,9 @@ from spn.core.training import is_mechanism
 from spn.experiments.compare import first_models, run_comparison
 from spn.experiments.runner import Point
 from spn.experiments.sweep import Grid, Models
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.comparison.bottlenecks import describe_bound
 from spn.sgd.comparison.ordering import Alternative, add_ordering
-from spn.simulation.options import require
 from spn.solvers import Solver
 from spn.solvers.verification.verdicts import describe_work_limit, scale_work
 

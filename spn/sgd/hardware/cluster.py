@@ -26,7 +26,8 @@ from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.model import Parameter
 from spn.core.resources import folder
-from spn.io.loading import Setting, parse
+from spn.io.loading import parse
+from spn.lang.overrides import Setting
 from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
 
 CURVE_SIZES = 2.0 ** np.arange(1, 33)  # bytes, as in models/library/network.spn

@@ -40,14 +40,14 @@ from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Scaled
 from spn.core.distributions.phases import Phases
-from spn.core.errors import ModelError, make_error
+from spn.core.errors import ModelError, make_error, require
 from spn.core.expr.nodes import exact
 from spn.core.immutable import immutable
 from spn.core.measure import Measure
 from spn.core.model import Model, Parameter
 from spn.core.provenance import canonical
 from spn.experiments.runner import Point
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.empirical import COARSE_LAYERS, CONTENTION, SPREAD
 from spn.sgd.hardware.cluster import CURVE_SIZES
 from spn.sgd.job.profile import DEFAULT_BUCKET, OperationGraph, Profile, select_typical
@@ -73,7 +73,6 @@ from spn.sgd.model.variants import (
     is_traced_bucket,
     limit_layers,
 )
-from spn.simulation.options import require
 
 SIMILAR_WORKERS = 1.25  # ratio of step times within which averaging is accurate to about 1 %
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps

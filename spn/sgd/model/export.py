@@ -28,7 +28,8 @@ from spn.core.formatting import quantity
 from spn.core.model import Parameter, declare_sample_size
 from spn.core.resources import folder
 from spn.core.source import Source
-from spn.io.loading import Setting, open_source
+from spn.io.sources import open_source
+from spn.lang.overrides import Setting
 from spn.lang.source.format import format_source
 from spn.sgd.job.workload import Table
 from spn.sgd.mechanism import Mechanism

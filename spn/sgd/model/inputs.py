@@ -18,9 +18,9 @@ from dataclasses import field, replace
 from functools import cached_property
 from typing import Any
 
-from spn.core.errors import DataError, ModelError, make_error
+from spn.core.errors import DataError, ModelError, make_error, require
 from spn.core.immutable import immutable
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import Cluster, assemble_cluster, parse_quantity, read_cluster
 from spn.sgd.hardware.network import Level, read_benchmark
 from spn.sgd.job.profile import Profile, Recording
@@ -29,7 +29,6 @@ from spn.sgd.model.settings import NODES, Settings, is_sequence
 from spn.sgd.model.terms import Terms
 from spn.sgd.reading.read import list_paths, read_profile
 from spn.sgd.reading.servers import attribute_pauses
-from spn.simulation.options import require
 from spn.traces.records import Trace
 
 JobSource = str | os.PathLike[str] | Trace | Profile

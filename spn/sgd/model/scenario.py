@@ -26,7 +26,7 @@ from spn.core.model import Model, Parameter
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.experiments.runner import Context, run
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs

@@ -16,12 +16,11 @@ from typing import Any
 import numpy as np
 
 from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
-from spn.core.errors import ModelError
+from spn.core.errors import ModelError, require
 from spn.core.immutable import immutable
-from spn.io.loading import Setting
 from spn.lang.evaluate import type_problem
+from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import parse_parameter
-from spn.simulation.options import require
 
 MEANS = {"step": "compute", "apply": "update"}  # the parameter that is each distribution's mean
 NODES = "nodes"  # as the value of `shards`, one server for each node

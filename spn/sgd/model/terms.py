@@ -20,15 +20,14 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from spn.core.errors import ModelError, make_error
+from spn.core.errors import ModelError, make_error, require
 from spn.core.immutable import immutable
 from spn.core.result import Result
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import FLOPS_KIND, MFU_KIND, parse_parameter
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.settings import Settings, convert_value, declare, list_kinds, parse_numbers
-from spn.simulation.options import require
 from spn.solvers import solve
 
 _COUNT = "count in 1..1e15"

@@ -25,14 +25,14 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from spn.core.errors import DataError, ModelError, make_error
+from spn.core.errors import DataError, ModelError, make_error, require
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count, format_memory
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.caveat import make_caveat
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
@@ -66,7 +66,6 @@ from spn.sgd.prediction.result import Assumption, format_quantity
 from spn.sgd.prediction.sensitivity import find_dominant, measure_effects
 from spn.sgd.prediction.solve import add_interval, predict_plans
 from spn.simulation.estimators.base import PRECISION
-from spn.simulation.options import require
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.measured import Measured

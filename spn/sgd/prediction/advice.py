@@ -25,7 +25,7 @@ from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import join_names
 from spn.core.result import Result
 from spn.experiments.paired import significant_difference
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.empirical import COARSE_LAYERS
 from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism

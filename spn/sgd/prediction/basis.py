@@ -15,12 +15,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from spn.core.errors import ModelError, make_error
+from spn.core.errors import ModelError, make_error, require
 from spn.core.formatting import count, format_memory
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.experiments.runner import Context
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
@@ -32,7 +32,6 @@ from spn.sgd.prediction.measured import Run, check_passes
 from spn.sgd.prediction.posterior import CalibratedInputs, Posterior
 from spn.sgd.prediction.priors import list_priors
 from spn.sgd.prediction.replay import Count, Replay, check_count, replay_job
-from spn.simulation.options import require
 
 
 @immutable(eq=False)

@@ -26,7 +26,7 @@ from spn.core.note import Note
 from spn.core.result import Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Trait

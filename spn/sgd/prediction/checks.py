@@ -21,7 +21,7 @@ from spn.core.formatting import join_names
 from spn.core.model import Override, describe_overrides, override_warnings
 from spn.core.note import Note
 from spn.core.provenance import canonical
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, list_mechanisms, read_bundled
 from spn.sgd.model.compute import advise_step_time

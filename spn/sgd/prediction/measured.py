@@ -30,7 +30,7 @@ import numpy as np
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.formatting import count
 from spn.core.immutable import immutable
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
 from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms

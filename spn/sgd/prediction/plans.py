@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from spn.core.errors import DataError, ModelError, make_error
+from spn.core.errors import DataError, ModelError, make_error, require
 from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import make_caveat
@@ -30,7 +30,6 @@ from spn.sgd.model.terms import MAX_PASSES
 from spn.sgd.prediction.checks import check_models, check_parameters, check_size, require_step_time
 from spn.sgd.prediction.measured import Run, read_runs
 from spn.sgd.prediction.request import Request, find_default_mechanism, list_declared, with_unknowns
-from spn.simulation.options import require
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.measured import Measured

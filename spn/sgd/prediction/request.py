@@ -16,11 +16,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from spn.core.errors import DataError, ModelError, make_error, suggest
+from spn.core.errors import DataError, ModelError, make_error, require, suggest
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.experiments.runner import Context
-from spn.io.loading import Setting
+from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
@@ -39,7 +39,6 @@ from spn.sgd.model.settings import CORRECTIONS, SETTINGS, convert_value, split_v
 from spn.sgd.model.terms import Dtype, Terms, check_terms, convert_global_batch, parse_params
 from spn.sgd.prediction import intervals
 from spn.sgd.prediction.priors import ALL
-from spn.simulation.options import require
 from spn.solvers import Simulation
 
 Mechanisms = MechanismSource | Iterable[MechanismSource]

@@ -88,7 +88,7 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
     """
     if not isinstance(of, str):
         return of if isinstance(of, Average) else Average(as_node(of))
-    if model.reader is None:
+    if model.text_definition is None:
         help = "pass an expression object: spn.tokens('q')"
         raise make_error(
             AnalysisError,
@@ -96,7 +96,7 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
             "only a model written in the model language reads expressions",
             help=help,
         )
-    return model.reader(f"E({of})").body
+    return model.text_definition.parse_measure(f"E({of})").body
 
 
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:

@@ -22,12 +22,12 @@ MAX_RETRY_STATES = 20_000  # A judgement: better names in an error are not worth
 
 def find_folded_net(model: Model) -> Net | None:
     """Return the folded net by which a model's chain can be lumped, if there is one."""
-    if model.net.folded or model.instantiate is None or model.has_edited_net:
+    if model.net.folded or model.text_definition is None or model.has_edited_net:
         return model.net.folded
     if any(t.distribution.phase_type() is None for t in timed_transitions(model.net)):
         return None  # The net is no Markov chain, so the search would be in vain.
     with budget.uncounted():
-        return fold_unnamed_replicas(model.instantiate())
+        return fold_unnamed_replicas(model.text_definition.instantiate())
 
 
 def solve(

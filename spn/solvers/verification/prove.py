@@ -194,7 +194,7 @@ def prove(
 
 def _check_names(model: Model, for_all: str | Sequence[str]) -> tuple[str, ...]:
     names = [x.strip() for x in for_all.split(",")] if isinstance(for_all, str) else for_all
-    is_parametric = model.instantiate and not model.has_edited_net
+    is_parametric = model.text_definition and not model.has_edited_net
     counts = [p.name for p in model.parameters if p.kind == "count" and is_parametric]
     for name in names:
         if name not in counts:

@@ -421,8 +421,10 @@ class ProofSearch(Exploration):
         from spn.proofs.prover import create_provers
         from spn.proofs.smt import list_values
 
-        if self.names and self.model.instantiate:
-            evaluator = SymbolicEvaluator(self.model.instantiate(), self.names, list_values)
+        if self.names and self.model.text_definition:
+            evaluator = SymbolicEvaluator(
+                self.model.text_definition.instantiate(), self.names, list_values
+            )
             self.domain = evaluator.domain
         self._declared_domain = tuple(self.domain)
         try:

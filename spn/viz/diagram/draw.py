@@ -300,7 +300,7 @@ def _describe_model(
     model: Model, opened: Collection[str], values: bool, unfold: bool, results: Solver | None
 ) -> Diagram:
     net = model.net
-    if unfold or model.instantiate is None or model.has_edited_net:
+    if unfold or model.text_definition is None or model.has_edited_net:
         _reject("when every node is drawn", open=set(opened) - {"all"})
         content = describe_net(
             net.unfold(), UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc
@@ -308,7 +308,7 @@ def _describe_model(
     else:
         if not results and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
             net = net.folded or (net if values else Net())
-        overview = Overview(Outline(model.instantiate(), values=values), opened)
+        overview = Overview(Outline(model.text_definition.instantiate(), values=values), opened)
         content = replace(describe_overview(overview, net.unfold()), title=model.name)
     if results is None:
         return content

@@ -18,14 +18,13 @@ from typing import Final, NamedTuple
 
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import SharedDraw, columns_of
-from spn.core.errors import AnalysisError, ModelError, make_error
+from spn.core.errors import AnalysisError, ModelError, make_error, require
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed, count_nodes
 from spn.lang.source.outline import Key, Outline
-from spn.simulation.options import require
 from spn.simulation.timeline import ActivePeriod, record_clocks
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.wording import Wording
@@ -93,7 +92,7 @@ def record_schedule(
     max_workers: int = MAX_WORKERS,
 ) -> Schedule:
     """Simulate a few steps of a model; see :func:`spn.draw`."""
-    if model.instantiate is None or model.has_edited_net:
+    if model.text_definition is None or model.has_edited_net:
         message = (
             f"a Gantt chart needs a model file, but {model.name} was imported or built by hand"
         )
@@ -159,24 +158,24 @@ def align_schedules(schedules: Sequence[Schedule]) -> list[Schedule]:
 
 def _get_size(model: Model) -> int:
     """Return the value of the parameter with the role `size`, or 0 if there is none."""
-    assert model.instantiate  # The report of a prediction clears `model.parameters`.
-    parameters = model.instantiate().parameters
+    assert model.text_definition  # The report of a prediction clears `model.parameters`.
+    parameters = model.text_definition.instantiate().parameters
     return next((int(p.value) for p in parameters if p.name == model.size_parameter), 0)
 
 
 def _limit_size(model: Model, max_workers: int) -> Model:
     """Return the model itself if it is small enough to chart, and else one with fewer workers."""
-    assert model.variant
+    assert model.definition
     size = _get_size(model)
     if size <= max_workers:
         if not any(count_nodes(model.net)):  # `spn draw` has not built the net.
-            model = model.variant({})
+            model = model.definition.rebuild({})
         if sum(count_nodes(model.net)) <= MAX_NODES:
             return model
     for workers in (n for n in SIZES if n < size):
-        assert model.variant and model.size_parameter
+        assert model.definition and model.size_parameter
         with suppress(ModelError):
-            model = model.variant({model.size_parameter: workers})
+            model = model.definition.rebuild({model.size_parameter: workers})
             break
     _check_size(model, 0 < sum(count_nodes(model.net)) <= MAX_NODES)
     return model
@@ -216,8 +215,8 @@ def _check_size(model: Model, is_small: bool) -> None:
 
 def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
     """Describe the timed transitions, except faults and the messages of a pipeline."""
-    assert model.instantiate
-    overview = Overview(Outline(model.instantiate(), values=True))
+    assert model.text_definition
+    overview = Overview(Outline(model.text_definition.instantiate(), values=True))
     wording = Wording(overview)
     members = list_members(overview.outline, model.net)
     is_pipeline = "pipeline" in model.traits

@@ -481,7 +481,9 @@ def test_zeros_in_a_model_and_its_bootstrap(tmp_path: Path, source: str) -> None
     (tmp_path / "m.spn").write_text(f"place p = 1  timed t : p -> p ~ {source}")
     model = spn.load(tmp_path / "m.spn")
     assert model.net.transitions[0].distribution.mean() == pytest.approx(waits.mean())
-    means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(25)]
+    means = [
+        model.text_definition.resample(k).net.transitions[0].distribution.mean() for k in range(25)
+    ]
     assert np.std(means) == pytest.approx(waits.std() / math.sqrt(200), rel=0.5)
 
 

@@ -1,0 +1,155 @@
+"""The records from which a model is built, and built again with other values or data."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from copy import copy
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.immutable import immutable
+from spn.core.measure import Measure
+from spn.core.model import RECORDED_STEPS, Definition, Model, Override, TextDefinition
+from spn.core.training import STEP, is_training
+from spn.io.files import Files
+from spn.io.formats import Format
+from spn.io.formats.choice import Choice
+from spn.io.sources import make_source
+from spn.lang.build import Instantiation
+from spn.lang.dependencies import has_effect
+from spn.lang.elaborate import elaborate
+from spn.lang.overrides import Setting
+from spn.lang.syntax.ast import File, Param
+from spn.lang.syntax.parse import parse as parse_text
+from spn.structural.extrapolation import flag_extrapolation
+
+
+@immutable(eq=False, repr=False)
+class ModelText(TextDefinition):
+    """A text of the model language, with its given values and the files that it reads."""
+
+    instance: Instantiation
+    settings: Mapping[str, Setting]
+    files: Files
+
+    @classmethod
+    def check(
+        cls,
+        file: File,
+        name: str,
+        base: Path,
+        settings: Mapping[str, Setting],
+        bootstrap_seed: int | None = None,
+    ) -> ModelText:
+        """Check a syntax tree and evaluate its constants. Data files are looked up in `base`."""
+        files = Files(base, bootstrap_seed, settings)
+        return cls(Instantiation(file, name, settings, files, files), settings, files)
+
+    @property
+    def file(self) -> File:
+        """The syntax tree as it was written, without its imports."""
+        return self.instance.template.written
+
+    @property
+    def reads_data(self) -> bool:
+        """Whether the model reads measured durations."""
+        return bool(self.files.sample_sizes)
+
+    def build(self) -> Model:
+        """Build the net, its measures and its warnings, or raise ModelError."""
+        model = elaborate(self.instance)
+        sizes = {name: getattr(value, "sample_size", 0) for name, value in self.settings.items()}
+        # A given distribution of a step takes the place of the recorded steps.
+        if not (STEP in self.settings and is_training(model)):
+            sizes |= {p.name: int(p.value) for p in model.parameters if p.name == RECORDED_STEPS}
+        return replace(
+            flag_extrapolation(model, [*self.files.sample_sizes, *sizes.values()]),
+            fixed_fits=tuple(name for name, size in sizes.items() if size),
+            overrides=tuple(self.list_overrides()),
+            definition=self,
+        )
+
+    def list_overrides(self) -> Iterator[Override]:
+        """Yield the given values, and those with which the file replaces imported ones."""
+        find_effect = partial(has_effect, self.instance)
+        spans = {p.name: p.span for p in self.instance.parameters}
+        for name in self.settings:
+            yield Override(name, spans.get(name), find_effect)
+        file = self.instance.template.file
+        declared = [
+            s for s in file.statements if isinstance(s, Param) and s.span.source == file.source
+        ]
+        # An export lists all recorded values before their sample size.
+        exported_end = next((s.span.end for s in declared if s.name.text == RECORDED_STEPS), 0)
+        for s in declared:
+            if s.replaces and s.span.start >= exported_end and s.name.text not in self.settings:
+                yield Override(s.name.text, s.span, find_effect, is_given=False)
+
+    def rebuild(self, values: Mapping[str, Any]) -> Model:
+        """Build the model with further given values."""
+        settings = {**self.settings, **values}
+        return self.check(self.file, self.instance.name, self.files.base, settings).build()
+
+    def resample(self, seed: int) -> Model:
+        """Build the model from a bootstrap sample of its data."""
+        return self.check(
+            self.file, self.instance.name, self.files.base, self.settings, seed
+        ).build()
+
+    def instantiate(self) -> Instantiation:
+        """Return a fresh copy of the checked file with its constants."""
+        return copy(self.instance)
+
+    def parse_measure(self, text: str) -> Measure:
+        """Parse a measure expression in the scope of the model. The text is its name."""
+        unique_name = "query"
+        while unique_name in self.file.source.text:
+            unique_name += "_"
+        query = parse_text(make_source("<query>", f"measure {unique_name} = {text}"))
+        if len(query.statements) != 1:
+            raise make_error(ModelError, "E0101", f"expected one measure expression, got {text!r}")
+        file = replace(self.file, statements=(*self.file.statements, *query.statements))
+        model = elaborate(
+            self.check(file, self.instance.name, self.files.base, self.settings).instance
+        )
+        return replace(next(m for m in model.measures if m.name == unique_name).unfold(), name=text)
+
+
+@immutable(eq=False, repr=False)
+class ImportedFile(Definition):
+    """The file of another tool. `name` appears in diagnostics, and `title` in results."""
+
+    file_format: Format
+    data: bytes
+    name: str
+    title: str
+    choice: Choice
+
+    def build(self) -> Model:
+        """Read the net, and reject values for parameters that it does not have."""
+        values = self.choice.values
+        declared = (
+            self.file_format.settable(self.data, self.name, self.choice.net) if values else ()
+        )
+        if unknown := [key for key in values if key not in declared]:
+            suggestion = closest_match(unknown[0], declared)
+            available = f"there are {', '.join(declared)}" if declared else "it has no parameters"
+            help = f"did you mean {suggestion}?" if suggestion else available
+            message = f"{self.name} has no parameter {unknown[0]}"
+            raise make_error(ModelError, "E0828", message, help=help)
+        model = self.file_format.read(self.data, self.name, self.title, self.choice)
+        given = tuple(Override(p.name, p.span, self._mentions) for p in model.parameters if p.given)
+        return replace(model, definition=self, overrides=given) if model.parameters else model
+
+    def rebuild(self, values: Mapping[str, Any]) -> Model:
+        """Build the model with further given values."""
+        choice = replace(self.choice, values={**self.choice.values, **values})
+        return replace(self, choice=choice).build()
+
+    def _mentions(self, name: str, is_tested: bool) -> bool:
+        """Return whether the file may mention a parameter outside its declaration."""
+        return len(re.findall(rb"\b%s\b" % re.escape(name.encode()), self.data)) != 1

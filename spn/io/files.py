@@ -1,0 +1,196 @@
+"""The files that a model refers to: its imports, and the data of its distributions.
+
+The compiler opens no files itself, and gets them through :class:`Files`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from fractions import Fraction
+from functools import wraps
+from pathlib import Path
+from typing import Any, TypeVar, cast
+
+import numpy as np
+
+from spn.core import resources
+from spn.core.arrays import Floats
+from spn.core.errors import DataError, ModelError, make_error
+from spn.core.expr.nodes import Exact
+from spn.core.source import Source
+from spn.io.sources import (
+    find,
+    normalise_path,
+    read_bundled_import,
+    read_source,
+    suggest_file,
+    track,
+)
+from spn.lang.distributions import Fitted, Resolver
+from spn.lang.include import Reader
+from spn.lang.syntax.ast import Text
+
+T = TypeVar("T")
+
+
+def _check_importable(file: str) -> None:
+    """Refuse other kinds of files unread, since a syntax error would quote their contents."""
+    if not file.endswith((".spn", ".csv")):
+        raise make_error(
+            ModelError,
+            "E0234",
+            f"cannot import {file}: its name must end in .spn for a model or .csv for a table",
+            help="add the suffix, or convert a net of another tool with spn export",
+        )
+
+
+def _remembered(read: Callable[..., T]) -> Callable[..., T]:
+    """Make a method of :class:`Files` read each data file only once."""
+
+    @wraps(read)
+    def recall(files: Files, file: Text, *options: Mapping[str, str]) -> T:
+        key = read.__name__, file.span.source.name, file.value, repr(options)
+        if key not in files.data:
+            files.data[key] = read(files, file, *options)
+        return cast("T", files.data[key])
+
+    return recall
+
+
+class Files(Resolver, Reader):
+    """File access for ``fit``, ``empirical``, ``joint`` and ``import``.
+
+    With a ``bootstrap_seed``, the data are resampled with replacement. ``overrides`` names the
+    values that were given by the caller, whose paths are relative to the working directory.
+
+    Everything that was read is kept, so a pickled model can be rebuilt on a machine without the
+    files.
+    """
+
+    def __init__(
+        self, base: Path, bootstrap_seed: int | None = None, overrides: Iterable[str] = ()
+    ) -> None:
+        self._folders = {f"<{name}>": Path() for name in overrides}  # by name of the source
+        self.bootstrap_seed = bootstrap_seed
+        self.base = base
+        self.data: dict[tuple[str, ...], object] = {}
+        self._imports: dict[tuple[str, str], Source] = {}
+        self.sample_sizes: list[int] = []
+        self.warnings: list[str] = []
+
+    def library(self, file: str, importer: Source) -> Source:
+        """Read an imported model or table, or raise SpnError.
+
+        The search order is the importer's directory, the working directory and the bundled models.
+        """
+        key = file, importer.name
+        if key not in self._imports:
+            self._imports[key] = self._read_import(file, importer)
+        return self._imports[key]
+
+    def _read_import(self, file: str, importer: Source) -> Source:
+        _check_importable(file)
+        beside = self._folders.get(importer.name, self.base)
+        is_installed = beside.is_relative_to(resources.folder("models"))
+        if is_installed and (bundled := read_bundled_import(beside, file)):
+            self._folders[bundled.name] = Path(bundled.name).parent
+            return bundled
+        track(beside / file, Path(file))
+        for path in (beside / file, find(file)):
+            if path.is_file():
+                source = read_source(normalise_path(path))
+                self._folders[source.name] = path.parent
+                return source
+        help = suggest_file(beside / file) if (beside / file).parent.is_dir() else ""
+        places = (
+            f"looked for beside {importer.name}, in the current folder and among the models of "
+            "the package"
+        )
+        raise make_error(
+            DataError,
+            "E0801",
+            f"there is no file {file}",
+            help=help or places,
+            notes=[places] if help else [],
+        )
+
+    def _find(self, file: Text) -> Path:
+        """Look next to the file that names a data file, next to the model, and in the working
+        directory.
+        """
+        folders = self._folders.get(file.span.source.name, self.base), self.base, Path()
+        paths = [folder / file.value for folder in folders]
+        track(*paths)
+        return next(filter(Path.exists, paths), paths[0])
+
+    @_remembered
+    def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:
+        """Fit a distribution to the durations in a file."""
+        from spn.traces.fitting import fit_file
+
+        keywords: dict[str, Any] = dict(options)
+        fitted = fit_file(self._find(file), **keywords)
+        self.sample_sizes.append(fitted.distribution.sample_size)
+        if self.bootstrap_seed is not None:
+            from spn.traces.fitting.resample import refit_resampled
+
+            seconds = [float(x) for x in self.samples(file, options)]
+            fitted = replace(fitted, distribution=refit_resampled(fitted, seconds))
+        return Fitted(
+            distribution=fitted.distribution,
+            description=fitted.describe(),
+            warnings=fitted.warnings,
+        )
+
+    @_remembered
+    def rows(self, file: Text, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
+        """Read the columns of a table for ``joint``, in seconds."""
+        from spn.traces import read_rows
+        from spn.traces.fitting.clean import outlier_warnings
+
+        columns = read_rows(
+            self._find(file), options.get("mark"), options.get("unit"), self.warnings.append
+        )
+        totals: Any = sum(columns.values())
+        self.warnings += outlier_warnings(totals / 1e9)
+        self.sample_sizes.extend(len(values) for values in columns.values())
+        rows = self._select(file, totals)
+        return {
+            name: tuple(Fraction(v, 10**9) for v in values[rows].tolist())
+            for name, values in columns.items()
+        }
+
+    @_remembered
+    def examples(self, file: Text) -> Floats:
+        """Read a table as an array of shape (rows, columns), in seconds."""
+        from spn.traces import read_rows
+
+        columns = read_rows(self._find(file), warn=self.warnings.append)
+        return np.column_stack(list(columns.values())) / 1e9
+
+    @_remembered
+    def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
+        """Read the durations for ``empirical``, in seconds."""
+        from spn.traces import read
+        from spn.traces.fitting import durations
+        from spn.traces.fitting.clean import outlier_warnings
+
+        reading = {k: v for k, v in options.items() if k in ("column", "unit", "pattern")}
+        trace = read(self._find(file), **reading)
+        seconds, label = durations(trace, options.get("name"), options.get("mark"))
+        if "name" not in options and len(trace.operations) > 1 and label != "step":
+            self.warnings.append(f'a step of {file.value} is {label}; choose with name = "…"')
+        self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]
+        self.sample_sizes.append(len(seconds))
+        return tuple(
+            Fraction(round(float(v) * 10**9), 10**9) for v in seconds[self._select(file, seconds)]
+        )
+
+    def _select(self, file: Text, values: Any) -> Any:
+        """Return the index of the values to use. Equally long series of a file share one draw."""
+        from spn.traces.fitting.resample import resample_indices
+
+        if self.bootstrap_seed is None:
+            return slice(None)
+        return resample_indices(values, [self.bootstrap_seed, *Path(file.value).name.encode()])

@@ -1,0 +1,132 @@
+"""Writing models in the model language and in the formats of other tools."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from spn.core.errors import Diagnostic, ModelError, closest_match, make_error
+from spn.core.files import write
+from spn.core.keywords import strict_keywords
+from spn.core.model import Model, check_overrides
+from spn.core.source import Source
+from spn.io.definitions import ModelText
+from spn.io.files import Files
+from spn.io.formats import TARGETS, target_of
+from spn.io.formats.plain import ExportedModel, export_warning, omission_warnings
+from spn.io.loading import ModelSource, load_if_path
+from spn.io.sources import open_source
+from spn.lang.overrides import Setting
+from spn.lang.syntax.parse import parse as parse_text
+
+LANGUAGE = "spn"  # format key of the model language
+
+
+def format_model(
+    what: str | os.PathLike[str] | Source, /, *, freeze: bool = False
+) -> tuple[Source, str]:
+    """Return the original source and its canonical form.
+
+    If ``freeze`` is true, each ``fit(...)`` is replaced by the fitted distribution.
+    """
+    from spn.lang.source.format import format_source as canonical
+    from spn.lang.source.freeze import freeze_distributions
+
+    source, base, _ = open_source(what)
+    return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
+
+
+def unroll_model(
+    what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None
+) -> tuple[Source, str]:
+    """Return the original source and a version with components, loops and parameters expanded."""
+    from spn.lang.source.netfile import model_text
+
+    source, base, name = open_source(what)
+    return source, model_text(ModelText.check(parse_text(source), name, base, params or {}).build())
+
+
+def serialize_model(
+    model: Model, to: str = "", path: str = "", *, lossy: bool = False
+) -> ExportedModel:
+    """Convert a model to the format ``to``, or to that implied by the suffix of ``path``.
+
+    Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
+    """
+    model.net.unfold()
+    if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
+        from spn.lang.source.netfile import model_text
+
+        omitted_parts = replace(model, expectations=tuple(e for e in model.expectations if e.where))
+        warnings = omission_warnings(
+            omitted_parts, "the text", measures=True, properties=True, order=True
+        )
+        return ExportedModel(files={"": model_text(model)}, warnings=tuple(warnings))
+    target = target_of(to, path)
+    if target is None:
+        formats = [LANGUAGE, *(t.key for t in TARGETS)]
+        suggestion = closest_match(to, formats)
+        what = (
+            f"models cannot be written as {to!r}"
+            if to
+            else f"the name {path!r} has no suffix that identifies the format"
+        )
+        raise make_error(
+            ModelError,
+            "E0850",
+            what,
+            help=(f"did you mean {suggestion}? " if suggestion else "")
+            + f"formats for --format: {', '.join(formats)}",
+        )
+    exported = target.write(model)
+    if exported.losses and not lossy:
+        raise ModelError(*exported.losses)
+    omitted = (
+        export_warning(f"{d.message}, so the exported net can behave differently", d.span)
+        for d in exported.losses
+    )
+    return replace(exported, warnings=(*exported.warnings, *omitted))
+
+
+@strict_keywords
+def export(
+    model: ModelSource, path: str | os.PathLike[str], /, *, to: str = "", lossy: bool = False
+) -> tuple[Diagnostic, ...]:
+    """Write a model in another format.
+
+    Parameters
+    ----------
+    model : Model or path
+        Model to export.
+    path : str or path-like
+        Output file. Formats with several files write the others next to it.
+    to : {"spn", "pnpro", "pnml", "tra", "drn", "mtx", "prism", "jani"}, optional
+        Output format; by default inferred from the suffix.
+    lossy : bool, default False
+        Leave out timing that the format cannot express, with a warning instead of an error.
+
+    Returns
+    -------
+    tuple of Diagnostic
+        The warnings of the model, and those (W0504) about information that the format omits.
+
+    Raises
+    ------
+    ModelError
+        If the format is unknown (E0850) or cannot express the model (E0851).
+    DataError
+        If a file cannot be written.
+
+    Examples
+    --------
+    >>> warnings = spn.export(spn.load("basics/mm1k.spn"), "queue.pnml")
+    >>> len(spn.load("queue.pnml").net.places)
+    2
+    """
+    model = load_if_path(model)
+    exported = serialize_model(model, to, os.fspath(path), lossy=lossy)
+    for file, text in exported.placed(Path(path)).items():
+        write(text.encode(), file)
+    return (*check_overrides(model).warnings, *exported.warnings)
