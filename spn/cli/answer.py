@@ -10,7 +10,7 @@ from spn.core.display import ResultBlock
 from spn.core.formatting import join_names
 from spn.core.measure import Horizon, Passage, atoms
 from spn.core.model import Model, get_folded
-from spn.core.note import GROWTH_KINDS, Note, NoteKind
+from spn.core.note import OVERRIDING_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
 
 MAX_STATED = 3  # measures; the table below the sentence has them all
@@ -20,7 +20,7 @@ DIGITS = 4
 def state_answer(result: Result, model: Model) -> Iterator[str]:
     """Yield a sentence with the first measures of a model, or with those selected by ``--for``."""
     for note in result.notes:
-        if note.kind in GROWTH_KINDS:
+        if note.kind in OVERRIDING_KINDS:
             yield f"{note.message[0].upper()}{note.message[1:]}."
     if any(note.kind is NoteKind.NOT_CONVERGED for note in result.list_notes()):
         yield "The analysis did not converge, so read the notes below before you use these values."
@@ -50,7 +50,7 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
 
 def omit_stated(blocks: Iterable[ResultBlock]) -> list[ResultBlock]:
     """Return the blocks of a result without the notes that :func:`state_answer` has given."""
-    return [b for b in blocks if not (isinstance(b, Note) and b.kind in GROWTH_KINDS)]
+    return [b for b in blocks if not (isinstance(b, Note) and b.kind in OVERRIDING_KINDS)]
 
 
 def _format_value(estimate: Estimate) -> str:

@@ -72,6 +72,7 @@ class Simulate(AnalysisCommand):
 
     def _simulate(self, options: dict[str, Any]) -> int:
         from spn.simulation import simulate
+        from spn.solvers.auto.preview import Preview
 
         model = self.load(self.file)
         if self.max_seconds:
@@ -89,7 +90,9 @@ class Simulate(AnalysisCommand):
                 print_note(
                     "a simulation skips the properties and sweeps in the file; `spn solve` runs them"
                 )
-            result = simulate(self.ensure_measures(model), **options)
+            measured = self.ensure_measures(model)
+            options["progress"] = Preview(measured, options, status.set).follow_simulation
+            result = simulate(measured, **options)
         blocks = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
         return self.present(result, [model], blocks=[*blocks, *self.describe_inputs(model)])
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -14,11 +15,13 @@ from spn.cli.command import AnalysisCommand, Histogram, MaxStates, Method, Model
 from spn.cli.inputs import parse_duration, usage_error
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
+from spn.core.note import Note, NoteKind
 from spn.core.source import position
 from spn.core.table import Column, Table
 
 if TYPE_CHECKING:
     from spn.core.model import Model
+    from spn.core.result import Result
 
 MAX_REASONS = 3  # listed for each method that does not apply
 
@@ -129,27 +132,29 @@ class Solve(AnalysisCommand):
         return self.present(table, [model])
 
     def _solve_point(self, model: Model, options: dict[str, Any]) -> int:
-        from spn.solvers.auto.selection import add_properties, solve_measures
+        from spn.solvers.auto.preview import Preview
+        from spn.solvers.auto.selection import solve_measures
 
         self.check_formats(plottable=False)
         if "horizon" in options:
             self.reject("with a horizon", "verify")
+        preview = Preview(model, options, status.set)
         if self.method in ("auto", "simulate"):
-            options["progress"] = status.on_simulation
+            options["progress"] = preview.follow_simulation
         elif self.verify:
             options.pop("seed", None)  # It is meant for the second method.
         share = 0.5 if self.verify else 1
         with status.stage("computing measures"), budget.share(share):
-            measured = solve_measures(model, self.method, options)
+            measured = preview.run(partial(solve_measures, model, self.method, options))
         if measured and not self.json:  # Properties can take much longer.
             print_blocks([*state_answer(measured, model), *measured.measure_blocks()])
             echo()
             sys.stdout.flush()
         with status.stage("checking properties"), budget.share(share):
-            result = add_properties(measured, model, options).with_warnings(model.warnings)
+            result = _add_properties(measured, model, options).with_warnings(model.warnings)
         data = result.to_dict()
         blocks = [*omit_stated(result.closing_blocks(self.verbose)), *self.describe_inputs(model)]
-        if not self.verify:
+        if result.interrupted or not self.verify:
             return self.present(result, [model], data, blocks)
         from spn.solvers.auto.survey import verify
 
@@ -235,3 +240,16 @@ class Solve(AnalysisCommand):
             ]
         )
         return Code.OK
+
+
+def _add_properties(measured: Result | None, model: Model, options: dict[str, Any]) -> Result:
+    """Check the properties, but do not lose the measures if the user interrupts that."""
+    from spn.solvers.auto.selection import add_properties
+
+    try:
+        return add_properties(measured, model, options)
+    except KeyboardInterrupt:
+        if measured is None:
+            raise
+        note = Note("interrupted before the properties were checked", NoteKind.PROPERTY)
+        return replace(measured, details={**measured.details, "interrupted": True}).with_notes(note)

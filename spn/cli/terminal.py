@@ -14,18 +14,23 @@ import sys
 import textwrap
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 from spn.cli.codes import Code
 from spn.core import budget
 from spn.core.display import ResultBlock, format_blocks, format_json
 from spn.core.errors import Diagnostic, render
 
+if TYPE_CHECKING:
+    from spn.core.result import Estimate
+
 REFRESH = 0.1  # seconds between updates of the progress line
 FIRST_UPDATE = 0.5  # seconds until a terminal shows progress
 LOG_INTERVAL = 10.0  # seconds between progress lines in a file or pipe, after the first at 1 s
+FIRST_VALUES = 3.0  # seconds until a file or pipe gets provisional values
+MAX_VALUES = 8  # provisional ones; the lines on a terminal must fit on one screen
 GRACE = 3.0  # seconds, plus 10 % of the time limit, to finish a step and print results
 MIN_WIDTH = 40  # columns of wrapped prose
 MAX_WIDTH = 100
@@ -41,12 +46,14 @@ STYLES = {
 
 
 class Status:
-    """The progress line. All output passes through here, so that the two never mix."""
+    """The progress line and provisional values. All output passes through here, so they never mix."""
 
     def __init__(self) -> None:
         self.finishing = False  # Output files are being written, so the time limit is lifted.
         self._text = ""
         self._fraction = math.nan
+        self._estimates: Mapping[str, Estimate] = {}
+        self._logged: set[str] = set()  # the measures whose values a file or pipe has received
         self._live: Any = None
         # Forked workers must not inherit an import or a write that another thread has begun.
         self._lock = threading.RLock()
@@ -57,11 +64,14 @@ class Status:
                 after_in_child=self._lock.release,
             )
 
-    def set(self, text: str, fraction: float = math.nan) -> None:
-        """Say what the command is doing. Empty text hides the line."""
+    def set(
+        self, text: str, fraction: float = math.nan, estimates: Mapping[str, Estimate] | None = None
+    ) -> None:
+        """Say what the command is doing, and its provisional values. Empty text hides the line."""
         with self._lock:
             self._text = text
             self._fraction = fraction
+            self._estimates = estimates or {}
             if not text:
                 self._erase()
 
@@ -69,6 +79,21 @@ class Status:
     def is_visible(self) -> bool:
         """Whether there is a text to draw."""
         return bool(self._text)
+
+    @property
+    def has_new_values(self) -> bool:
+        """Whether a measure has a provisional value that no line of the log has shown."""
+        return not self._logged.issuperset(self._estimates)
+
+    def format_values(self) -> str:
+        """Format the provisional values, or return "" if there are none."""
+        values = [
+            f"{name} = {estimate} ({estimate.note})" if estimate.note else f"{name} = {estimate}"
+            for name, estimate in self._estimates.items()
+        ]
+        if len(values) > MAX_VALUES:
+            values[MAX_VALUES:] = [f"and {len(values) - MAX_VALUES} more"]
+        return wrap_prose(f"provisional: {', '.join(values)}", sys.stderr) if values else ""
 
     @contextmanager
     def stage(self, text: str) -> Iterator[None]:
@@ -109,26 +134,35 @@ class Status:
             if not self._text:
                 return
             line = f"{elapsed:.0f} s: {self._text}"
-            if not sys.stderr.isatty():
-                print(f"progress: {line}", file=sys.stderr, flush=True)
+            if sys.stderr.isatty():
+                self._redraw(line)
                 return
-            from rich.console import Console
-            from rich.progress import BarColumn, Progress, TextColumn
+            print(f"progress: {line}", file=sys.stderr, flush=True)
+            if self._estimates and elapsed >= FIRST_VALUES:
+                print(self.format_values(), file=sys.stderr, flush=True)
+                self._logged.update(self._estimates)
 
-            if self._live is None:
-                self._live = Progress(
-                    BarColumn(20),
-                    TextColumn("{task.description}", markup=False),
-                    console=Console(stderr=True),
-                    auto_refresh=False,
-                    transient=True,
-                    redirect_stdout=False,
-                    redirect_stderr=False,
-                )
-                self._live.add_task(line, total=1)
-                self._live.start()
-            completed = self._fraction if math.isfinite(self._fraction) else 0
-            self._live.update(0, description=line, completed=completed, refresh=True)
+    def _redraw(self, line: str) -> None:
+        from rich.console import Console, Group
+        from rich.live import Live
+        from rich.progress_bar import ProgressBar
+        from rich.table import Table
+        from rich.text import Text
+
+        if self._live is None:
+            self._live = Live(
+                console=Console(stderr=True),
+                auto_refresh=False,
+                transient=True,
+                redirect_stdout=False,
+                redirect_stderr=False,
+            )
+            self._live.start()
+        completed = self._fraction if math.isfinite(self._fraction) else 0
+        row = Table.grid(padding=(0, 1))
+        row.add_row(ProgressBar(1, completed, width=20), Text(line, no_wrap=True))
+        values = [Text(self.format_values())] if self._estimates else []
+        self._live.update(Group(row, *values), refresh=True)
 
     def _erase(self) -> None:
         if self._live is not None:
@@ -212,12 +246,16 @@ def supervise(max_seconds: float | None) -> Iterator[None]:
             (FIRST_UPDATE, 0.0) if sys.stderr.isatty() else (min(1.0, LOG_INTERVAL), LOG_INTERVAL)
         )
         while not done.wait(REFRESH):
+            if status.has_new_values:
+                due = min(due, FIRST_VALUES)
             if (elapsed := time.monotonic() - started) >= due and status.is_visible:
                 status.draw(elapsed)
                 due = elapsed + interval
             if time.monotonic() > deadline and not status.finishing:
                 with suppress(OSError):
                     sys.stdout.flush()
+                    if values := status.format_values():
+                        status.print(values, sys.stderr)
                     print_diagnostics(*budget.time_limit_error().diagnostics)
                 os._exit(Code.FAILED)
 

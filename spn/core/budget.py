@@ -39,9 +39,18 @@ class _Allowance:
     left: float
 
 
+@dataclass(slots=True)
+class Alarm:
+    """A function that is called when the work `left` has been spent. It may set `left` again."""
+
+    left: float
+    action: Callable[[], None]
+
+
 _deadline: ContextVar[float] = ContextVar("deadline", default=math.inf)
 _granted: ContextVar[float] = ContextVar("granted", default=math.inf)
 _allowances: ContextVar[tuple[_Allowance, ...]] = ContextVar("allowances", default=())
+_alarm: ContextVar[Alarm | None] = ContextVar("alarm", default=None)
 _is_interrupted: ContextVar[bool] = ContextVar("is_interrupted", default=False)
 
 
@@ -100,6 +109,11 @@ def spend(work: float) -> None:
     for allowance in allowances:
         if allowance.left < 0:
             raise _AllowanceError(allowance)
+    if alarm := _alarm.get():
+        alarm.left -= work
+        if alarm.left < 0:
+            alarm.left = math.inf
+            alarm.action()
     check()
 
 
@@ -156,6 +170,16 @@ def uncounted() -> Iterator[None]:
         yield
     finally:
         _allowances.reset(token)
+
+
+@contextmanager
+def count_towards(alarm: Alarm | None) -> Iterator[None]:
+    """Charge the work of a block to an alarm as well. The block pauses while its action runs."""
+    token = _alarm.set(alarm)
+    try:
+        yield
+    finally:
+        _alarm.reset(token)
 
 
 @contextmanager

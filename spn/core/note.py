@@ -32,6 +32,7 @@ class NoteKind(StrEnum):
     MISSING_POINT = auto()  # A point of an experiment failed or was interrupted.
     NO_STEADY_STATE = auto()  # The tokens in some places grow without bound.
     DRIFT = auto()  # The tokens in some places had not settled, and may grow without bound.
+    PROVISIONAL = auto()  # A solution was stopped, and these are its best values so far.
     NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
     SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
@@ -44,6 +45,8 @@ class NoteKind(StrEnum):
 
 
 GROWTH_KINDS = (NoteKind.NO_STEADY_STATE, NoteKind.DRIFT)
+# Such a note says why its measures have no final values, which makes a note on accuracy needless.
+OVERRIDING_KINDS = (*GROWTH_KINDS, NoteKind.PROVISIONAL)
 
 
 @immutable(enforced=True)

@@ -27,7 +27,7 @@ from spn.core.formatting import (
 )
 from spn.core.immutable import immutable
 from spn.core.latex import ResultOrigin
-from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
+from spn.core.note import OVERRIDING_KINDS, Note, NoteKind, merge_notes
 from spn.core.table import Align, Column, Table
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
@@ -356,7 +356,7 @@ class Result(Tabular):
 
     @property
     def interrupted(self) -> bool:
-        """Whether Ctrl-C ended a simulation early."""
+        """Whether Ctrl-C ended the analysis early."""
         return bool(self.details.get("interrupted"))
 
     @property
@@ -587,8 +587,9 @@ class Result(Tabular):
             and name in (options.get("precise_for") or self.measures)
             and (e.is_provisional or not (e.error or 0.0) <= max(relative * abs(e.value), absolute))
         ]
-        # No accuracy can be expected of a measure that diverges, and another note says so.
-        explained = {m for note in self.notes if note.kind in GROWTH_KINDS for m in note.measures}
+        explained = {
+            m for note in self.notes if note.kind in OVERRIDING_KINDS for m in note.measures
+        }
         names = [name for name in names if name not in explained]
         if not names and (explained or self.growing_places):
             return

@@ -171,7 +171,9 @@ def test_broken_pipe_is_silent(tmp_path: Path) -> None:
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         check=True,
     )
-    assert all(line.startswith("progress: ") for line in done.stderr.splitlines())
+    assert all(
+        line.startswith(("progress: ", "provisional: ")) for line in done.stderr.splitlines()
+    )
     assert done.stdout.strip() in ("0", "141")
 
 

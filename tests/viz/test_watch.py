@@ -191,6 +191,20 @@ def test_an_edit_cancels_a_long_solve(page, file, server):
     assert not all(process.is_running() for process in processes)
 
 
+def test_a_long_solve_shows_provisional_values(page, file):
+    """The queue has a load of 0.9999, so its simulation cannot reach the precision."""
+    file.write_text("""place queue capacity 100000
+        timed arrive : -> queue ~ uniform(0 s, 2 s)
+        timed serve : queue -> ~ uniform(0 s, 1.9998 s) servers 1
+        measure served = throughput(serve)  measure length = E(#queue)""")
+    panel = page.locator("#measures-0:not(.outdated)")
+    expect(panel).to_contain_text(re.compile(r"provisional value.*served.*±", re.DOTALL))
+    expect(panel.locator(".badge")).to_contain_text("provisional")
+    file.write_text(MACHINES.replace("= 4", "= 7"))
+    expect_measure(page, "working", mean_working(7))
+    expect(panel).not_to_contain_text("provisional")
+
+
 def test_controls_respect_types_ranges_and_units(page, file, capsys):
     text = """
     param mttr : time = 120 min in 1 min..10 h

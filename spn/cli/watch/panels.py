@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Iterable, Sequence
+import time
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any
@@ -30,6 +31,7 @@ from spn.lang.source.outline import Outline
 from spn.sgd.comparison.guarantees import derive_guarantees
 from spn.sgd.comparison.run import compare
 from spn.solvers.auto.methods import AUTO
+from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
 from spn.structural.gradient_flow import describe_missing_roles
 from spn.viz.diagram.draw import Drawing, draw
@@ -38,6 +40,7 @@ from spn.viz.document import Block, Folded, Net, Prose, Verbatim
 from spn.viz.plot import table_charts
 
 EMPTY_NET = "The net is empty. Add a line such as `place idle = 2`, and save the file."
+FIRST_VALUES = 1.0  # seconds until provisional values replace those of the last edit
 
 
 def check_model(task: Task, report: Report) -> Panel:
@@ -132,8 +135,10 @@ def compute_measures(task: Task, report: Report) -> Panel:
     """Solve the model, and show how each value differs from the one before the last edit."""
     (revision,) = task.revisions
     model = _add_default_measures(_load(revision))
-    options = {"seed": revision.seed, "progress": lambda state: report(Panel(progress=str(state)))}
-    result = solve_measures(model, AUTO, options)
+    options: dict[str, Any] = {"seed": revision.seed}
+    preview = Preview(model, options, partial(_report_provisional, report, time.monotonic()))
+    options["progress"] = preview.follow_simulation
+    result = preview.run(partial(solve_measures, model, AUTO, options))
     assert result is not None  # The session asks only for models that have measures.
     _values, *classes = result.measure_blocks()
     rows = tuple(
@@ -166,6 +171,18 @@ def compute_measures(task: Task, report: Report) -> Panel:
         estimates=result.measures,
         command=command,
     )
+
+
+def _report_provisional(
+    report: Report, started: float, activity: str, _: float, estimates: Mapping[str, Estimate]
+) -> None:
+    """Show the values so far, unless they would only flicker before those of a quick solution."""
+    if not estimates or time.monotonic() - started < FIRST_VALUES:
+        report(Panel(progress=activity))
+        return
+    rows = tuple((name, f"{estimate} {estimate.note}") for name, estimate in estimates.items())
+    table = Table((Column("measure"), Column("provisional value")), rows)
+    report(Panel(blocks=(table,), progress=f"provisional · {activity}"))
 
 
 def _describe_change(old: Estimate | None, new: Estimate) -> str:

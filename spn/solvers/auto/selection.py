@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -57,7 +57,7 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.solvers import joint, simulation
-from spn.solvers.auto import components, counters, lumped, truncation
+from spn.solvers.auto import components, counters, lumped, preview, truncation
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
 from spn.solvers.auto.mixed import merge_results, with_exact
 from spn.solvers.auto.options import (
@@ -328,7 +328,8 @@ def _choose_and_solve(
 
 def run_requested(solver: Solver, model: Model, folded: Net | None) -> Result:
     """Run a solver that was not selected automatically, and say so in the reason."""
-    return replace(lumped.solve(solver, model, folded), reason="requested")
+    with nullcontext() if isinstance(solver, Simulation) else preview.count_exact_work():
+        return replace(lumped.solve(solver, model, folded), reason="requested")
 
 
 def solve_exactly(
@@ -384,7 +385,8 @@ def _try_solver(model: Model, solver: Solver, options: Options, folded: Net | No
     budget.check()
     solver = _configure(solver, model, options, folded)
     try:
-        result = lumped.solve(solver, model, folded, options.get("precision"))
+        with preview.count_exact_work():
+            result = lumped.solve(solver, model, folded, options.get("precision"))
     except (NotApplicableError, LimitExceededError) as error:
         if not _can_simulate(model):
             raise
@@ -569,6 +571,7 @@ def _simulate_remaining(model: Model, options: Options, reason: str, folded: Net
     remaining = [name for name in names if name not in exact.measures]
     if not remaining:
         return exact
+    preview.keep_finished(exact)
     part, part_options = _select_measures(model, remaining, options)
     try:
         simulated = _simulate(part, part_options, f"{', '.join(remaining)} simulated: {reason}")
@@ -662,6 +665,7 @@ def _solve_beside_gradients(
         seeded = _select_options(options, SIMULATION_OPTIONS)
         if result.seed is not None:  # One seed must reproduce both runs.
             seeded["seed"] = result.seed
+        preview.keep_finished(result)
         try:
             return merge_results(result, solve_only(followed, seeded), names)
         except budget.TimeLimitError:
@@ -721,6 +725,7 @@ def _solve_groups(
                 failures |= dict.fromkeys(group, error.diagnostics[0])
             continue
         merged = _merge(merged, result, model)
+        preview.keep_finished(result)
     if merged is None:
         return None
     provenance = merged.provenance and replace(merged.provenance, digest=digest(model))
