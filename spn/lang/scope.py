@@ -174,7 +174,7 @@ class Scope:
     used_components: set[str] = field(default_factory=set)
     libraries: Mapping[str, Module] = field(default_factory=dict)
     derived_measure: ast.Measure | None = None  # stands for the staleness that roles define
-    within: bool = False  # a component
+    within: str = ""  # the name of the component, if this is the scope of one
     # the values of the file, for a component
     outer: Mapping[str, Symbol] = field(default_factory=dict)
     check_index: Callable[[ast.Expr], object] = lambda node: None
@@ -220,6 +220,9 @@ class Scope:
 
         ``stars`` allows wildcard indices.
         """
+        if self.within and self._is_outside(kind, name):
+            _report_outside(kind, name, self.within, report)
+            return None
         if name.path:
             return _find_path(kind, name, self, report, stars)
         symbol = self.space(kind).get(name.text)
@@ -228,6 +231,12 @@ class Scope:
             return None
         self.used.add((kind, name.text))
         return symbol if _has_rank(symbol, 0, name.text, name.span, report, stars) else None
+
+    def _is_outside(self, kind: Kind, name: ast.Name) -> bool:
+        """Return whether a component names a node of its file, which it cannot see."""
+        if self.file is None or kind not in FORMALS.values():
+            return False
+        return self.file.scope.leads_to(kind, name) and not self.leads_to(kind, name)
 
     def means_unit(self, name: ast.Name) -> bool:
         """Return whether a name in an expression is a unit, as ``hour`` is unless it is declared."""
@@ -513,7 +522,7 @@ def _declare_component(component: Component, file: Scope, report: Report) -> Non
     inner = component.scope
     statement = component.statement
     inner.outer = file.values
-    inner.within = True
+    inner.within = component.name
     inner.file = component.home
     inner.order = file.orders[id(statement)]
     inner.unitless = file.unitless
@@ -754,6 +763,20 @@ def report_undeclared(kind: Kind, name: ast.Name, scope: Scope, report: Report) 
     else:
         help = _how_to_declare(kind, name.text)
     report.error("E0201", f"{kind} {quoted(name.text)} is not declared", name.span, help=help)
+
+
+def _report_outside(kind: Kind, name: ast.Name, component: str, report: Report) -> None:
+    """Advise an argument. A declaration in the component would give each instance its own node."""
+    given = name.span.text
+    formal = quoted(name.path[-1].text if name.path else name.text)
+    help = (
+        f"pass it as an argument: add `{formal} : {kind}` to the parameters of {component}, and "
+        f"`{formal} = {given}` to each `use {component}`"
+    )
+    if name.path:
+        help += f". An argument is a single {kind}, so write `{formal}` here"
+    message = f"{kind} {given} is declared outside component {component}, which cannot see it"
+    report.error("E0201", message, name.span, help=help)
 
 
 def _elsewhere(name: str, scope: Scope) -> Kind | None:

@@ -153,7 +153,7 @@ DOUBLING = "".join(f"let f{k + 1} : count = f{k} + f{k}\n" for k in range(60))
     ("formula x = #up < 2;", "E0117", "let down : bool"),
     ("place p = 1\nformula x = #up < 2", "E0117", "let down : bool"),
     ("let x = #up < 2", "E0111", "let x : bool"),
-    ("let x[i in 1..2] = #up < i", "E0111", "let x : bool"),
+    ("let x[i in 1..2] = #up < i", "E0111", "let x[i in 1..2] : bool"),
     pytest.param(MUTEX + "measure x = P(w[4].busy)", "E0430", "w[4]", id="instance"),
     pytest.param(MUTEX + "measure x = P(w[1].bussy)", "E0201", "mean busy", id="member"),
     pytest.param(f"let f0 : count = #up {DOUBLING} measure x = E(f60)", "E0409", "large", id="size"),

@@ -12,6 +12,7 @@ from itertools import islice
 
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
+from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.units import UNITS
 from spn.core.immutable import immutable
 from spn.core.source import Source, Span
@@ -861,19 +862,49 @@ def _colon(m: ErrorContext) -> Diagnostic | None:
             else "`:` is missing",
             f"{m.keyword} {m.last.text} : inputs -> outputs",
         )
-    if m.keyword == "let" and "COLON" in m.expected and all(t.text != "=" for t in m.before):
-        name = m.before[1].text
+    if m.keyword in ("param", "let") and "COLON" in m.expected and not m.has("="):
+        declared = m.source.text[m.before[0].start : m.last.end]
         help = (
-            f"write let {name} : bool = … for a condition; other types are count, number, time, 1/s"
+            f"write `{declared} : bool = …` for a condition; other types are count, number, "
+            "probability, time, bytes, 1/s, bytes/s"
         )
-        return m.error("E0111", "`let` needs a type after `:`", help)
-    if m.keyword == "param" and len(m.before) == 2 and "COLON" in m.expected:
-        help = (
-            f"param {m.last.text} : count = 4; types are count, number, bool, probability, time, "
-            "bytes, 1/s, bytes/s"
-        )
-        return m.error("E0111", "a parameter needs a type after `:`", help)
+        if m.token.text == "=" and (fitting := _infer_type(m)):
+            help = f"write `{declared} : {fitting} = …`"
+        return m.error("E0111", f"`{m.keyword}` needs a type after `:`", help)
     return None
+
+
+def _infer_type(m: ErrorContext) -> str | None:
+    """Return the type of the value after ``=``, if it is a product of numbers and units.
+
+    The parser is in the middle of a file, so the value is read from its tokens.
+    """
+    words = []
+    dimension = NUMBER
+    exponent = 1  # of the next unit: -1 in a denominator
+    enclosing = [1]  # the exponent of the whole value, and of each open parenthesis
+    for token in tokens(m.source.text, m.token.end):
+        if token.text in ("", "in") or begins_statement(token, 0):
+            break
+        words.append(token.text)
+        match token.text:
+            case "true" | "false":
+                return "bool"
+            case "*":
+                exponent = enclosing[-1]
+            case "/":
+                exponent = -enclosing[-1]
+            case "(":
+                enclosing.append(exponent)
+            case ")" if len(enclosing) > 1:
+                enclosing.pop()
+            case unit if unit in UNITS:
+                dimension *= UNITS[unit][0] ** exponent
+            case _ if token.kind != "number":
+                return None
+    if "".join(words).isdigit():
+        return "count"
+    return "time" if dimension == TIME else str(dimension)
 
 
 def _arrow(m: ErrorContext) -> Diagnostic | None:
