@@ -85,7 +85,7 @@ HEADROOM = 0.06
 MEMORY_MARGIN = 0.1
 
 # The factors on the estimated bytes of the layers and of the loss, at the ends of a range. Fused
-# kernels keep less. Autocast and PEFT's adapters keep more (tests/sgd/test_memory.py).
+# kernels keep less. Autocast and PEFT's adapters keep more (tests/sgd/model/test_memory.py).
 # These factors and MEMORY_MARGIN were chosen with the peaks of docs/validation.md in view.
 LEAST_ACTIVATIONS = (0.6, 0.3)
 MOST_ACTIVATIONS = (1.4, 1.0)

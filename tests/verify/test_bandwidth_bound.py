@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 import spn
+from tests.sgd.prediction.test_bounds import TRAFFIC, check_bandwidth_bound
 from tests.sgd.synthetic import write_job
-from tests.sgd.test_bounds import TRAFFIC, check_bandwidth_bound
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = (ROOT / "tests/data/traces", ROOT.parent / "shared/traces")

@@ -36,7 +36,7 @@ draws, because that is the cost of a barrier.
 Throughout, ``times`` has one row for each step of each rank and one column for each operation, in
 seconds, and ``totals`` are its row sums. *Profiled* steps are those in the trace. *Timed* steps are
 the many others, of which ``spn record`` measures only the duration. See also "Variation" in
-docs/theory/prediction.md, and the examples in tests/sgd/test_stragglers.py.
+docs/theory/prediction.md, and the examples in tests/sgd/job/test_variation.py.
 """
 
 from __future__ import annotations

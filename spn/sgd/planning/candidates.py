@@ -8,7 +8,7 @@ Simulating all candidates would take too long, so the search prunes them by thei
 lower bound on their step time. The bound starts from a *relaxation*, in which workers only compute
 and wait for each other, and adds the update and the transfers that computation cannot hide. A bound
 that is too low only costs simulations, but one that is too high can lose the best plan. See
-test_search_agrees_with_exhaustive_evaluation in tests/sgd/test_planning.py.
+test_search_agrees_with_exhaustive_evaluation in tests/sgd/planning/test_planning.py.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ well. `fit_runs` takes four steps:
    printed beside a run is not flattered by the fit.
 
 The thresholds below are judgements. "Scaling series" in docs/validation.md measures their result on
-published runs, and tests/sgd/test_learning.py checks it on jobs with known inputs.
+published runs, and tests/sgd/prediction/test_fitting.py checks it on jobs with known inputs.
 """
 
 from __future__ import annotations

@@ -11,5 +11,5 @@
 
 Comments on heuristics name recordings whose results change without them. Most are in
 tests/data/traces, or listed in public_traces.tsv and gpu.py of tests/validation. For ordinary jobs
-without a stored recording, see tests/sgd/test_reading_rules.py.
+without a stored recording, see tests/sgd/reading/test_rules.py.
 """

@@ -186,7 +186,8 @@ def split_passes(timeline: Timeline, landmarks: Landmarks, gradients: Ints) -> l
                 return [part for row in repeats for part in split_passes(timeline, landmarks, row)]
 
     # With LayerDrop, each pass skips other layers. Unequal parts are therefore passes too, if
-    # forward passes separate them and they share most tensors (tests/sgd/test_irregular_steps.py).
+    # forward passes separate them and they share most tensors
+    # (tests/sgd/reading/test_irregular_steps.py).
     parts = np.split(gradients, sorted(breaks))
     repeated = count - len(merge_gradients(sizes[part] for part in parts))
     # An actor and a critic with equal hidden layers call backward() one right after the other. As

@@ -4,7 +4,7 @@ import pytest
 
 import spn
 from spn.core.errors import SpnError
-from tests.sgd.test_memory import GLM, LLAMA, PASS, write_config
+from tests.sgd.model.test_memory import GLM, LLAMA, PASS, write_config
 
 # Operations of Llama 7B in a forward pass of 4,096 tokens. Its input embedding is only looked up.
 PRODUCTS = 2 * (6_738_415_616 - 32000 * 4096) * 4096

@@ -7,8 +7,8 @@ import pytest
 
 import spn
 from tests.datasets import find_trace
+from tests.sgd.reading.test_gpu_recordings import write_recording
 from tests.sgd.synthetic import Rank, write_job
-from tests.sgd.test_gpu_recordings import write_recording
 
 SIZE = 4_000_000  # bytes of the only gradient
 FORWARD = [("aten::linear", 10, 0)]  # name, milliseconds and bytes

@@ -12,7 +12,7 @@ from spn.cli.main import main
 from spn.core.errors import SpnError
 from tests.tolerances import CALIBRATION_GUARD
 
-TRACES = Path(__file__).parents[1] / "data" / "traces"
+TRACES = Path(__file__).parents[2] / "data" / "traces"
 # With n workers at 10 Gbit/s, a step takes 0.5 s + 0.8 s (n - 1) / n.
 JOB = {"compute": "500 ms", "size": "500 MB", "layers": 1, "spread": 0, "batch": 24}
 RUN = JOB | {"samples": "19.2M", "price": 3}

@@ -1,4 +1,4 @@
-"""The estimators behind a prediction: measured runs, networks, and variation between steps."""
+"""The estimators behind a prediction: measured runs and variation between steps."""
 
 from pathlib import Path
 
@@ -6,14 +6,12 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.variation import expected_wait, sample_steps
 from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.measured import read_runs
 from tests.sgd.inputs import read_values
 
-ROOT = Path(__file__).parents[2]
-IPERF = "[ ID] Interval  Transfer  Bitrate\n[  5] 0.00-10.00 sec  1.1 GBytes  {} receiver\n"
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.parametrize(
@@ -30,25 +28,6 @@ def test_invalid_runs(tmp_path, text):
     (tmp_path / "runs.csv").write_text(text)
     with pytest.raises(spn.SpnError, match="E0842"):
         read_runs(tmp_path / "runs.csv", [find_mechanism("all-reduce")], [])
-
-
-@pytest.mark.parametrize(
-    ("rate", "expected"), [("944 Mbits/sec", 118e6), ("3 MBytes/sec", 3 * 2**20)]
-)
-def test_iperf_units(tmp_path, rate, expected):
-    (tmp_path / "out.txt").write_text(IPERF.format(rate))
-    assert read_benchmark(tmp_path / "out.txt").bandwidth == expected
-
-
-@pytest.mark.parametrize(
-    ("old", "new"), [(" sum ", " "), ("\n", "\n[1,0]<stdout>:"), ("\n", "\n 0: ")]
-)
-def test_nccl_tests_layouts(tmp_path, old, new):
-    text = (ROOT / "tests/data/field/link-from-nccl-tests/allreduce.txt").read_text()
-    assert old in text
-    (tmp_path / "out.txt").write_text(text.replace(old, new))
-    link = read_benchmark(tmp_path / "out.txt")
-    assert (link.bandwidth, link.latency) == pytest.approx((3e9, 2e-5), rel=0.01)
 
 
 @pytest.mark.parametrize("family", ["normal", "exponential", "uniform"])

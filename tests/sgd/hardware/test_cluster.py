@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 
 import spn
+from tests.sgd.prediction.test_predict import DATA, inputs_of, predict
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
-from tests.sgd.test_predict import DATA, inputs_of, predict
 from tests.validation.gpu import time_all_reduce
 
-PRESETS = sorted((Path(__file__).parents[2] / "models" / "clusters").glob("*.toml"))
+PRESETS = sorted((Path(__file__).parents[3] / "models" / "clusters").glob("*.toml"))
 
 
 @pytest.mark.parametrize("file", PRESETS, ids=lambda file: file.stem)

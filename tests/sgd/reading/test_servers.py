@@ -15,7 +15,7 @@ from tests.models.test_mechanisms import check, solve
 from tests.oracles import tcp
 from tests.validation.recordings import DATA
 
-TRACES = Path(__file__).parents[2] / "examples/papers/traces"
+TRACES = Path(__file__).parents[3] / "examples/papers/traces"
 HIDDEN = DATA / "traces/hidden_servers"
 TWO_SERVERS = "mobilenetv2-2ps-30mbit"
 ONE_SERVER = "mobilenetv2-1ps-30mbit"

@@ -16,11 +16,11 @@ from spn.sgd.job.slow_steps import find_periodic_steps
 from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.measured import read_runs
 from tests.sgd.inputs import export_job, read_values
+from tests.sgd.job.test_variation import write_trace
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
-from tests.sgd.test_stragglers import write_trace
 from tests.tolerances import CALIBRATION_GUARD, SIMULATION_TOLERANCE
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
 COARSE = {"workers": 2, "bandwidth": 250e6, "detail": "coarse"}
 

@@ -7,7 +7,7 @@ import spn
 from spn.sgd.job.slow_steps import find_level_change
 from spn.traces.summary import summary
 from tests.sgd.inputs import read_values
-from tests.sgd.test_predict import inputs_of, predict
+from tests.sgd.prediction.test_predict import inputs_of, predict
 
 # A ring of 4 workers sends 2 * 3/4 of the gradients, which takes 150 ms.
 RING = {"bandwidth": "1 GB/s", "params": {"size": "100 MB"}}

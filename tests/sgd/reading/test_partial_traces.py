@@ -131,6 +131,6 @@ def test_efficiency_has_one_baseline(tmp_path, traced, single):
 
 
 def test_cpu_trace_on_a_gpu_cluster():
-    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    trace = Path(__file__).parents[3] / "examples/plain_trace.json.gz"
     prediction = spn.predict(trace, cluster="h100-infiniband", workers=1, **QUICK)
     assert "the trace has no GPU, and h100-infiniband" in str(prediction)

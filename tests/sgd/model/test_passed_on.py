@@ -191,13 +191,13 @@ def test_files_that_differ(table: str) -> None:
     Path("train.log").write_text("".join(f"iter {i}: loss 1.0, time 9{i}ms\n" for i in range(9)))
     with pytest.raises(spn.DataError, match="do not record the same durations"):
         spn.read_profile([table, "train.log"])
-    trace = Path(__file__).parents[2] / "examples" / "plain_trace.json.gz"
+    trace = Path(__file__).parents[3] / "examples" / "plain_trace.json.gz"
     assert "train.log is not used" in str(spn.read_profile([trace, "train.log"]).warnings)
 
 
 @pytest.mark.heavy
 def test_a_new_step_replaces_an_exported_table(table: str) -> None:
-    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    trace = Path(__file__).parents[3] / "examples/plain_trace.json.gz"
     spn.predict(trace, workers=4, bandwidth="1000 Gbit/s", **QUICK).focus.export("job.spn")
     model = spn.load("job.spn", step="uniform(0 s, 1 s)", accumulation=1, update="0 s")
     # The maximum of 4 has the mean 0.8 s. The tolerance is 8 standard errors.
@@ -221,7 +221,7 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
 )
 def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict[str, str]) -> None:
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  dist step = exp(mean = compute)')
-    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    trace = Path(__file__).parents[3] / "examples/plain_trace.json.gz"
     source, detail = (table, "coarse") if params else (trace, "fine")
     options = {"workers": 4, "params": JOB | params, "detail": detail, **QUICK, "precision": 0.01}
     prediction = spn.predict(source, mechanism=mechanism, **options)

@@ -11,7 +11,7 @@ import pytest
 import spn
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 
-RECORDED = Path(__file__).parents[1] / "data" / "traces" / "layouts"
+RECORDED = Path(__file__).parents[2] / "data" / "traces" / "layouts"
 QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
 
 

@@ -15,7 +15,7 @@ from tests.models.shipped import FOLDER
 from tests.oracles.training import Training
 from tests.proofs.exhaustive import explore
 
-OWN = Path(__file__).parents[1] / "data/mechanisms"
+OWN = Path(__file__).parents[2] / "data/mechanisms"
 FILES = {
     path.stem: path for folder in (FOLDER / "sgd", OWN) for path in sorted(folder.glob("*.spn"))
 }

@@ -5,8 +5,8 @@ import re
 import pytest
 
 import spn
+from tests.sgd.prediction.test_predict import DATA, inputs_of, predict
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
-from tests.sgd.test_predict import DATA, inputs_of, predict
 
 WORKERS = 4
 RING = 2 * (WORKERS - 1) / WORKERS  # optimal for an all-reduce (Patarasuk and Yuan 2009)

@@ -9,7 +9,7 @@ import spn
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
 from tests.tolerances import CALIBRATION_GUARD
 
-DATA = Path(__file__).parents[1] / "data"
+DATA = Path(__file__).parents[2] / "data"
 
 
 def predict(files=(), **options):

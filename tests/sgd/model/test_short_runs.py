@@ -72,7 +72,7 @@ def test_a_given_precision_restores_the_full_estimator():
 def test_a_given_precision_outlasts_a_slow_start():
     """Runs of millions of firings give 31.5 steps/s, and short ones are about 5 % faster."""
     options = {"mechanism": "ssp", "workers": 8, "bandwidth": "1 Gbit/s", "explain": False}
-    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    trace = Path(__file__).parents[3] / "examples/plain_trace.json.gz"
     table = spn.predict(trace, params={"exact": "all"}, precision=0.01, seed=1, **options)
     assert table["steps"][0] == pytest.approx(31.5, rel=0.025)
     assert "had not settled" not in str(table)
