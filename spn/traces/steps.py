@@ -1,4 +1,28 @@
-"""Detection of training steps and their breakdown into phases."""
+"""Detection of training steps and their breakdown into phases.
+
+A trace is a table of *records*, each an operation with a start and a duration. Records overlap: an
+operator contains others, and communication runs beside computation. A *phase* is therefore measured
+as the time that its records cover, and not as the sum of their durations. Suppose that a step of
+100 ms computes from 0 to 70 ms, communicates from 50 to 90 ms, and then updates the weights. It has
+40 ms of communication, of which 20 ms are *exposed*, since no work hides them. Its *local* time, which
+it would take with a free network, is 80 ms.
+
+The same work can be recorded in three *layers*: as a named range, as an operator on the host, and as
+a kernel on a device such as a GPU. If the trace has a device, that layer counts. A *part* is one
+file of a trace, and a *rank* is one process of the job. All times are in nanoseconds.
+
+`steps` has four stages:
+
+1. `_find_boundaries` finds where steps begin and end. It prefers an operation that the user names,
+   then the profiler's marks, then the calls of the optimizer, and last an operation that recurs
+   regularly (:mod:`spn.traces.periodicity`).
+2. `_select_complete` drops warm-up steps, and a last step that the end of the recording cut off.
+   Steps whose kernels the profiler lost are dropped too.
+3. `_measure_step` measures the phases and the bytes of each remaining step.
+4. `_check_transfers` drops steps that have fewer bytes than nearly all others.
+
+Steps that are dropped for these reasons are reported in ``Steps.problems``.
+"""
 
 from __future__ import annotations
 
@@ -19,15 +43,20 @@ from spn.traces.periodicity import first_of_period
 from spn.traces.records import NO_TIME, WARMUP_STEP, Collective, Kind, Layer, Problem, Trace
 
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
+# Values of `Steps.marked_by`. The name of the operation follows PERIODIC.
 MARKS = "marks"
 OPTIMIZER = "optimizer calls"
 PERIODIC = "repeated structure, each beginning with"
-MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
-MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
-# An initial step is warm-up if it exceeds this multiple of the median of later steps.
+# A job may really send different amounts in different steps. Fewer bytes count as lost records only
+# if there are this many steps, and this fraction of them transfers the same number of bytes.
+MIN_STEPS = 5
+MIN_AGREEMENT = 0.8
+# An initial step is warm-up if it exceeds this multiple of the median of later steps. A smaller
+# excess may be ordinary variation, which a model should keep.
 WARMUP_RATIO = 2.0
 MISSING_KERNELS = "step that lacks kernels, left out"
-MIN_LAST_STEP = 0.9  # of the shortest other step, if no mark ends it
+# If no mark ends the last step, it may lack its end. It needs this fraction of the shortest other step.
+MIN_LAST_STEP = 0.9
 
 
 @immutable(kw_only=True, eq=False)
@@ -36,6 +65,8 @@ class Steps:
 
     Attributes
     ----------
+    number, rank, part : ndarray
+        The step's number, its rank (-1 if it has none or several), and the index of its file.
     step : ndarray
         Total duration.
     compute : ndarray
@@ -128,7 +159,7 @@ class Busy:
         return beyond(self.wait, merge(merge(self.compute, self.update), self.communication))
 
 
-class _View(NamedTuple):
+class _Records(NamedTuple):
     """Columns of some timed records."""
 
     kind: Ints
@@ -141,7 +172,11 @@ class _View(NamedTuple):
 
 
 class _Boundaries(NamedTuple):
-    """Unfiltered step boundaries and the step index of each record."""
+    """All steps of a trace, before any is dropped.
+
+    `step_of` has the index of each record's step, or -1, and `by` says how the steps were found.
+    The other fields have one element per step.
+    """
 
     number: Ints
     start: Ints
@@ -185,47 +220,48 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
     unless ``warmup`` is given.
     """
     boundaries = _find_boundaries(trace, mark)
-    ranks = _ranks(trace, boundaries)
+    ranks = _find_ranks(trace, boundaries)
     simulated = trace.origin.format == TIMELINE
     keep, problems = (
         (boundaries.duration > 0, ())
         if simulated and warmup is None
         else _select_complete(boundaries, ranks, warmup)
     )
+    # If all steps lack kernels, none is dropped for it, since nothing would remain.
     lacking = keep & find_incomplete_steps(trace, boundaries.step_of, len(keep))
     if 0 < lacking.sum() < keep.sum():
         keep &= ~lacking
         example = f"step {boundaries.number[lacking][0]}"
         problems += (Problem(what=MISSING_KERNELS, count=int(lacking.sum()), example=example),)
     on_device = bool((trace.layer == Layer.DEVICE).any())
-    at = np.flatnonzero(keep)
-    views = _views(trace, boundaries.step_of, len(boundaries.number))
+    kept = np.flatnonzero(keep)
+    by_step = _group_by_step(trace, boundaries.step_of, len(boundaries.number))
     rows = np.array(
         [
             _measure_step(
-                views[i], int(boundaries.start[i]), int(boundaries.duration[i]), on_device
+                by_step[i], int(boundaries.start[i]), int(boundaries.duration[i]), on_device
             )
-            for i in at.tolist()
+            for i in kept.tolist()
         ],
         dtype=np.int64,
     ).reshape(-1, 8)
     if not simulated:
-        complete, transfer_problems = _check_transfers(rows[:, 5], boundaries.number[at])
-        at = at[complete]
+        complete, transfer_problems = _check_transfers(rows[:, 5], boundaries.number[kept])
+        kept = kept[complete]
         rows = rows[complete]
-        problems = problems + transfer_problems
+        problems += transfer_problems
     compute, communication, exposed, update, wait, sent, device_start, device_end = rows.T
     return Steps(
-        number=boundaries.number[at],
-        rank=ranks[at],
-        part=boundaries.part[at],
-        start=boundaries.start[at],
-        step=boundaries.duration[at],
+        number=boundaries.number[kept],
+        rank=ranks[kept],
+        part=boundaries.part[kept],
+        start=boundaries.start[kept],
+        step=boundaries.duration[kept],
         compute=compute,
         communication=communication,
         exposed=exposed,
         update=update,
-        local=boundaries.duration[at] - exposed,
+        local=boundaries.duration[kept] - exposed,
         wait=wait,
         bytes=sent,
         device_start=device_start,
@@ -251,28 +287,13 @@ def retained_marks(trace: Trace, complete_steps: Steps) -> Flags:
 def _step_indices(trace: Trace, boundaries: _Boundaries, complete_steps: Steps) -> Ints:
     """Map each boundary to its complete step, or to -1 if the step was dropped.
 
-    The start time alone is not a key, because ranks may start simultaneously.
+    The start time alone is not a key, because ranks may start simultaneously, and the start may
+    be unknown.
     """
-    # the start may be unknown
-    key_columns = (
-        complete_steps.part,
-        complete_steps.rank,
-        complete_steps.start,
-        complete_steps.number,
-    )
-    index = {key: i for i, key in enumerate(zip(*(c.tolist() for c in key_columns), strict=True))}
-    keys = zip(
-        *(
-            c.tolist()
-            for c in (
-                boundaries.part,
-                _ranks(trace, boundaries),
-                boundaries.start,
-                boundaries.number,
-            )
-        ),
-        strict=True,
-    )
+    complete = complete_steps.part, complete_steps.rank, complete_steps.start, complete_steps.number
+    found = boundaries.part, _find_ranks(trace, boundaries), boundaries.start, boundaries.number
+    index = {key: i for i, key in enumerate(zip(*(c.tolist() for c in complete), strict=True))}
+    keys = zip(*(c.tolist() for c in found), strict=True)
     return np.array([index.get(key, -1) for key in keys], dtype=np.int64)
 
 
@@ -280,13 +301,14 @@ def busy(trace: Trace, among: Flags | None = None) -> Busy:
     """Compute the busy intervals of all records, or of those selected by ``among``."""
     timed = trace.timed()
     chosen = np.flatnonzero(timed if among is None else timed & among)
-    return _busy(_view(trace, chosen), bool((trace.layer == Layer.DEVICE).any()))
+    return _find_busy(_select_records(trace, chosen), bool((trace.layer == Layer.DEVICE).any()))
 
 
-def _view(trace: Trace, chosen: Ints) -> _View:
+def _select_records(trace: Trace, chosen: Ints) -> _Records:
+    """Copy the columns of the records with the indices `chosen`."""
     start = trace.start_ns[chosen]
     node = trace.thread_node[trace.thread[chosen]]
-    return _View(
+    return _Records(
         trace.kind[chosen],
         trace.layer[chosen],
         start,
@@ -297,40 +319,50 @@ def _view(trace: Trace, chosen: Ints) -> _View:
     )
 
 
-def _views(trace: Trace, index: Ints, steps: int) -> list[_View]:
-    """Group the records by step."""
+def _group_by_step(trace: Trace, index: Ints, steps: int) -> list[_Records]:
+    """Return the timed records of each step, given the step `index` of each record or -1."""
     chosen = np.flatnonzero(trace.timed() & (index >= 0))
     chosen = chosen[np.argsort(index[chosen], kind="stable")]
     bounds = np.searchsorted(index[chosen], np.arange(steps + 1))
-    return [_view(trace, chosen[a:b]) for a, b in pairwise(bounds.tolist())]
+    return [_select_records(trace, chosen[a:b]) for a, b in pairwise(bounds.tolist())]
 
 
-def _busy(view: _View, on_device: bool) -> Busy:
+def _find_busy(records: _Records, on_device: bool) -> Busy:
+    """Find the time that each kind of activity covers.
+
+    The operators within an update are computation too. They are subtracted, so that they count once.
+    """
+
     def covered(flags: Flags) -> Intervals:
-        return union(view.start[flags], view.end[flags])
+        return union(records.start[flags], records.end[flags])
 
-    update = covered((view.kind == Kind.UPDATE) & ((view.layer == Layer.DEVICE) == on_device))
-    compute = covered(_of_layer(view, Kind.COMPUTE, Layer.HOST, on_device))
-    communication = covered(_of_layer(view, Kind.COMMUNICATION, Layer.RANGE, on_device))
-    wait = covered((view.kind == Kind.WAIT) & (view.layer == Layer.RANGE))
+    update = covered((records.kind == Kind.UPDATE) & ((records.layer == Layer.DEVICE) == on_device))
+    compute = covered(_select_kind(records, Kind.COMPUTE, Layer.HOST, on_device))
+    communication = covered(_select_kind(records, Kind.COMMUNICATION, Layer.RANGE, on_device))
+    wait = covered((records.kind == Kind.WAIT) & (records.layer == Layer.RANGE))
     return Busy(
         compute=without(compute, update), communication=communication, update=update, wait=wait
     )
 
 
-def _of_layer(view: _View, kind: Kind, layer: Layer, on_device: bool) -> Flags:
+def _select_kind(records: _Records, kind: Kind, layer: Layer, on_device: bool) -> Flags:
     """Select records of one kind from the device or, without a device, from ``layer``.
 
     If ``layer`` has none, all layers are used. Computation is best measured by operators, but
     communication by ranges, because a host operator covers only the call.
     """
-    of_kind = view.kind == kind
-    mask = np.asarray(of_kind & (view.layer == (Layer.DEVICE if on_device else layer)))
+    of_kind = records.kind == kind
+    mask = np.asarray(of_kind & (records.layer == (Layer.DEVICE if on_device else layer)))
     return mask if on_device or mask.any() else of_kind
 
 
-def _measure_step(view: _View, start: int, duration: int, on_device: bool) -> tuple[int, ...]:
-    intervals = _busy(view, on_device)
+def _measure_step(records: _Records, start: int, duration: int, on_device: bool) -> tuple[int, ...]:
+    """Return compute, communication, exposed, update, wait, bytes, device_start and device_end.
+
+    Work on the host is clipped to the step. A device lags behind the host, so its kernels count in
+    full, even if they run after the step has ended on the host.
+    """
+    intervals = _find_busy(records, on_device)
     if not on_device:
         end = start + duration
         intervals = Busy(
@@ -339,9 +371,9 @@ def _measure_step(view: _View, start: int, duration: int, on_device: bool) -> tu
                 for name in ("compute", "communication", "update", "wait")
             }
         )
-    device = view.layer == Layer.DEVICE
+    device = records.layer == Layer.DEVICE
     first, last = (
-        (int(view.start[device].min()), int(view.end[device].max()))
+        (int(records.start[device].min()), int(records.end[device].max()))
         if device.any()
         else (NO_TIME, NO_TIME)
     )
@@ -352,44 +384,44 @@ def _measure_step(view: _View, start: int, duration: int, on_device: bool) -> tu
         intervals.update.length(),
         intervals.only_waiting(),
     )
-    return (*times, _bytes(view), first, last)
+    return (*times, _count_bytes(records), first, last)
 
 
 def transferred_bytes(trace: Trace) -> tuple[int, int]:
     """Return the bytes transferred (-1 if unknown) and the number of records without a size."""
     chosen = np.flatnonzero(trace.kind == Kind.COMMUNICATION)
-    view = _view(trace, chosen)
-    sized = _sized_transfers(view)
+    records = _select_records(trace, chosen)
+    sized = _sized_transfers(records)
     if not sized.any():
-        return _bytes(view), len(chosen)
-    sizes = view.size[view.layer == view.layer[sized][0]]
-    return _bytes(view), int((sizes < 0).sum())
+        return _count_bytes(records), len(chosen)
+    sizes = records.size[records.layer == records.layer[sized][0]]
+    return _count_bytes(records), int((sizes < 0).sum())
 
 
-def _sized_transfers(view: _View) -> Flags:
+def _sized_transfers(records: _Records) -> Flags:
     """Select transfers of known size from one layer, since the layers duplicate each other."""
-    sized = (view.kind == Kind.COMMUNICATION) & (view.size >= 0)
+    sized = (records.kind == Kind.COMMUNICATION) & (records.size >= 0)
     for layer in (Layer.DEVICE, Layer.RANGE, Layer.HOST):
-        at = sized & (view.layer == layer)
+        at = sized & (records.layer == layer)
         if at.any():
             return np.asarray(at)
     return np.asarray(sized)
 
 
-def _bytes(view: _View) -> int:
+def _count_bytes(records: _Records) -> int:
     """Sum the bytes transferred, counting once a message recorded at both ends."""
-    sized = _sized_transfers(view)
+    sized = _sized_transfers(records)
     if not sized.any():
         return -1
-    sent = sized & (view.collective == Collective.SEND)
-    received = sized & (view.collective == Collective.RECV)
-    total = int(view.size[sized].sum())
+    sent = sized & (records.collective == Collective.SEND)
+    received = sized & (records.collective == Collective.RECV)
+    total = int(records.size[sized].sum())
     if not sent.any() or not received.any():
         return total
-    for size in np.intersect1d(view.size[sent], view.size[received]).tolist():
-        same_size = view.size == size
+    for size in np.intersect1d(records.size[sent], records.size[received]).tolist():
+        same_size = records.size == size
         total -= size * _count_duplicates(
-            view.node[sent & same_size], view.node[received & same_size]
+            records.node[sent & same_size], records.node[received & same_size]
         )
     return total
 
@@ -409,6 +441,7 @@ def _count_duplicates(senders: Ints, receivers: Ints) -> int:
 
 
 def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
+    """Find the steps from the best evidence that the trace has, or raise DataError E0805."""
     if mark is not None:
         return _from_operation(trace, mark, f"the operation {mark}")
     if (trace.mark_duration_ns > 0).any():
@@ -443,6 +476,7 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
 
 
 def _profiler_boundaries(trace: Trace) -> _Boundaries:
+    """Take the steps from the marks, to which the reader has already assigned the records."""
     return _Boundaries(
         trace.mark_number,
         trace.mark_start_ns,
@@ -466,23 +500,29 @@ def _from_operation(trace: Trace, mark: str, by: str) -> _Boundaries:
     if (chosen & (trace.layer == Layer.DEVICE)).any():
         timed &= trace.layer == Layer.DEVICE
         chosen &= timed
-        for process in _processes(trace, np.zeros_like(chosen)):
+        for process in _split_processes(trace, np.zeros_like(chosen)):
             chosen &= ~process | (trace.node() == trace.node()[process & chosen].min(initial=2**30))
-    processes = [p for p in _processes(trace, chosen) if (p & chosen).any()]
+    processes = [p for p in _split_processes(trace, chosen) if (p & chosen).any()]
     edges = [np.append(trace.start_ns[p & chosen], end[p & timed].max()) for p in processes]
     return _from_edges(trace, processes, edges, trace.start_ns, by)
 
 
 def _from_optimizer(trace: Trace) -> _Boundaries | None:
-    """End a step with the last optimizer call that follows each backward pass."""
+    """End a step with the last optimizer call that follows each backward pass.
+
+    A job with two optimizers makes two calls per step, with no gradient between them. A kernel
+    belongs to the step that launched it. Returns None if no process has both calls and gradients.
+    """
     calls = trace.matching(r"^Optimizer\.step") & trace.timed()
     gradients = trace.named(GRADIENT)
-    processes = [p for p in _processes(trace, calls) if (p & calls).any() and (p & gradients).any()]
+    processes = [
+        p for p in _split_processes(trace, calls) if (p & calls).any() and (p & gradients).any()
+    ]
     edges = []
     for process in processes:
         ends = np.sort((trace.start_ns + trace.duration_ns)[process & calls])
-        passed = np.searchsorted(trace.start_ns[process & gradients], ends)
-        ends = ends[np.append(np.diff(passed) > 0, True)]
+        gradients_before = np.searchsorted(trace.start_ns[process & gradients], ends)
+        ends = ends[np.append(np.diff(gradients_before) > 0, True)]
         # The time before the first call includes start-up, so it counts only if it is all there is.
         start = trace.start_ns[process & trace.timed() & (trace.kind == Kind.COMPUTE)].min()
         edges.append(ends if len(ends) > 1 else np.append(start, ends))
@@ -508,7 +548,7 @@ def _from_edges(
     )
 
 
-def _processes(trace: Trace, marks: Flags) -> Iterator[Flags]:
+def _split_processes(trace: Trace, marks: Flags) -> Iterator[Flags]:
     """Yield the records of each file and rank, or of each node if several have ``marks``."""
     node = trace.node()
     for part in range(len(trace.parts)):
@@ -519,7 +559,7 @@ def _processes(trace: Trace, marks: Flags) -> Iterator[Flags]:
             yield from [records & (node == n) for n in workers] if len(workers) > 1 else [records]
 
 
-def _ranks(trace: Trace, boundaries: _Boundaries) -> Ints:
+def _find_ranks(trace: Trace, boundaries: _Boundaries) -> Ints:
     """Return the rank of each step, or -1 if it has none or several."""
     lowest = np.full(len(boundaries.number), 2**31)
     highest = np.full(len(boundaries.number), -1)
@@ -532,28 +572,31 @@ def _ranks(trace: Trace, boundaries: _Boundaries) -> Ints:
 def _select_complete(
     boundaries: _Boundaries, ranks: Ints, warmup: int | None
 ) -> tuple[Flags, tuple[Problem, ...]]:
-    """Mask out the warm-up and truncated steps of each recording."""
+    """Return which steps to keep, and the problems that describe the others.
+
+    Each recording has its own warm-up and its own last step. The Notes of `steps` give the rules.
+    """
     keep = boundaries.duration > 0
     records = np.bincount(
         boundaries.step_of[boundaries.step_of >= 0], minlength=len(boundaries.number)
     )
     warm: list[int] = []
     truncated: list[int] = []
-    for run in _runs(boundaries, ranks):
+    for run in _list_recordings(boundaries, ranks):
         duration = boundaries.duration[run]
         record_counts = records[run]
         # Without a mark to end it, the last step can lack a pause or contain the program's exit.
         is_open = len(run) > 3 and boundaries.by not in (MARKS, OPTIMIZER)
-        if (is_open and not _is_usual(duration[-1], duration[:-1])) or (
+        is_fragment = (
             len(run) > 1
             and record_counts[-1] < np.median(record_counts[:-1]) / 2
             and duration[-1] < np.median(duration[:-1]) / 2
-        ):
+        )
+        if is_fragment or (is_open and not _is_usual(duration[-1], duration[:-1])):
             truncated.append(int(run[-1]))
             duration = duration[:-1]
-        warm += run[
-            : count_warmup(duration) if warmup is None else min(warmup, len(duration))
-        ].tolist()
+        dropped = count_warmup(duration) if warmup is None else min(warmup, len(duration))
+        warm += run[:dropped].tolist()
     keep[warm + truncated] = False
     problems = []
     if warm:
@@ -572,22 +615,25 @@ def _select_complete(
 
 
 def _is_usual(duration: int, others: Ints) -> bool:
+    """Return whether a last step is neither too short nor too long beside the other steps."""
     return bool(MIN_LAST_STEP * others.min() <= duration <= WARMUP_RATIO * others.max())
 
 
-def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
+def _list_recordings(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
     """Group step indices by file and rank, or by rank alone if each file is one step."""
-    several = len(np.unique(boundaries.part)) < len(boundaries.part)
-    part = boundaries.part if several else np.zeros(len(boundaries.part), dtype=np.int64)
-    order = (
-        np.lexsort((boundaries.start, ranks, part)) if len(part) else np.zeros(0, dtype=np.int64)
-    )
+    has_several_steps = len(np.unique(boundaries.part)) < len(boundaries.part)
+    part = boundaries.part if has_several_steps else np.zeros(len(boundaries.part), dtype=np.int64)
+    order = np.lexsort((boundaries.start, ranks, part))
     new = np.flatnonzero((np.diff(part[order]) != 0) | (np.diff(ranks[order]) != 0)) + 1
     return [run for run in np.split(order, new) if len(run)]
 
 
 def count_warmup(duration: Ints) -> int:
-    """Count initial steps longer than all later steps and than twice their median."""
+    """Count initial steps longer than all later steps and than twice their median.
+
+    Of the durations 9, 3, 1, 1, 1, the first two are warm-up. Of 3, 1, 1, 3, 1, none is, since a
+    slow step that recurs belongs to the job.
+    """
     # Three steps remain, but of only three, a slow first one would dominate the mean.
     limit = 1 if len(duration) == 3 else max(0, len(duration) - 3)
     for i in range(limit):
@@ -598,22 +644,27 @@ def count_warmup(duration: Ints) -> int:
 
 
 def _check_transfers(sent: Ints, number: Ints) -> tuple[Flags, tuple[Problem, ...]]:
-    """Mask out steps that lack transfers because recording stopped too early."""
-    every = np.ones(len(sent), dtype=bool)
+    """Return which steps to keep, given their bytes, and a problem that describes the others.
+
+    A step lacks transfers if the recording stopped before they ended. See `MIN_AGREEMENT`.
+    """
+    keep_all = np.ones(len(sent), dtype=bool)
     values, counts = np.unique(sent, return_counts=True)
     if (
         len(sent) < MIN_STEPS
         or counts.max() < MIN_AGREEMENT * len(sent)
         or values[counts.argmax()] <= 0
     ):
-        return every, ()
+        return keep_all, ()
     typical = int(values[counts.argmax()])
-    less = sent < typical
-    if not less.any():
-        return every, ()
-    example = f"step {int(number[less][0])}, {int(sent[less][0])} of {typical} bytes"
-    return ~less, (
-        Problem(what="step that lacks transfers, left out", count=int(less.sum()), example=example),
+    is_lacking = sent < typical
+    if not is_lacking.any():
+        return keep_all, ()
+    example = f"step {int(number[is_lacking][0])}, {int(sent[is_lacking][0])} of {typical} bytes"
+    return ~is_lacking, (
+        Problem(
+            what="step that lacks transfers, left out", count=int(is_lacking.sum()), example=example
+        ),
     )
 
 

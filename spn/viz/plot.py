@@ -1,4 +1,23 @@
-"""Standard plots for each type of result."""
+"""Standard plots of result tables, simulated trajectories and fitted distributions.
+
+This module decides what a plot shows, and draws nothing itself. Its functions return a
+:class:`spn.viz.chart.Chart` for each panel: plain data with two axes and some *series*, such as
+lines or bars. :mod:`spn.viz.render_chart` draws them, and matplotlib is imported only then.
+
+Each row of a result table has *coordinates*, the values that were set, and *measures*, the results.
+One of them becomes the x axis, and each plotted measure gets a panel. For example, a sweep over
+``workers`` and ``bandwidth`` plots ``steps`` against ``workers``, with one line for each bandwidth.
+The x axis determines the kind of chart:
+
+- a numeric coordinate gives lines (`_line_chart`);
+- another coordinate, such as the name of a model, gives bars (`_bar_charts`);
+- a measure gives curves of one measure against another (`_trade_off_chart`).
+
+Start at `plot`, and continue with `table_charts`, which makes this choice. Tables hold values in base
+units, and charts in the display units of the printed table. The last two sections are independent
+of tables: `trajectory_chart` shows token counts over time, and `fit_charts` compares a fitted
+distribution with its sample.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +49,15 @@ if TYPE_CHECKING:
 
 Measurements = Mapping[str, Iterable[tuple[float, float]]] | Iterable[tuple[float, float]]
 FORMATS: Final = ("svg", "png", "pdf")
-LOG_SCALE_RATIO: Final = 20.0  # max / min ratio above which an axis is logarithmic
+# If the largest value exceeds the smallest by more than this factor, a linear axis would crowd the
+# small values together, so the axis may be logarithmic.
+LOG_SCALE_RATIO: Final = 20.0
+# More points could not be told apart in a panel, and would only enlarge the file.
 MAX_QUANTILES: Final = 1000  # points in a Q-Q plot
 TIME_BINS: Final = 1000  # bins for downsampling a trajectory
-MAX_SERIES: Final = 7  # number of distinguishable colours
-MAX_CHARTS: Final = 12  # measures that are plotted by default
-MAX_TICK_LABEL: Final = 5  # characters; longer names get horizontal bars
+MAX_SERIES: Final = 7  # places in a trajectory by default; more colours are hard to tell apart
+MAX_CHARTS: Final = 12  # measures that are plotted by default, each in its own panel
+MAX_TICK_LABEL: Final = 5  # characters; longer names could collide, so they get horizontal bars
 
 
 @immutable(slots=False, repr=False, enforced=True)
@@ -71,6 +93,7 @@ class Plot:
         """Render the figure as SVG, PNG or PDF."""
         from spn.viz.render_chart import figure_bytes, render_charts
 
+        # Once the user has had access to the figure, it may differ from what the charts describe.
         may_be_edited = self.axes or "figure" in vars(self)
         if may_be_edited:
             return figure_bytes(self.figure, form)
@@ -108,7 +131,8 @@ def plot(
     that failed or have no finite interval are crosses on the axis. A coordinate that is
     not numeric gives a bar chart. Without `x`, `y` and `measured`, a prediction or a plan gives the
     chart that its command writes, a comparison of models over two parameters gives a map of the best
-    one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the display units of the printed table.
+    one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the
+    display units of the printed table.
 
     Parameters
     ----------
@@ -167,6 +191,12 @@ def plot(
 
 
 def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
+    """Choose the charts of a table for which the user has named no axis.
+
+    A prediction gets the first chart of its command, unless it varies the bandwidth and not the
+    workers. Other tables get their maps of the best model or else `table_charts`, followed by any
+    distributions of staleness.
+    """
     from spn.sgd.prediction.result import Prediction
     from spn.viz.prediction import list_charts
 
@@ -178,6 +208,7 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
 
 
 def _plot_on_axes(charts: tuple[Chart, ...], title: str, ax: Axes | Iterable[Axes]) -> Plot:
+    """Draw each chart on one of the user's matplotlib axes. Further axes are left alone."""
     from matplotlib.axes import Axes
 
     from spn.viz.render_chart import draw_on_axes
@@ -204,7 +235,11 @@ def table_charts(
     y: Sequence[str] | None = None,
     measured: Measurements = (),
 ) -> tuple[Chart, ...]:
-    """Describe the panels of :func:`plot`."""
+    """Describe the panels of :func:`plot`, which explains the arguments.
+
+    Without `x`, the axis is the one that the table names. Failing that, it is the first numeric
+    coordinate that varies, or else the last one that varies. If none varies, all are candidates.
+    """
     numeric = [
         n
         for n in table.coordinates
@@ -236,25 +271,30 @@ def table_charts(
     return charts + (table_charts(replace(table, rows=rest), y=y) if rest and not x else ())
 
 
-def _groups(table: ResultTable, x: str) -> Iterator[tuple[str, list[Row]]]:
-    """Yield the name and the rows of each series."""
-    named = table.varying
+def _list_series_rows(table: ResultTable, x: str) -> Iterator[tuple[str, list[Row]]]:
+    """Yield the name and the rows of each series, whose rows differ only in `x`.
+
+    The name lists the other coordinates that vary. If at most one coordinate varies, there is room
+    for constant texts too, such as the name of the model.
+    """
+    varying = table.varying
     for others, rows in table.along(x):
-        yield (
-            table.label(
-                {
-                    n: v
-                    for n, v in others.items()
-                    if n in named or (isinstance(v, str) and len(named) < 2)
-                }
-            ),
-            rows,
-        )
+        shown = {
+            name: value
+            for name, value in others.items()
+            if name in varying or (isinstance(value, str) and len(varying) < 2)
+        }
+        yield table.label(shown), rows
 
 
 def _estimate_series(
     name: str, x: Iterable[float], rows: Sequence[Row], y: str, factor: float
 ) -> Series:
+    """Collect the measure `y` of some rows, in a display unit of the size `factor`.
+
+    A missing or infinite value becomes NaN. A point has an interval only if the printed table shows
+    an error for it.
+    """
     missing = Estimate(value=math.nan)
     estimates = [row.measures.get(y, missing).scaled(1 / factor) for row in rows]
     estimates = [missing if math.isinf(e.value) else e for e in estimates]
@@ -267,10 +307,11 @@ def _estimate_series(
 
 
 def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> Chart:
-    (unit, factor) = table.unit(x)
+    """Chart a measure against a numeric coordinate, and add any measured points."""
+    unit, factor = table.unit(x)
     first = table.measures[y]
     series = []
-    for name, group in _groups(table, x):
+    for name, group in _list_series_rows(table, x):
         rows = [
             r
             for r in group
@@ -299,7 +340,9 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
     xs = sorted({v for s in series for v in s.x}) or [0.0]
     ys = [v for s in series for v in s.y if math.isfinite(v)] or [0.0]
     has_gaps = any(math.isnan(v) for s in series for v in s.y)
+    # 1, 2, 4, ..., 64 gets a logarithmic axis, but 1, 2, 3, ..., 64 does not: its median is too high.
     is_geometric = 0 < LOG_SCALE_RATIO * xs[0] < xs[-1] and xs[len(xs) // 2] <= xs[-1] / 4
+    # On such an axis, proportional growth is a straight line only if y is logarithmic too.
     log_y = is_geometric and 0 < LOG_SCALE_RATIO * min(ys) < 2 * max(ys)
     # An availability is read by its distance from 1, which an axis from 0 would hide.
     shortfalls = [1 - v * first.unit_factor for v in ys]
@@ -347,8 +390,9 @@ def _trade_off_chart(table: ResultTable, x: str, y: str) -> Chart:
 
 
 def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
+    """Yield a chart with one bar per value of `x`, for each combination of other coordinates."""
     first = table.measures[y]
-    for name, rows in _groups(table, x):
+    for name, rows in _list_series_rows(table, x):
         labels = tuple(table.format_coordinate(x, row.coordinates.get(x)) for row in rows)
         bars = _estimate_series("", range(len(rows)), rows, y, first.unit_factor)
         yield Chart(
@@ -369,21 +413,16 @@ def trajectory_chart(history: History, places: Sequence[str] | None = None) -> C
 
     Long trajectories are downsampled, preserving their extremes.
     """
-
     if places is None:
-        changes = (
-            np.count_nonzero(np.diff(history.markings, axis=0), axis=0)
-            if len(history.markings) > 1
-            else np.zeros(len(history.places))
-        )
+        changes = np.count_nonzero(np.diff(history.markings, axis=0), axis=0)
         places = [
             history.places[i] for i in sorted(np.argsort(-changes, kind="stable")[:MAX_SERIES])
         ]
-    unit, factor = _time_unit(history.time)
+    unit, factor = _choose_time_unit(history.time)
     series = []
     for place in places:
         times, tokens = history.tokens(place)
-        indices = _extremes(times, tokens)
+        indices = _downsample(times, tokens)
         series.append(
             Series(
                 name=place,
@@ -401,16 +440,19 @@ def trajectory_chart(history: History, places: Sequence[str] | None = None) -> C
     )
 
 
-def _time_unit(typical: float) -> tuple[str, float]:
+def _choose_time_unit(typical: float) -> tuple[str, float]:
     """Choose a time unit and return it with its length in seconds."""
     return next(
         ((u, f) for u, f in (("s", 1.0), ("ms", 1e-3), ("us", 1e-6)) if typical >= f), ("ns", 1e-9)
     )
 
 
-def _extremes(times: Any, values: Any) -> Any:
-    """Select a step function's jumps or, if too many, each time bin's ends and extremes."""
+def _downsample(times: Any, values: Any) -> Any:
+    """Return the indices of the points that are needed to draw a step function.
 
+    These are its jumps and its end. If there are too many, each time bin keeps four points: its
+    first, last, lowest and highest. A short peak thus stays visible.
+    """
     changes = np.flatnonzero(np.concatenate([[True], np.diff(values) != 0]))
     indices = np.append(changes, len(values) - 1)
     if len(indices) <= 4 * TIME_BINS:
@@ -437,20 +479,18 @@ def fit_charts(
     Q-Q plot has a pointwise 95 % band and at most 1000 points, including both tails. Axes are
     logarithmic if the positive data span a ratio above :data:`LOG_SCALE_RATIO`.
     """
-
     data = np.sort(np.asarray(durations, dtype=float))
-    name, factor = _time_unit(float(np.median(data))) if unit == "s" else (unit, 1.0)
+    name, factor = _choose_time_unit(float(np.median(data))) if unit == "s" else (unit, 1.0)
     positive = data[data > 0]
     log = bool(len(positive) and data[-1] > LOG_SCALE_RATIO * positive[0])
-    return _distribution(data, cdf, name, factor, log), _quantiles(
-        data, quantile, name, factor, log
+    return (
+        _cdf_chart(data, cdf, name, factor, log),
+        _quantile_chart(data, quantile, name, factor, log),
     )
 
 
-def _distribution(
-    data: Any, cdf: Callable[[Any], Any], unit: str, factor: float, log: bool
-) -> Chart:
-
+def _cdf_chart(data: Any, cdf: Callable[[Any], Any], unit: str, factor: float, log: bool) -> Chart:
+    """Chart the empirical CDF of sorted `data`, and the fitted one over a slightly wider range."""
     ends = data[0] - 0.05 * (data[-1] - data[0]), data[-1] + 0.05 * (data[-1] - data[0])
     grid = np.linspace(*ends, 400)
     if log:
@@ -460,10 +500,12 @@ def _distribution(
     steps = Series(
         name=f"data, n = {number(len(data))}",
         kind="step",
-        x=_tuple(data[indices] / factor),
-        y=_tuple((indices + 1) / len(data)),
+        x=_to_floats(data[indices] / factor),
+        y=_to_floats((indices + 1) / len(data)),
     )
-    distribution = Series(name="fitted", kind="curve", x=_tuple(grid / factor), y=_tuple(cdf(grid)))
+    distribution = Series(
+        name="fitted", kind="curve", x=_to_floats(grid / factor), y=_to_floats(cdf(grid))
+    )
     axis = Axis(title=f"duration [{unit}]", log=log)
     return Chart(
         title="distribution",
@@ -473,37 +515,51 @@ def _distribution(
     )
 
 
-def _quantiles(
+def _quantile_chart(
     data: Any, quantile: Callable[[Any], Any], unit: str, factor: float, log: bool
 ) -> Chart:
+    """Chart sorted `data` against the fitted quantiles (a Q-Q plot).
 
+    If the fit is right, the points lie near the diagonal, and each is within the band with a
+    probability of about 95 %. Unlike the CDF, this chart shows a wrong tail clearly.
+    """
     indices = _quantile_indices(len(data))
     fitted = np.asarray(quantile((indices + 0.5) / len(data))) / factor
     low, high = (
-        np.asarray(quantile(np.concatenate(_band(indices, len(data))))).reshape(2, -1) / factor
+        np.asarray(quantile(np.concatenate(_order_statistic_band(indices, len(data))))).reshape(
+            2, -1
+        )
+        / factor
     )
     ends = min(data[0] / factor, fitted[0]), max(data[-1] / factor, fitted[-1])
-    x = _tuple(fitted)
+    x = _to_floats(fitted)
     series = (
         Series(name="as fitted", kind="ideal", x=ends, y=ends),
-        Series(name="95 % of samples", kind="band", x=x, y=x, low=_tuple(low), high=_tuple(high)),
-        Series(name="data", kind="points", x=x, y=_tuple(data[indices] / factor)),
+        Series(
+            name="95 % of samples",
+            kind="band",
+            x=x,
+            y=x,
+            low=_to_floats(low),
+            high=_to_floats(high),
+        ),
+        Series(name="data", kind="points", x=x, y=_to_floats(data[indices] / factor)),
     )
-    axes = (
-        Axis(title=f"{what} [{unit}]", log=log)
-        for what in ("fitted quantile", "quantile of the data")
+    return Chart(
+        title="quantiles",
+        x=Axis(title=f"fitted quantile [{unit}]", log=log),
+        y=Axis(title=f"quantile of the data [{unit}]", log=log),
+        series=series,
     )
-    return Chart(title="quantiles", x=next(axes), y=next(axes), series=series)
 
 
-def _tuple(values: Any) -> tuple[float, ...]:
-
+def _to_floats(values: Any) -> tuple[float, ...]:
+    """Convert an array to the tuple of Python floats that a series holds."""
     return tuple(np.asarray(values, dtype=float).tolist())
 
 
 def _quantile_indices(n: int) -> Any:
-    """Select order statistics to plot, always including the first and last fifty."""
-
+    """Select order statistics to plot. The tails matter most, so fifty at each end are kept."""
     if n <= MAX_QUANTILES:
         return np.arange(n)
     return np.unique(
@@ -517,8 +573,11 @@ def _quantile_indices(n: int) -> Any:
     )
 
 
-def _band(index: Any, n: int) -> tuple[Any, Any]:
-    """Return the 2.5 % and 97.5 % quantiles of uniform order statistics."""
+def _order_statistic_band(index: Any, n: int) -> tuple[Any, Any]:
+    """Return the 2.5 % and 97.5 % quantiles of uniform order statistics, with `index` from 0.
+
+    The k-th smallest of n uniform values has the distribution Beta(k, n + 1 - k).
+    """
     from scipy.special import betaincinv
 
     return betaincinv(index + 1, n - index, 0.025), betaincinv(index + 1, n - index, 0.975)

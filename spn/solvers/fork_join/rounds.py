@@ -1,20 +1,35 @@
-"""Recognition of cyclic series-parallel fork-join nets.
+"""Recognition of nets that repeat a round of forks and joins.
 
-A *phase* starts with no clock in progress. Each token passes through single-token transitions until
-it has to wait. A final join, the *gate*, consumes all tokens, and its outputs start the next phase.
-The cycle ends when a starting marking repeats. Cycles are regenerative, so long-run measures are
-ratios of cycle means for any distributions.
+In synchronous training, all workers start together and then wait for the slowest. The mean time of
+such a round is an expected maximum, which needs no state space. This module finds out whether a net
+has that form, and describes its rounds for :mod:`spn.solvers.fork_join.solver`. For example::
+
+    place ready = 3, done
+    timed work : ready -> done ~ uniform(1 s, 2 s)
+    immediate barrier : 3*done -> 3*ready
+
+A *phase* starts with no clock in progress. Each token passes through *stages*, transitions that
+move a single token, until it has to wait. Tokens that start in the same place take the same way,
+which is a *branch*. A *join* consumes the tokens that wait for it. The last join of a phase, the
+*gate*, consumes all tokens, and its outputs start the next phase. The *cycle* ends when a starting
+marking repeats. Above, the cycle has one phase, with one branch of three tokens, the stage ``work``
+and the gate ``barrier``. Cycles are regenerative, so long-run measures are ratios of cycle means
+for any distributions.
 
 A phase may contain inner joins and forks. Each join fires once and consumes all tokens that ever
-reach its inputs. The structure must be series-parallel: the outputs of a join synchronise with each
-other before they meet other tokens. Independent paths are identified by series-parallel reduction
-(Valdes, Tarjan and Lawler 1982, SIAM J. Comput. 11, 298, doi:10.1137/0211023).
+reach its inputs. The maximum is easy to compute only for independent times, so the structure must be
+*series-parallel*: the outputs of a join synchronise with each other before they meet other tokens.
+Independent paths are identified by series-parallel reduction (Valdes, Tarjan and Lawler 1982, SIAM
+J. Comput. 11, 298, doi:10.1137/0211023).
+
+Start at `rounds`. `_CycleFinder.find_cycle` follows the tokens from phase to phase, `_follow_phase`
+finds the branches and joins of one phase, and `_Paths.merge` does the reduction.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import constant
@@ -31,8 +46,8 @@ from spn.core.net.model import (
 from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
-CODE = "E0656"
-MAX_PHASES = 10_000
+CODE = "E0656"  # of every reason error a net is not of this form
+MAX_PHASES = 10_000  # ends the search if no marking repeats, as when each phase adds a token
 BEGINNING = -1  # stands for the start of the phase, in place of a join index
 
 Tokens = Mapping[str, int]
@@ -49,7 +64,10 @@ class BranchTask:
 
 @immutable(kw_only=True)
 class Branch:
-    """Tokens from the join ``origin`` that pass through ``stages`` and wait in ``end``."""
+    """Tokens that pass through ``stages`` and wait in the place ``end``.
+
+    ``origin`` is the index of the join that produced them, or ``BEGINNING``.
+    """
 
     tokens: int
     stages: tuple[BranchTask, ...]
@@ -59,13 +77,13 @@ class Branch:
 
 @immutable(kw_only=True)
 class Through:
-    """A path through ``join``, followed by the parallel paths ``onto``."""
+    """A path up to the join with the index ``join``, followed by the parallel paths ``onto``."""
 
     join: int
     onto: tuple[Path, ...]
 
 
-Path = int | Through  # a branch, of any number of tokens, or a path through a join
+Path = int | Through  # the index of a branch, of any number of tokens, or a path through a join
 
 
 @immutable(kw_only=True)
@@ -113,20 +131,26 @@ def rounds(net: Net) -> tuple[Phase, ...] | tuple[Diagnostic, ...]:
     Tokens may still contend for servers or links, which makes their times dependent.
     """
     try:
-        return _CycleFinder(net).cycle()
-    except _NotForkJoinError as why:
+        return _CycleFinder(net).find_cycle()
+    except _NotForkJoinError as error:
         help = f"use another method; see `spn check --explain {CODE}`"
         return (
             Diagnostic(
                 code=CODE,
-                message=f"no fork-join rounds: {why.message}",
-                span=why.span,
+                message=f"no fork-join rounds: {error.message}",
+                span=error.span,
                 help=help,
             ),
         )
 
 
 class _CycleFinder:
+    """Follows the tokens of a net without regard to time, which suffices if they have no choice.
+
+    ``consumers`` lists the transitions that take from each place, and ``takes`` the input tokens of
+    each transition. Every method raises `_NotForkJoinError` as soon as the net does not fit.
+    """
+
     def __init__(self, net: Net) -> None:
         self.net = net
         self.consumers: dict[str, list[Transition]] = {p.name: [] for p in net.places}
@@ -138,7 +162,8 @@ class _CycleFinder:
             for place in self.takes[t.name]:
                 self.consumers[place].append(t)
 
-    def cycle(self) -> tuple[Phase, ...]:
+    def find_cycle(self) -> tuple[Phase, ...]:
+        """Return the phases that repeat. Earlier phases do not affect the long run."""
         marking: Tokens = {
             p.name: k for p, k in zip(self.net.places, initial_marking(self.net), strict=True) if k
         }
@@ -153,71 +178,87 @@ class _CycleFinder:
                     f"the first {MAX_PHASES:,} phases begin in different markings", self.net.span
                 )
             seen[key] = len(phases)
-            phases.append(self._phase(marking))
+            phases.append(self._follow_phase(marking))
             marking = outputs(self.transitions[phases[-1].gate.transition])
 
-    def _phase(self, marking: Tokens) -> Phase:
+    def _follow_phase(self, marking: Tokens) -> Phase:
+        """Find the branches and joins of the phase that starts in `marking`.
+
+        All tokens advance until they wait. Then a join that has all its tokens fires, and its
+        outputs start new branches. This repeats until a join leaves no token waiting.
+        """
         if not marking:
             raise _NotForkJoinError("no token is left", self.net.span)
-        lone = sum(marking.values()) == 1  # with a single token, every transition is a gate
-        branches = [self._branch(p, n, BEGINNING, lone) for p, n in marking.items()]
+        is_alone = sum(marking.values()) == 1  # with a single token, every transition is a gate
+        branches = [self._follow_branch(p, n, BEGINNING, is_alone) for p, n in marking.items()]
         joins = list[Join]()
         paths = _Paths(branches, joins)
-        at: dict[str, list[int]] = {}  # where the branches wait
-        gates: dict[str, Transition] = {}
-        left: set[str] = set()  # places whose tokens were taken
+        waiting_at: dict[str, list[int]] = {}  # the indices of the branches that wait in each place
+        pending: dict[str, Transition] = {}  # the joins for which they wait
+        emptied: set[str] = set()  # places whose tokens were taken
         processed = 0
         while True:
             for k in range(processed, len(branches)):
                 end = branches[k].end
-                # Check every place, since any other consumer would compete with the gate.
-                gate = self._gate(end)
-                if end in left:
+                # Check every place, since any other consumer would compete with the join.
+                join = self._find_consumer(end)
+                if end in emptied:
                     raise _NotForkJoinError(
-                        f"tokens return to {end} before all have joined", gate.span
+                        f"tokens return to {end} before all have joined", join.span
                     )
-                at.setdefault(end, []).append(k)
-                gates[gate.name] = gate
-            waiting = {p: sum(branches[k].tokens for k in arrivals) for p, arrivals in at.items()}
-            t = self._ready(gates, waiting)
-            joined = tuple(k for p in self.takes[t.name] for k in at.pop(p))
-            since, met = paths.merge(t, joined)
+                waiting_at.setdefault(end, []).append(k)
+                pending[join.name] = join
+            waiting = {
+                p: sum(branches[k].tokens for k in arrivals) for p, arrivals in waiting_at.items()
+            }
+            t = self._find_ready_join(pending, waiting)
+            joined = tuple(k for p in self.takes[t.name] for k in waiting_at.pop(p))
+            since, join_paths = paths.merge(t, joined)
             joins.append(
                 Join(
                     transition=t.name,
                     timed=t if isinstance(t, Timed) else None,
                     branches=joined,
                     since=since,
-                    paths=met,
+                    paths=join_paths,
                 )
             )
-            if not at:
+            if not waiting_at:  # The join has taken all tokens, so it is the gate.
                 break
-            del gates[t.name]
-            left |= self.takes[t.name].keys()
+            del pending[t.name]
+            emptied |= self.takes[t.name].keys()
             processed = len(branches)
-            branches += [self._branch(p, n, len(joins) - 1) for p, n in outputs(t).items()]
-            paths.put.append(sum(b.tokens for b in branches[processed:]))
+            branches += [self._follow_branch(p, n, len(joins) - 1) for p, n in outputs(t).items()]
+            paths.unmerged.append(sum(b.tokens for b in branches[processed:]))
             if len(branches) == processed:
                 raise _NotForkJoinError(f"{t.name} consumes tokens but produces none", t.span)
         phase = Phase(branches=tuple(branches), joins=tuple(joins), waiting=waiting)
         self._check_capacities(phase)
         return phase
 
-    def _ready(self, gates: Mapping[str, Transition], waiting: Tokens) -> Transition:
+    def _find_ready_join(self, pending: Mapping[str, Transition], waiting: Tokens) -> Transition:
         """Return a join whose inputs exactly match the tokens waiting at its places."""
-        for t in gates.values():
+        for t in pending.values():
             if all(waiting.get(p) == n for p, n in self.takes[t.name].items()):
                 return t
-        t = next(iter(gates.values()))
+        t = next(iter(pending.values()))
         raise _NotForkJoinError(
-            f"{t.name} does not take all tokens at once: there are {_text(waiting)}", t.span
+            f"{t.name} does not take all tokens at once: there are {_describe_marking(waiting)}",
+            t.span,
         )
 
-    def _branch(self, place: str, tokens: int, origin: int, lone: bool = False) -> Branch:
+    def _follow_branch(
+        self, place: str, tokens: int, origin: int, is_alone: bool = False
+    ) -> Branch:
+        """Follow tokens from `place` for as long as their only consumer moves one token at a time.
+
+        A token that `is_alone` in the net would circulate forever in this way, so it gets no stages.
+        """
         stages: list[BranchTask] = []
         at = place
-        while not lone and len(self.consumers[at]) == 1 and _moves_one(t := self.consumers[at][0]):
+        while (
+            not is_alone and len(self.consumers[at]) == 1 and _moves_one(t := self.consumers[at][0])
+        ):
             if any(s.place == at for s in stages):
                 raise _NotForkJoinError(
                     f"tokens of {at} circulate and never wait for others", t.span
@@ -229,7 +270,7 @@ class _CycleFinder:
         return Branch(tokens=tokens, stages=tuple(stages), end=at, origin=origin)
 
     def _check_capacities(self, phase: Phase) -> None:
-        """Reject the phase if a place capacity could block it."""
+        """Reject the phase unless each place can hold all tokens that pass through it at once."""
         passing: dict[str, int] = {}
         for b in phase.branches:
             for place in (*(s.place for s in b.stages), b.end):
@@ -238,36 +279,37 @@ class _CycleFinder:
             if p.capacity is not None and p.capacity < passing.get(p.name, 0):
                 raise _NotForkJoinError(f"place {p.name} may fill up", p.span)
 
-    def _gate(self, place: str) -> Transition:
+    def _find_consumer(self, place: str) -> Transition:
+        """Return the only transition that takes tokens from a place."""
         consumers = self.consumers[place]
-        if len(consumers) != 1:
+        if not consumers:
+            span = next(p.span for p in self.net.places if p.name == place)
+            raise _NotForkJoinError(f"tokens are absorbed in {place}", span)
+        if len(consumers) > 1:
             names = ", ".join(t.name for t in consumers)
-            message = (
-                f"{names} compete for the tokens of {place}"
-                if consumers
-                else f"tokens are absorbed in {place}"
-            )
-            raise _NotForkJoinError(
-                message,
-                consumers[0].span
-                if consumers
-                else next(p.span for p in self.net.places if p.name == place),
-            )
+            raise _NotForkJoinError(f"{names} compete for the tokens of {place}", consumers[0].span)
         return consumers[0]
 
 
 class _Paths:
-    """Series-parallel reduction of a phase; ``put`` counts each join's unmerged paths."""
+    """Series-parallel reduction of a phase, whose lists of branches and joins are still growing.
+
+    ``unmerged`` counts the parallel paths that leave each join. At first there is one for each
+    output token. If a later join takes three of them, these count as one from then on.
+    """
 
     def __init__(self, branches: Sequence[Branch], joins: Sequence[Join]) -> None:
         self.branches = branches
         self.joins = joins
-        self.put: list[int] = []
+        self.unmerged: list[int] = []
 
     def merge(self, t: Transition, joined: Sequence[int]) -> tuple[int, tuple[Path, ...]]:
-        """Return the latest common join of some branches and the paths from it.
+        """Return the latest common join of the branches that `t` joins, and the paths from it.
 
-        Raises :class:`_NotForkJoinError` if the paths overlap.
+        The paths are grouped by the join at which they start. A group that has all paths of its join
+        becomes a single path `Through` that join, which starts where the join's own paths do. This
+        repeats until one group remains. If no group is complete, some paths have a part of their
+        time in common, and `_NotForkJoinError` is raised.
         """
         paths: dict[int, list[Path]] = {}
         counts: dict[int, int] = {}
@@ -280,7 +322,7 @@ class _Paths:
             add(self.branches[k].origin, k, self.branches[k].tokens)
         while len(paths) > 1:
             complete = max(
-                (m for m in paths if m != BEGINNING and counts[m] == self.put[m]), default=None
+                (m for m in paths if m != BEGINNING and counts[m] == self.unmerged[m]), default=None
             )
             if complete is None:
                 names = " and ".join(
@@ -296,7 +338,7 @@ class _Paths:
             add(self.joins[complete].since, Through(join=complete, onto=onto), 1)
         ((since, merged),) = paths.items()
         if since != BEGINNING:
-            self.put[since] += 1 - counts[since]
+            self.unmerged[since] += 1 - counts[since]
         return since, tuple(merged)
 
 
@@ -343,15 +385,12 @@ def outputs(t: Transition) -> dict[str, int]:
 
 
 def _total_multiplicities(t: Transition, kind: ArcKind) -> dict[str, int]:
+    """Add up the arcs of one kind by place, leaving out those with a multiplicity of 0."""
     totals: dict[str, int] = {}
-    for place, n in _weights(t, kind):
-        if n:
-            totals[place] = totals.get(place, 0) + n
+    for arc in t.arcs:
+        if arc.kind is kind and (tokens := multiplicity(arc)):
+            totals[arc.place] = totals.get(arc.place, 0) + tokens
     return totals
-
-
-def _weights(t: Transition, kind: ArcKind) -> Iterator[tuple[str, int]]:
-    return ((a.place, multiplicity(a) or 0) for a in t.arcs if a.kind is kind)
 
 
 def _moves_one(t: Transition) -> bool:
@@ -359,5 +398,5 @@ def _moves_one(t: Transition) -> bool:
     return sum(inputs(t).values()) == 1 and sum(outputs(t).values()) == 1
 
 
-def _text(marking: Tokens) -> str:
+def _describe_marking(marking: Tokens) -> str:
     return ", ".join(f"#{p} = {n}" for p, n in marking.items())

@@ -1,7 +1,25 @@
 """Label placement that avoids nodes, arcs, frame borders and other labels.
 
-Graphviz reserves space for labels, but arcs may still cross them. An obstructed label moves to the
-cheapest of a few nearby positions.
+Graphviz reserves space for labels, but arcs may still cross them. `place_labels` therefore moves
+each obstructed label to the cheapest of some positions near its owner. A position costs a fixed
+amount for each *obstacle* that it touches, and a little for its distance. For example, a label that
+an arc crosses costs 3 where it is. A free position 30 points away costs 0.6, so the label moves.
+
+The lines of one label form a *block*, which moves as a whole. The search is greedy: blocks are placed
+one after another, and those that were obstructed get a second turn. Some overlaps may remain, and
+`find_overlaps` lists them, so that the caller can try another layout.
+
+Read the file in this order:
+
+1. `_index_scene` cuts the obstacles into *pieces* of simple shape: rectangles, discs, and *chords*,
+   the straight segments that approximate a curve.
+2. `_candidate_offsets` lists the positions to which a block may move.
+3. `_SpatialIndex.collisions` tests all these positions at once. It compares bounding boxes first, and
+   tests only the remaining pairs exactly.
+4. `_place_block` adds up the costs, and chooses.
+
+Lengths are in points, and y grows downwards. An array of n boxes has shape (4, n), with the rows left,
+top, right and bottom.
 """
 
 from __future__ import annotations
@@ -20,16 +38,19 @@ from spn.viz.diagram.layout import Box, Point, enclose
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
 from spn.viz.diagram.scene import Circle, Polygon, Rectangle, Scene, Shape, ShapeGroup, Spline, Text
 
-ASCENDER: Final = 0.72  # relative to the font size
+# How far a text extends above and below its baseline, relative to the font size.
+ASCENDER: Final = 0.72
 DESCENDER: Final = 0.16
-MAX_CHORD: Final = 48.0  # maximum length of a segment that approximates a curve
-MAX_DEVIATION: Final = 0.4  # maximum deviation of a segment from its curve
-LINE_PADDING: Final = 0.25  # padding that gives line segments a non-zero area
-PADDING: Final = 1.6  # that a label should keep free
+# Short chords have small bounding boxes, so that few of them need an exact test.
+MAX_CHORD: Final = 48.0
+MAX_DEVIATION: Final = 0.4  # of a chord from its curve; well below PADDING
+LINE_PADDING: Final = 0.25  # gives the box of a horizontal or vertical line an area
+PADDING: Final = 1.6  # kept free around a label, so that nothing seems to touch it
 
-Kind = Literal["text", "node", "edge", "arc"]
+Kind = Literal["text", "node", "edge", "arc"]  # of an obstacle; "edge" is the border of a frame
+# A label over text or a node is unreadable, whereas a thin line through it is only untidy.
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
-_DISTANCE: Final = 0.02  # cost per point of displacement
+_COST_PER_POINT: Final = 0.02  # of displacement; avoiding an arc is worth a move of 150 points
 
 
 @immutable()
@@ -43,7 +64,10 @@ class Overlap:
 
 @dataclass(slots=True, eq=False)
 class _Block:
-    """Lines of text that move together."""
+    """Lines of text that move together, and the `group` of shapes that they label.
+
+    `box` is the padded box at the original position, and `moved` the offset from there.
+    """
 
     texts: list[Text]
     group: ShapeGroup
@@ -65,6 +89,7 @@ class _Pieces:
     owners: Ints
 
     def select(self, selected: Ints) -> _Pieces:
+        """Return the pieces with the given indices, in that order."""
         return _Pieces(
             self.boxes[:, selected],
             self.chords[:, selected],
@@ -75,10 +100,12 @@ class _Pieces:
 
 @immutable()
 class _SpatialIndex:
-    """Spatial index of obstacles and labels.
+    """The obstacles and labels of a scene, arranged to find those near a box quickly.
 
-    ``pieces`` are sorted along the drawing's longer ``axis`` and extend at most ``longest`` along
-    it.
+    ``pieces`` are sorted along the drawing's longer ``axis`` (0 for x, 1 for y), and extend at most
+    ``longest`` along it. A binary search thus finds all that can reach a box. ``obstacles`` has the
+    kind and name of each owner of pieces. ``texts`` has the current box of each block, and changes
+    as they move.
     """
 
     axis: int
@@ -91,7 +118,8 @@ class _SpatialIndex:
     def collisions(self, block: int, positions: Floats) -> tuple[Ints, Ints]:
         """Return the (position, obstacle) index pairs that collide for a label block.
 
-        Other blocks count as obstacles and are numbered after the fixed ones.
+        `positions` has shape (4, n). Other blocks count as obstacles and are numbered after the
+        fixed ones. A pair occurs once for each piece of the obstacle that is hit.
         """
         region = np.concatenate([positions[:2].min(axis=1), positions[2:].max(axis=1)])
         first, last = np.searchsorted(
@@ -103,11 +131,11 @@ class _SpatialIndex:
         if not len(pieces) + len(others):
             return pieces, pieces
         near = self.pieces.select(pieces)
-        place, piece = np.nonzero(_boxes_overlap(positions[:, :, None], near.boxes[:, None]))
+        position, piece = np.nonzero(_boxes_overlap(positions[:, :, None], near.boxes[:, None]))
         candidates = near.select(piece)
-        selected = _intersects_text(candidates, positions[:, place])
+        selected = _intersects_text(candidates, positions[:, position])
         over, text = np.nonzero(_boxes_overlap(positions[:, :, None], self.texts[:, None, others]))
-        return np.concatenate([place[selected], over]), np.concatenate(
+        return np.concatenate([position[selected], over]), np.concatenate(
             [candidates.owners[selected], len(self.obstacles) + others[text]]
         )
 
@@ -119,16 +147,16 @@ class _SpatialIndex:
 
 def place_labels(scene: Scene) -> Scene:
     """Return the scene with obstructed labels moved."""
-    space = _index_scene(scene)
+    index = _index_scene(scene)
     costs = np.array(
-        [_COST[kind] for kind, _ in space.obstacles] + [_COST["text"]] * len(space.blocks)
+        [_COST[kind] for kind, _ in index.obstacles] + [_COST["text"]] * len(index.blocks)
     )
-    crowded = [n for n in range(len(space.blocks)) if _place_block(space, n, costs, scene)]
+    crowded = [n for n in range(len(index.blocks)) if _place_block(index, n, costs, scene)]
     for n in crowded:  # second pass, after the other labels have moved
-        _place_block(space, n, costs, scene)
+        _place_block(index, n, costs, scene)
     moved = {
         id(text): block.moved
-        for block in space.blocks
+        for block in index.blocks
         for text in block.texts
         if block.moved != (0.0, 0.0)
     }
@@ -139,36 +167,41 @@ def place_labels(scene: Scene) -> Scene:
 
 def find_overlaps(scene: Scene) -> list[Overlap]:
     """List all overlaps that involve a label."""
-    space = _index_scene(scene)
+    index = _index_scene(scene)
     overlaps: dict[Overlap, None] = {}
-    for n, block in enumerate(space.blocks):
-        lines, obstacles = space.collisions(
-            n, np.array([_edges(text_box(t)) for t in block.texts]).T
+    for n, block in enumerate(index.blocks):
+        lines, obstacles = index.collisions(
+            n, np.array([_list_sides(text_box(t)) for t in block.texts]).T
         )
         for line, obstacle in zip(lines.tolist(), obstacles.tolist(), strict=True):
-            overlaps[Overlap(block.texts[line].text, *space.name(obstacle))] = None
+            overlaps[Overlap(block.texts[line].text, *index.name(obstacle))] = None
     return list(overlaps)
 
 
 # --- moving labels --------------------------------------------------------------------------------
 
 
-def _place_block(space: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> bool:
-    """Move a block to its best position if it is obstructed, and return whether it was."""
-    block = space.blocks[n]
-    if not len(space.collisions(n, space.texts[:, n : n + 1])[0]):
+def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> bool:
+    """Move block `n` to its best position if it is obstructed, and return whether it was.
+
+    `costs` has the cost of touching each obstacle. The original position is the first candidate,
+    and positions that reach outside the scene are excluded.
+    """
+    block = index.blocks[n]
+    if not len(index.collisions(n, index.texts[:, n : n + 1])[0]):
         return False
     offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
     positions = block.box[:, None] + np.tile(offsets, (2, 1))
-    place, obstacle = space.collisions(n, positions)
-    pairs = np.unique(place * len(costs) + obstacle)
+    position, obstacle = index.collisions(n, positions)
+    # Each pair is encoded as one number, so that an arc counts once however many chords are hit.
+    pairs = np.unique(position * len(costs) + obstacle)
     cost = np.bincount(
         pairs // len(costs), costs[pairs % len(costs)], offsets.shape[1]
-    ) + _DISTANCE * np.hypot(*offsets)
+    ) + _COST_PER_POINT * np.hypot(*offsets)
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
-    space.texts[:, n] = positions[:, best]
+    index.texts[:, n] = positions[:, best]
     block.moved = (float(offsets[0, best]), float(offsets[1, best]))
     return True
 
@@ -181,13 +214,14 @@ def _candidate_offsets(block: _Block) -> Iterator[Point]:
     shape = next((s for s in shapes if s.css in ("shape", "curve")), None)
     if isinstance(shape, Spline):
         yield from ((u - x, v - y) for u, v in _list_beside_curve(shape, label))
-    elif isinstance(shape, Rectangle) and _kind(block.group) == "edge":
+    elif isinstance(shape, Rectangle) and _classify_group(block.group) == "edge":
         free_width = shape.x + shape.width - 6 - label.right
         yield from ((free_width * k / 6, 0.0) for k in range(1, 7) if free_width > 0)
     elif shape:
-        node, _ = next(_solids(shape, "node"))
+        node, _ = next(_list_solids(shape, "node"))
         dx = node.centre[0] - x
         dy = node.centre[1] - y
+        # The distances between the centres at which the label clears the node by 3 points.
         across = (node.width + label.width) / 2 + 3
         down = (node.height + label.height) / 2 + 3
         shifts = np.linspace(-1, 1, 13).tolist()
@@ -199,8 +233,9 @@ def _candidate_offsets(block: _Block) -> Iterator[Point]:
 
 def _list_beside_curve(curve: Spline, label: Box) -> Iterator[Point]:
     """Yield the centres at which a label almost touches a curve."""
-    for x0, y0, x1, y1 in _chords([(0, curve.points)])[0].T.tolist():
+    for x0, y0, x1, y1 in _split_into_chords([(0, curve.points)])[0].T.tolist():
         if length := math.hypot(x1 - x0, y1 - y0):
+            # (nx, ny) is the unit normal. Along it, the label keeps 3 points from the chord.
             nx = (y0 - y1) / length
             ny = (x1 - x0) / length
             distance = (abs(nx) * label.width + abs(ny) * label.height) / 2 + 3
@@ -210,6 +245,7 @@ def _list_beside_curve(curve: Spline, label: Box) -> Iterator[Point]:
 
 
 def _apply_offsets(group: ShapeGroup, moved: dict[int, Point]) -> ShapeGroup:
+    """Copy a group with its texts moved. `moved` has the offsets by the id of each text."""
     items = list(group.items)
     for k, item in enumerate(items):
         if isinstance(item, ShapeGroup):
@@ -224,17 +260,19 @@ def _apply_offsets(group: ShapeGroup, moved: dict[int, Point]) -> ShapeGroup:
 
 
 def _index_scene(scene: Scene) -> _SpatialIndex:
+    """Make each group of shapes one obstacle, and its label and its note one block each."""
     obstacles: list[tuple[Kind, str]] = []
     blocks: list[_Block] = []
     solids: list[tuple[float, ...]] = []  # left, top, right, bottom, radius, obstacle
     lines: list[tuple[int, Sequence[Point]]] = []
-    for group in _groups(scene.layers):
+    for group in _walk_groups(scene.layers):
         shapes = [s for s in group.items if not isinstance(s, ShapeGroup | Text)]
-        kind = _kind(group)
+        kind = _classify_group(group)
         for shape in shapes:
-            lines += ((len(obstacles), curve) for curve in _lines(shape, kind))
+            lines += ((len(obstacles), curve) for curve in _list_curves(shape, kind))
             solids += (
-                (*_edges(box), radius, len(obstacles)) for box, radius in _solids(shape, kind)
+                (*_list_sides(box), radius, len(obstacles))
+                for box, radius in _list_solids(shape, kind)
             )
         for css in ("label", "note"):
             texts = [s for s in group.items if isinstance(s, Text) and s.css == css and s.text]
@@ -243,26 +281,27 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
                     _Block(
                         texts,
                         group,
-                        np.array(_edges(enclose([text_box(t) for t in texts]).grow(PADDING))),
+                        np.array(_list_sides(enclose([text_box(t) for t in texts]).grow(PADDING))),
                     )
                 )
         obstacles.append((kind, group.title or group.data.get("name", "")))
     axis = int(scene.height > scene.width)
-    pieces = _pieces(solids, lines)
+    pieces = _build_pieces(solids, lines)
     pieces = pieces.select(np.argsort(pieces.boxes[axis], kind="stable"))
     longest = float((pieces.boxes[axis + 2] - pieces.boxes[axis]).max(initial=0.0))
     boxes = np.array([b.box for b in blocks]).reshape(-1, 4).T.copy()
     return _SpatialIndex(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes)
 
 
-def _groups(items: Iterable[Shape | ShapeGroup]) -> Iterator[ShapeGroup]:
+def _walk_groups(items: Iterable[Shape | ShapeGroup]) -> Iterator[ShapeGroup]:
+    """Yield all groups, including nested ones."""
     for item in items:
         if isinstance(item, ShapeGroup):
             yield item
-            yield from _groups(item.items)
+            yield from _walk_groups(item.items)
 
 
-def _kind(group: ShapeGroup) -> Kind:
+def _classify_group(group: ShapeGroup) -> Kind:
     """Classify a group as an obstacle."""
     css = group.css.split()
     if "frame" in css:
@@ -270,7 +309,7 @@ def _kind(group: ShapeGroup) -> Kind:
     return "arc" if "arc" in css else "node"
 
 
-def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
+def _list_curves(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
     """Yield the cubic splines of an arc or frame border."""
     match shape:
         case Spline(points=points):
@@ -282,7 +321,7 @@ def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
             yield from ((a, a, b, b) for a, b in itertools.pairwise(corners))
 
 
-def _solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
+def _list_solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
     """Yield a filled shape's bounding box and radius, which is infinite except for discs."""
     match shape:
         case Polygon(points=points):
@@ -303,11 +342,12 @@ def _solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
             yield Box(x, y, x + width, y + height), math.inf
 
 
-def _pieces(
+def _build_pieces(
     solids: Sequence[tuple[float, ...]], lines: Sequence[tuple[int, Sequence[Point]]]
 ) -> _Pieces:
+    """Combine solid shapes and the chords of curves into one table of pieces."""
     solid = np.array(solids, dtype=float).reshape(-1, 6).T
-    chords, owners = _chords(lines)
+    chords, owners = _split_into_chords(lines)
     upper_left = np.minimum(chords[:2], chords[2:]) - LINE_PADDING
     lower_right = np.maximum(chords[:2], chords[2:]) + LINE_PADDING
     return _Pieces(
@@ -318,7 +358,7 @@ def _pieces(
     )
 
 
-def _chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Floats, Ints]:
+def _split_into_chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Floats, Ints]:
     """Approximate splines by segments; return endpoints of shape (4, n) and their owners."""
     pieces = [
         (obstacle, curve[n : n + 4])
@@ -328,7 +368,8 @@ def _chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Floats, Ints]
     owner = np.array([obstacle for obstacle, _ in pieces], dtype=np.int64)
     # Shape (2 coordinates, 4 control points, pieces).
     points = np.array([piece for _, piece in pieces], dtype=float).reshape(-1, 4, 2).T
-    # The chord error of a cubic is at most 0.75 * bend / steps^2.
+    # Each cubic is cut into `steps` chords, enough for both MAX_CHORD and MAX_DEVIATION. A chord
+    # deviates by at most 0.75 * bend / steps^2, where the bend is the largest second difference.
     bend = np.hypot(*np.diff(points, n=2, axis=1)).max(axis=0)
     length = np.hypot(*np.diff(points, axis=1)).sum(axis=0)
     steps = np.maximum(
@@ -358,22 +399,25 @@ def text_box(text: Text) -> Box:
     return Box(left, text.y - ASCENDER * text.size, left + width, text.y + DESCENDER * text.size)
 
 
-def _edges(box: Box) -> tuple[float, float, float, float]:
+def _list_sides(box: Box) -> tuple[float, float, float, float]:
     return box.left, box.top, box.right, box.bottom
 
 
 def _boxes_overlap(a: Floats, b: Floats) -> Flags:
-    """Whether rectangles overlap; a side of length 0 is a line."""
+    """Return whether boxes overlap, with broadcasting. Boxes that only touch do not."""
     return np.asarray((a[0] < b[2]) & (b[0] < a[2]) & (a[1] < b[3]) & (b[1] < a[3]))
 
 
 def _intersects_text(pieces: _Pieces, texts: Floats) -> Flags:
     """Test exactly whether pieces intersect the labels whose boxes they overlap.
 
-    A segment does unless all corners lie on one side of it; a disc does if it is within its radius.
+    A chord does unless all corners of the label lie on one side of it, and a disc does if the label
+    is within its radius. Each piece takes both tests: a solid passes the first, since its chord is a
+    point, and all but discs pass the second, since their radius is infinite.
     """
     x0, y0, x1, y1 = pieces.chords
     left, top, right, bottom = texts
+    # The sign of each cross product says on which side of the chord a corner lies.
     a, b, c, d = (
         (x1 - x0) * (y - y0) - (y1 - y0) * (x - x0) for x in (left, right) for y in (top, bottom)
     )

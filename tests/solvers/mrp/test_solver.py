@@ -404,7 +404,7 @@ def test_explicit_and_matrix_free_embedded_chains_agree(seed: int) -> None:
     net = random_net(seed, Lognormal(mu=0.0, sigma=0.5)).build()
     c = extract_general_clocks(net)
     r = Renewal(build_process(net, c, (), Limits()), [mrp.clock_of(t) for t in c.general])
-    one, other = solve_steady_state(r, written=True), solve_steady_state(r, written=False)
+    one, other = solve_steady_state(r, explicit=True), solve_steady_state(r, explicit=False)
     assert one.converged and other.converged
     assert np.abs(one.pi - other.pi).sum() < 1e-9
     assert [k.probability for k in one.classes] == pytest.approx(
