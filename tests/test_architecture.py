@@ -1,0 +1,28 @@
+"""The table of sizes in docs/reference/architecture.md agrees with the package."""
+
+import re
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+ROW = re.compile(r"^\| [^|]+ \| ([^|]+) \| ([\d,]+) \| (\d+) % \|$", re.MULTILINE)
+
+
+def test_sizes_are_current_and_cover_every_package():
+    rows = ROW.findall((ROOT / "docs/reference/architecture.md").read_text(encoding="utf-8"))
+    row_of = {name: cell for cell, _, _ in rows for name in re.findall(r"`(.+?)`", cell)}
+    lines = Counter()
+    for file in (ROOT / "spn").rglob("*"):
+        is_entry_point = file.parent.name == "spn" and file.stem.startswith("__")
+        if file.suffix not in (".py", ".pxd") or is_entry_point:
+            continue
+        module = ".".join(file.relative_to(ROOT / "spn").with_suffix("").parts)
+        packages = [name for name in row_of if f"{module}.".startswith(f"{name}.")]
+        assert packages, f"the table lacks {module}"
+        lines[row_of[max(packages, key=len)]] += len(file.read_bytes().splitlines())
+    for cell, stated, share in rows:
+        assert int(stated.replace(",", "")) == pytest.approx(lines[cell], rel=0.1), cell
+        true_share = 100 * lines[cell] / lines.total()
+        assert int(share) == pytest.approx(true_share, rel=0.1, abs=1), cell
