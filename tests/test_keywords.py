@@ -40,4 +40,6 @@ def test_auto_honours_the_horizon():
 
 
 def test_auto_reports_options_of_another_method():
-    assert any("replications" in note for note in spn.solve(spn.parse(TEXT), replications=5).notes)
+    assert any(
+        "replications" in note for note in spn.solve(spn.parse(TEXT), replications=5).warnings()
+    )

@@ -171,7 +171,7 @@ def test_input_uncertainty_names_the_models_without_data(tmp_path):
 @pytest.mark.parametrize(("name", "value"), [("precision", 0.5), ("seed", 3)])
 def test_option_with_the_name_of_a_parameter(analysis, name, value):
     model = spn.parse(TEXT.replace("factor", name))
-    notes = analysis(model, **{name: value}).notes
+    notes = analysis(model, **{name: value}).warnings()
     assert "".join(notes).count(f"not the model's parameter {name}") == 1
 
 

@@ -182,4 +182,4 @@ def test_where_without_effect_and_notes_of_the_simulation(spn: Run) -> None:
         expect throughput(serve) < 1 where load = 2""")
     done = spn("test", "m.spn")
     assert "parameter load has no effect" in done.err
-    assert "note: the token count of q keeps growing" in done.out
+    assert "note: the number of tokens in q had not settled" in done.out

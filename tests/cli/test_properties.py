@@ -47,6 +47,8 @@ def test_properties_as_json(machine: Run) -> None:
         "holds": True,
         "claim": "always #up + #down == n",
         "reason": "by the structure: up + down = 2",
+        "obstacle": "",
+        "is_structural": True,
         "firings": [],
         "marking": None,
         "untimed": True,

@@ -30,7 +30,11 @@ def test_analyses_combine():
 
 
 def test_efficiency():
-    model = source("square", "workers * workers", "count = 1 param workers : count")
+    other = source("square", "workers * workers", "count = 1 param workers : count")
+    assert "efficiency" not in str(spn.compare(other, {"workers": [2, 3, 4]}))
+    model = source(
+        "square", "workers * workers", "count = 1 role size : workers param workers : count"
+    )
     assert spn.compare(model, {"workers": [2, 3, 4]})["efficiency"] == pytest.approx([1, 1.5, 2])
 
 

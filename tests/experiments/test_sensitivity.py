@@ -115,7 +115,7 @@ def test_links_switches_and_skipped_parameters():
     table = spn.sensitivity(model)
     assert table.details["bottleneck"] == {"rate": "link wire"}
     assert table["elasticity"] == pytest.approx([0.75, 0.25, 1 / 7])
-    assert any(note.startswith("not varied") and "size" in str(note) for note in table.notes)
+    assert any(note.kind == "not_varied" and "size" in note.subjects for note in table.notes)
 
 
 def test_distribution_function_at_its_jumps():

@@ -175,7 +175,7 @@ def test_interrupted_and_resumed_to_the_target_precision(tmp_path: Path) -> None
 
     first = spn.simulate(model, seed=9, checkpoint=path, progress=interrupt, **options)
     assert first.details["interrupted"] and not first.converged
-    assert any("repeat the command to resume" in n for n in first.notes)
+    assert any("repeat the command to resume" in n for n in first.warnings())
     again = spn.simulate(model, checkpoint=path, **options)  # the seed is in the file
     assert again.converged and comparable_fields(again) == comparable_fields(
         spn.simulate(model, seed=9, **options)

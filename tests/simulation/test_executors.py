@@ -282,10 +282,8 @@ class Breaking(Executor):
 @pytest.mark.parametrize("good", [0, 3, 5])
 def test_broken_executor_falls_back_to_local_execution(good: int) -> None:
     result = run_case("replications", executor=Breaking(good))
-    notes = result.pop("notes")
-    alone = run_case("replications")
-    assert [n for n in notes if "the executor broke down" in n]
-    assert result == {k: v for k, v in alone.items() if k != "notes"}
+    assert [n for n in result["notes"] if "the executor broke down" in n]
+    assert result | {"notes": [], "diagnostics": []} == run_case("replications")
 
 
 class Forgetful(Executor):

@@ -180,7 +180,7 @@ def test_limits_leave_it_unconverged() -> None:
     assert result.details["firings"] <= 50_000
     timed = simulate(mm1k(), seed=1, precision=1e-9, max_seconds=2.0)
     assert not timed.converged
-    assert "stopped at the time limit" in timed.notes
+    assert "stopped at the time limit" in timed.warnings()
 
 
 def test_an_unstable_queue_does_not_converge() -> None:
@@ -471,7 +471,7 @@ def test_notes_on_a_horizon() -> None:
     model = parse("""param warmup : time = 30 s  place q  timed a : -> q ~ exp(mean = 1 s)
         timed b : q -> ~ det(warmup) servers inf
         measure delay = E(time from a to b)  measure stay = sojourn(q)  measure n = E(#q)""")
-    first, second = simulate(model, horizon=120, warmup=10, seed=1, n_jobs=1).notes
+    first, second = simulate(model, horizon=120, warmup=10, seed=1, n_jobs=1).warnings()
     assert "not the model's parameter warmup" in first
     assert second.startswith("delay and stay: over a horizon")
 

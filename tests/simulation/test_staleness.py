@@ -259,7 +259,7 @@ def test_version_numbers_may_grow_for_ever():
     assert result.converged
     assert_covers(result.measures["counted"], result["mean"])
     growing = simulate(text + " measure latest = E(#version)", precision=0.03, max_firings=2e5)
-    assert any("version still drifts" in note for note in growing.notes)
+    assert any("version" in note.subjects for note in growing.notes)
 
 
 def test_forgetting_old_updates_changes_nothing(monkeypatch):
@@ -288,7 +288,7 @@ def test_other_measures_stay_exact():
     assert result["steps"] == spn.solve(spn.parse(PAIRS), "ctmc")["steps"]
     assert_covers(result.measures["staleness"], 1)
     exact = spn.solve(model, "ctmc")
-    assert "staleness" not in exact.measures and "staleness is left out" in exact.notes[-1]
+    assert "staleness" not in exact.measures and "staleness is left out" in str(exact.notes[-1])
     with pytest.raises(spn.AnalysisError, match="tail follows single gradients"):
         spn.solve(spn.parse(PAIRS + ROLES + STATISTICS), "ctmc").require_all_measures()
 

@@ -151,7 +151,7 @@ def test_unobserved_event_is_not_reported_impossible() -> None:
     assert never.half_width == pytest.approx(4 / exposure, rel=0.1)
     assert share.value == pytest.approx(1.0) and share.half_width == 0.0  # no marking has more
     assert math.isnan(twice.value)
-    assert any("never" in note and "seen" in str(note) for note in result.notes)
+    assert any("never" in str(note) and "seen" in str(note) for note in result.notes)
 
 
 def test_the_rule_of_three() -> None:

@@ -46,7 +46,7 @@ from spn.core.net.model import (
 from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
-CODE = "E0656"  # of every reason error a net is not of this form
+CODE = "E0656"  # of every reason why a net is not of this form
 MAX_PHASES = 10_000  # ends the search if no marking repeats, as when each phase adds a token
 BEGINNING = -1  # stands for the start of the phase, in place of a join index
 

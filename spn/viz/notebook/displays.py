@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from spn.core.display import ResultBlock, Tabular
 from spn.core.errors import SpnError
 from spn.core.model import Model
+from spn.core.note import Note
 from spn.core.result_table import ResultTable
 from spn.statespace.states import States
 from spn.viz.diagram.draw import Drawing, draw
@@ -29,7 +30,8 @@ def _blocks(subject: object) -> Iterator[ResultBlock | Plot | Drawing]:
         yield draw(subject)
         yield from repr(subject).splitlines()
     if isinstance(subject, Tabular):
-        yield from subject.document_blocks()
+        for block in subject.document_blocks():
+            yield block.headline() if isinstance(block, Note) else block
     if isinstance(subject, ResultTable) and subject.varying and subject.measures:
         yield plot(subject)
     if isinstance(subject, States) and len(subject) <= MAX_DRAWN_STATES:

@@ -251,7 +251,7 @@ def test_ranks_that_start_with_different_step_numbers(tmp_path: Path, is_offset:
 @pytest.mark.parametrize("workers", [1, 4])
 def test_a_subset_of_unequal_ranks_is_reported(tmp_path: Path, workers: int):
     path = write_table(tmp_path, np.random.default_rng(0).normal([2, 1, 1, 1], 0.002, (40, 4)))
-    notes = spn.predict(path, workers=workers, params={"size": 1}, **QUICK).notes
+    notes = spn.predict(path, workers=workers, params={"size": 1}, **QUICK).warnings()
     assert any("their average" in note for note in notes) == (workers == 1)
 
 

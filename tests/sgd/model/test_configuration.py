@@ -207,7 +207,7 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
     monkeypatch.setattr(import_module("spn.sgd.prediction.breakdown"), "break_down", expire)
     params = {"compute": 0.1, "size": 1, "spread": 0}
     table = spn.predict(workers=2, params=params, max_seconds=600, seed=1, n_jobs=1)
-    assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.notes)
+    assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.warnings())
 
 
 @pytest.mark.heavy
@@ -224,7 +224,7 @@ def test_prediction_warns_about_an_extrapolated_tail(tmp_path, mechanism, worker
     (tmp_path / "a.csv").write_text("step_ms\n" + "100\n101\n" * 6)
     options = {"mechanism": mechanism, "workers": workers, "precision": 0.1, **QUICK}
     table = spn.predict(tmp_path / "a.csv", params={"size": 1, "overlap": True}, **options)
-    notes = " ".join(table.notes)
+    notes = " ".join(table.warnings())
     assert ("extrapolated from 12 steps" in notes) == warns and "overlap has no effect" in notes
 
 
@@ -239,7 +239,7 @@ def test_given_distributions_set_the_local_time(step):
     assert table["efficiency"][0] == pytest.approx(80 / 180, rel=0.01)
     expected = {"compute": 0.08, "waiting": 0, "network": 0.1}
     assert table.breakdowns[0].parts == pytest.approx(expected, abs=1e-6)
-    assert "example value is used" not in " ".join(table.notes)
+    assert "example value is used" not in " ".join(table.warnings())
 
 
 @pytest.mark.heavy

@@ -76,7 +76,7 @@ def test_nodes_of_a_model_are_reported(tmp_path, log):
     prediction = spn.predict(
         files, workers=8, mechanism="hierarchical", params=params, explain=False, **OPTIONS
     )
-    assert any("-p per_node=4" in note for note in prediction.notes)
+    assert any("-p per_node=4" in note for note in prediction.warnings())
 
 
 def test_benchmark_with_several_groups(tmp_path):

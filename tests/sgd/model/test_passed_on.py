@@ -59,7 +59,7 @@ def test_fitted_object_keeps_the_sample_size() -> None:
 @pytest.mark.parametrize("freeze", [False, True])
 def test_fit_in_a_model_keeps_the_sample_size(table: str, freeze: bool) -> None:
     text = BARRIER.format(n="workers", work=f'fit("{table}")')
-    (path := Path("m.spn")).write_text(f"param workers : count = 2\n{text}")
+    (path := Path("m.spn")).write_text(f"param workers : count = 2\nrole size : workers\n{text}")
     path.write_text(format_model(path, freeze=freeze)[1])
     assert [extrapolates(spn.load(path, workers=n)) for n in (10, 11)] == [False, True]
 
@@ -119,7 +119,7 @@ def test_maximum_of_the_update_is_kept(
 def test_expectation_with_more_workers(table: str, capsys: pytest.CaptureFixture[str]) -> None:
     text = BARRIER.format(n="workers", work=f'fit("{table}", family = gamma)')
     Path("m.spn").write_text(
-        f"param workers : count = 2\n{text}\nexpect steps > 0/s where workers = 64"
+        f"param workers : count = 2\nrole size : workers\n{text}\nexpect steps > 0/s where workers = 64"
     )
     assert main(["test", "m.spn"]) == 0
     assert "W0403" in capsys.readouterr().err
@@ -293,7 +293,7 @@ def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
     times = rng.gamma(10, 0.02, 400).repeat(run_length)[:400] * rng.gamma(30, 1 / 30, 400)
     np.savetxt(table, times, header="step_time_s", comments="")
     prediction = spn.predict(table, mechanism="gossip", workers=4, params=JOB, **QUICK)
-    assert ("come in bursts" in " ".join(prediction.notes)) == (run_length > 1)
+    assert ("come in bursts" in " ".join(prediction.warnings())) == (run_length > 1)
 
 
 def test_local_sgd_waits_for_runs_of_slow_steps(table: str) -> None:

@@ -56,7 +56,7 @@ def test_a_pause_beyond_the_run_is_reported():
     text = MECHANISMS["counter"].replace("18000", "90000000").replace("1000 s", "5000000 s")
     table = predict(text, max_firings=1_500_000)
     assert not table.converged
-    assert "done" in " ".join(table.rows[0].result.notes)
+    assert "done" in " ".join(table.rows[0].result.warnings())
 
 
 def test_a_given_precision_restores_the_full_estimator():

@@ -301,5 +301,5 @@ def test_only_an_unsharded_run_is_suspected_of_being_sharded(mechanism, has_hint
     prediction = spn.predict(
         mechanism=mechanism, workers=2, params=job, measured={2: 2}, explain=False, seed=1
     )
-    (note,) = (note for note in prediction.notes if "would need" in note)
+    (note,) = (note for note in prediction.warnings() if "would need" in note)
     assert ("if it was sharded" in note) == has_hint

@@ -180,7 +180,7 @@ def test_sharding_divides_the_update_of_a_recorded_schedule(tmp_path, params, up
 
 def test_sparse_gradients_are_reported(tmp_path):
     prediction = predict(write_job(tmp_path, sparse=True), workers=2)
-    assert any("sparse" in note for note in prediction.notes)
+    assert any("sparse" in note for note in prediction.warnings())
 
 
 def test_sharding_divides_the_update_but_the_measured_one_is_listed(tmp_path):

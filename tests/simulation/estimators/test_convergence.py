@@ -117,7 +117,7 @@ def test_net_without_steady_state_does_not_converge(arrival_rate: float) -> None
     result = spn.simulate(model, seed=1, max_firings=1e8)
     assert result.details["firings"] < 5e7
     assert not result.converged
-    assert [estimate.half_width for estimate in result.measures.values()] == [math.inf, math.inf]
+    assert not any(math.isfinite(estimate.value) for estimate in result.measures.values())
 
 
 @pytest.mark.parametrize(("shape", "moment"), [(0.9, "mean"), (1.5, "variance")])
@@ -297,7 +297,7 @@ def test_repeated_unbounded_work_is_reported(work: str) -> None:
     text = f"""units none  place a = 1, b  measure x = throughput(w)
         timed w : a -> a ~ {work} memory repeat
         timed fail : a -> b ~ exp(mean = 10)  timed repair : b -> a ~ det(0.01)"""
-    notes = spn.simulate(spn.parse(text), seed=1, precision=0.05).notes
+    notes = spn.simulate(spn.parse(text), seed=1, precision=0.05).warnings()
     assert any("repeats unbounded work" in note for note in notes) == ("lognormal" in work)
 
 
@@ -414,7 +414,7 @@ OUTAGE = """place q, up = 1, down
 def test_negligible_failure_is_named_and_does_not_prolong_the_run() -> None:
     result = spn.simulate(parse(f"{OUTAGE}  measure x = throughput(serve)", 10**8), seed=1)
     assert_covers(result, 0.5)
-    assert result.notes == ("fail and repair never fired in the simulated time",)
+    assert [*result.warnings()] == ["fail and repair never fired in the simulated time"]
 
 
 @pytest.mark.parametrize("measure", ["E(#q)", "P(#down > 0)"])
@@ -440,7 +440,7 @@ def test_result_states_what_the_run_has_seen() -> None:
     model = parse("""place q  timed arrive : -> q ~ exp(mean = n)  measure x = throughput(serve)
         timed serve : q -> ~ exp(rate = if(#q < 40, 5, 0.1)) servers 1""")
     result = spn.simulate(model, seed=1)
-    assert result.notes == ("in the simulated time, #q < 40 was always true",)
+    assert [*result.warnings()] == ["in the simulated time, #q < 40 was always true"]
     assert "The total simulated time is " in str(result)
     assert spn.simulate(model, horizon=100, replications=3).details["simulated_time"] == 300
 

@@ -342,7 +342,7 @@ def test_token_delays_of_a_slowly_growing_queue_do_not_converge() -> None:
     net = """place q  timed arrive : -> q ~ det(1 s)  timed serve : q -> ~ det(1.005 s)
         measure p = P(time from arrive to serve <= 100 s)"""
     result = simulate(parse(net), seed=1, max_firings=1.5e6)
-    assert not result.converged and any("token count of q" in str(note) for note in result.notes)
+    assert not result.converged and any(note.subjects == ("q",) for note in result.notes)
 
 
 def test_an_improbable_miss_makes_the_mean_passage_time_infinite() -> None:

@@ -88,7 +88,7 @@ def test_an_initial_vanishing_marking() -> None:
     result = solve(parse(net), method="ctmc")
     assert (result["x"], result["y"], result["z"]) == pytest.approx((0.25, 0.125, 0.75), rel=1e-12)
     assert result["never"] == math.inf  # it holds in a vanishing marking only
-    assert any("#start == 1" in note and "probability 0" in str(note) for note in result.notes)
+    assert any("#start == 1" in str(note) and "probability 0" in str(note) for note in result.notes)
 
 
 def test_a_passage_of_an_unbounded_net_is_exact() -> None:

@@ -292,8 +292,8 @@ def test_tokens_accumulate_with_simultaneous_firings() -> None:
     b.place("q")
     b.timed("arrive", (), "q", distribution=0.5)
     b.timed("serve", "q", (), distribution=1)
-    with pytest.raises(AnalysisError, match="tokens accumulate in q \\(1 a"):
-        solve(model(b, x=E("q")))
+    result = solve(model(b, x=E("q")))
+    assert (result["x"], result.growing_places) == (float("inf"), ["q"])
     assert exact(model(b, s=X("serve")), "schedule") == {"s": 1}
 
 

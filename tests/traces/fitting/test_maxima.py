@@ -69,7 +69,7 @@ def test_traced_step_keeps_the_mean_and_warns_beyond_the_sample():
         ]
         model = spn.load("sgd/ring.spn", step=step, workers=21)
         assert "W0403" in [w.code for w in model.warnings]
-    assert "".join(spn.solve(model).notes).count("rare slow steps") == 1
+    assert "".join(spn.solve(model).warnings()).count("rare slow steps") == 1
     assert "W0403" in "".join(
         spn.compare(
             ["sgd/ring.spn"], {"workers": [2, 32]}, params={"step": distribution}
