@@ -28,9 +28,9 @@ MAX_POINTS = 100_000
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)"
 
 
-def usage_error(message: str, help: str = "") -> SpnError:
+def usage_error(message: str) -> SpnError:
     """Build the error for options that do not go together."""
-    return make_error(AnalysisError, "E0705", message, help=help)
+    return make_error(AnalysisError, "E0705", message)
 
 
 def existing_file(text: str) -> Path:

@@ -469,6 +469,18 @@ def measure_rewards(body: Node, net: Net) -> tuple[Reward, ...]:
     return tuple(rewards)
 
 
+def list_rewards(measures: Iterable[Measure], net: Net) -> tuple[Reward, ...]:
+    """Return the distinct rewards that some measures need, in order of appearance."""
+    return tuple(dict.fromkeys(p for m in measures for p in measure_rewards(m.body, net)))
+
+
+def select_averages(measures: Iterable[Measure], net: Net) -> tuple[Measure, ...]:
+    """Return the measures that need only long-run averages, which each recurrent class has."""
+    return tuple(
+        m for m in measures if not any(isinstance(p, Special) for p in measure_rewards(m.body, net))
+    )
+
+
 def value(body: Node, net: Net, rewards: Mapping[Reward, float]) -> float:
     """Evaluate a measure from its reward values; return NaN if it is undefined."""
 

@@ -22,7 +22,15 @@ from spn.core.failures import attribute_errors, drop_measures, find_unsupported,
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
-from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms, follows_gradients
+from spn.core.measure import (
+    Delay,
+    Quantile,
+    Reward,
+    Sojourn,
+    atoms,
+    follows_gradients,
+    list_rewards,
+)
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
 from spn.core.note import Note, merge_notes
 from spn.core.provenance import digest, provenance
@@ -34,13 +42,7 @@ from spn.simulation.control import Control, Progress, SimulationStoppedError, av
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.barriers import count_inputs
-from spn.simulation.estimators.base import (
-    PRECISION,
-    Estimates,
-    Estimation,
-    collect_rewards,
-    no_estimate_error,
-)
+from spn.simulation.estimators.base import PRECISION, Estimates, Estimation, no_estimate_error
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
@@ -531,9 +533,7 @@ def trajectory(
 
     The averages cover the rewards of the measures and those in ``extra``.
     """
-    rewards = tuple(
-        dict.fromkeys((*collect_rewards([m.body for m in model.measures], model), *extra))
-    )
+    rewards = tuple(dict.fromkeys((*list_rewards(model.measures, model.net), *extra)))
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
     simulator = Simulator(model.net, rewards, seed, control, engine)
     run = simulator.trajectory(0)

@@ -124,15 +124,19 @@ class _PassageBuilder:
         self.rewards[states] = gain
         self._store(states, rows, targets, probabilities)
 
+    def _list_firings(self, states: Ints) -> tuple[Ints, Ints, Floats]:
+        """Return the position in ``states``, the arc and the probability of each of their firings."""
+        row, arc = ranges(self.start[states], self.start[states + 1] - self.start[states])
+        weight = self.graph.weight[arc]
+        return row, arc, weight / np.bincount(row, weight, len(states))[row]
+
     def _outside(self, states: Ints, inside: Flags) -> tuple[Ints, Ints, Floats, Floats]:
         """Follow firings from ``states`` to tangible states without entering ``inside``.
 
         Returns (position in ``states``, target, probability) per exit, and each state's expected
         reward from its own firing and those that follow outside.
         """
-        row, arc = ranges(self.start[states], self.start[states + 1] - self.start[states])
-        weight = self.graph.weight[arc]
-        share = weight / np.bincount(row, weight, len(states))[row]
+        row, arc, share = self._list_firings(states)
         target = self.graph.target[arc]
         collected = share[:, None] * (
             self.values[arc] + np.where(inside[target][:, None], 0.0, self.rewards[target])
@@ -179,9 +183,7 @@ class _PassageBuilder:
         exits = np.zeros((len(states), len(column)))
         np.add.at(exits, (rows, inverse), probabilities)
         within = np.zeros((len(states), len(states)))
-        row, arc = ranges(self.start[states], self.start[states + 1] - self.start[states])
-        weight = self.graph.weight[arc]
-        share = weight / np.bincount(row, weight, len(states))[row]
+        row, arc, share = self._list_firings(states)
         stays = inside[self.graph.target[arc]]
         np.add.at(
             within,

@@ -471,16 +471,15 @@ def fit_charts(
     durations: Sequence[float],
     cdf: Callable[[Any], Any],
     quantile: Callable[[Any], Any],
-    unit: str = "s",
 ) -> tuple[Chart, Chart]:
     """Build a CDF plot and a Q-Q plot of a fitted distribution.
 
-    ``durations`` is a non-empty sample in base units; ``cdf`` and ``quantile`` are vectorised. The
+    ``durations`` is a non-empty sample in seconds; ``cdf`` and ``quantile`` are vectorised. The
     Q-Q plot has a pointwise 95 % band and at most 1000 points, including both tails. Axes are
     logarithmic if the positive data span a ratio above :data:`LOG_SCALE_RATIO`.
     """
     data = np.sort(np.asarray(durations, dtype=float))
-    name, factor = _choose_time_unit(float(np.median(data))) if unit == "s" else (unit, 1.0)
+    name, factor = _choose_time_unit(float(np.median(data)))
     positive = data[data > 0]
     log = bool(len(positive) and data[-1] > LOG_SCALE_RATIO * positive[0])
     return (

@@ -193,11 +193,9 @@ def export_error(to: str, what: str, span: Span | None, help: str = "") -> SpnEr
     return make_error(ModelError, "E0851", f"{to} cannot express {what}", span=span, help=help)
 
 
-def export_warning(message: str, span: Span | None = None, help: str = "") -> Diagnostic:
+def export_warning(message: str, span: Span | None = None) -> Diagnostic:
     """Create the warning for information that an export changes or omits."""
-    return Diagnostic(
-        code="W0504", message=message, span=span, help=help, severity=Severity.WARNING
-    )
+    return Diagnostic(code="W0504", message=message, span=span, severity=Severity.WARNING)
 
 
 def omission_warnings(

@@ -20,12 +20,12 @@ from spn.core.net.folding import ReplicaClass
 from spn.core.source import Source, Span
 from spn.lang.arithmetic import Scalar, to_scalar
 from spn.lang.build import Builder, Instantiation
-from spn.lang.compose import arguments_of
 from spn.lang.distributions import is_distribution
 from spn.lang.elaborate import fold_model
 from spn.lang.evaluate import Frame, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring
 from spn.lang.lower import Lowering
+from spn.lang.parametric.symbolic import expand_call
 from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
@@ -263,13 +263,7 @@ class Formulas(Lowering):
         if not frame.scope.function(node):
             return super()._call(node, frame)
         function = frame.values[node.function.text]
-        bound: dict[str, Value] = {}
-        inner = replace(function.home, indices=bound)
-        for formal, argument in arguments_of(node, function.statement, self.report):
-            value = argument.value if argument else formal.default
-            assert value is not None
-            bound[formal.name.text] = self.evaluate(value, frame if argument else inner)
-        return self.evaluate(function.statement.default, inner)
+        return expand_call(node, function.statement, function.home, frame, self)
 
     def _name(self, node: ast.Name, frame: Frame) -> Value:
         name = node.path[0].text if node.path else node.text

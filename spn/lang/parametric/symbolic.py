@@ -281,14 +281,21 @@ class _Formula:
 
     def call(self, call: ast.Call, caller: Frame, evaluator: Lowering) -> Value:
         budget.spend(30)
-        bound: dict[str, Value] = {}
-        frame = replace(self.home, indices=bound)
-        for formal, argument in arguments_of(call, self.statement, evaluator.report):
-            node = argument.value if argument else formal.default
-            assert node is not None
-            bound[formal.name.text] = evaluator.evaluate(node, caller if argument else frame)
-        assert self.statement.default is not None
-        return evaluator.evaluate(self.statement.default, frame)
+        return expand_call(call, self.statement, self.home, caller, evaluator)
+
+
+def expand_call(
+    call: ast.Call, function: ast.Param, home: Frame, caller: Frame, evaluator: Lowering
+) -> Value:
+    """Evaluate the body of a function in its `home`, with arguments that may be formulas."""
+    bound: dict[str, Value] = {}
+    frame = replace(home, indices=bound)
+    for formal, argument in arguments_of(call, function, evaluator.report):
+        node = argument.value if argument else formal.default
+        assert node is not None
+        bound[formal.name.text] = evaluator.evaluate(node, caller if argument else frame)
+    assert function.default is not None
+    return evaluator.evaluate(function.default, frame)
 
 
 class _UntimedNames(Names):

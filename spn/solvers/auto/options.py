@@ -7,7 +7,7 @@ from numbers import Integral, Real
 from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import Horizon, Passage, measure_rewards
+from spn.core.measure import Horizon, Passage, list_rewards
 from spn.core.model import Model, shadowing_notes
 from spn.core.result import Result
 from spn.solvers.auto.methods import METHODS, load_method
@@ -78,7 +78,7 @@ def _used_options(result: Result, model: Model) -> frozenset[str]:
     if result.method != CTMCSolver.name:
         used -= {"lump"}
     # `solver` selects the algorithm for the stationary distribution.
-    rewards = (p for m in model.measures for p in measure_rewards(m.body, model.net))
+    rewards = list_rewards(model.measures, model.net)
     if "solver" in used and all(isinstance(p, Horizon | Passage) for p in rewards):
         used -= {"solver"}
     return used

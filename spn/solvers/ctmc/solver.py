@@ -27,7 +27,8 @@ from spn.core.measure import (
     Quantile,
     Reward,
     Special,
-    measure_rewards,
+    list_rewards,
+    select_averages,
     value,
 )
 from spn.core.model import Model
@@ -224,11 +225,7 @@ class _Solution:
     def __init__(self, model: Model, options: CTMCSolver) -> None:
         self.model = model
         self.options = options
-        requested = tuple(
-            dict.fromkeys(
-                chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
-            )
-        )
+        requested = list_rewards(model.measures, model.net)
         special = queries.special_queries(model)
         self.long_run = tuple(p for p in requested if not isinstance(p, Special))
         self.others = queries.QueryResults()
@@ -321,11 +318,7 @@ class _Solution:
     def classes(self) -> tuple[RecurrentClass, ...]:
         if self.steady_state is None or self.first is None:
             return ()
-        steady = tuple(
-            m
-            for m in self.model.measures
-            if not any(isinstance(p, Special) for p in measure_rewards(m.body, self.model.net))
-        )
+        steady = select_averages(self.model.measures, self.model.net)
         return describe_classes(
             replace(self.model, measures=steady), self.first, self.rewards, self.steady_state
         )

@@ -9,7 +9,14 @@ from itertools import chain
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE
 from spn.core.formatting import format_fractions
-from spn.core.measure import FiringRate, Measure, Reward, RunningClocks, measure_rewards
+from spn.core.measure import (
+    FiringRate,
+    Measure,
+    Reward,
+    RunningClocks,
+    list_rewards,
+    measure_rewards,
+)
 from spn.core.model import Model
 from spn.core.net.model import initial_marking
 from spn.core.net.zero_time import zero_time_loop
@@ -52,9 +59,7 @@ def compute(model: Model) -> Result:
     """Compute throughputs and utilisations. A zero-time cycle is a SemanticsError."""
     times = cycle_times(model.net)
     _check_time_passes(model, times)
-    requested = dict.fromkeys(
-        chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
-    )
+    requested = list_rewards(model.measures, model.net)
     rewards: dict[Reward, Fraction | float] = {p: _value(p, model, times) for p in requested}
     values = {m.name: exact_value(m.body, model.net, rewards) for m in model.measures}
     return Result(

@@ -31,8 +31,10 @@ from spn.core.measure import (
     RunningClocks,
     Special,
     TimeAverage,
+    list_rewards,
     measure_rewards,
     ratio,
+    select_averages,
 )
 from spn.core.measure import value as value_of
 from spn.core.model import Model
@@ -231,11 +233,7 @@ class _Solution:
         self.classes = classes(graph)
         for c in self.classes:
             self._check_time_passes(c)
-        requested = tuple(
-            dict.fromkeys(
-                chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
-            )
-        )
+        requested = list_rewards(model.measures, model.net)
         self.steady = [p for p in requested if not isinstance(p, Special)]
         self.inside = [{p: self._average(c, p) for p in self.steady} for c in self.classes]
         self.values: dict[Reward, Weight] = {
@@ -393,11 +391,7 @@ class _Solution:
         kinds = [self._kind(c) for c in self.classes]
         if len(kinds) == 1 and kinds[0] == "recurrent":
             return ()
-        steady = [
-            m
-            for m in self.model.measures
-            if not any(isinstance(p, Special) for p in measure_rewards(m.body, self.model.net))
-        ]
+        steady = select_averages(self.model.measures, self.model.net)
         net = self.model.net
         return tuple(
             RecurrentClass(

@@ -27,7 +27,7 @@ from spn.solvers.deterministic.steps import (
     TooManyStatesError,
 )
 from spn.solvers.deterministic.unboundedness import Growth, growing_places, saturate
-from spn.solvers.markov.longrun import long_run
+from spn.solvers.markov.longrun import LongRun, long_run
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import compressed
 
@@ -233,12 +233,17 @@ def stationary_visits(rows: Sequence[Mapping[int, Fraction]], n: int) -> list[We
     exact = _rational_gth(rows)
     if exact is not None:
         return list(exact)
+    return [float(x) for x in _solve_in_floats(rows, n, 0).pi]
+
+
+def _solve_in_floats(rows: Sequence[Mapping[int, Fraction]], size: int, first: int) -> LongRun:
+    """Solve a chain from the state `first`. The states after the last row are absorbing."""
     source = np.array([k for k, row in enumerate(rows) for _ in row], dtype=np.int64)
     target = np.array([j for row in rows for j in row], dtype=np.int64)
     probability = np.array([float(p) for row in rows for p in row.values()])
-    start = np.zeros(n)
-    start[0] = 1.0
-    return [float(x) for x in long_run(compressed(n, source, target, probability), start).pi]
+    start = np.zeros(size)
+    start[first] = 1.0
+    return long_run(compressed(size, source, target, probability), start)
 
 
 def _rational_gth(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | None:
@@ -347,12 +352,7 @@ def _float_absorption(
     rows: Sequence[Mapping[int, Fraction]], first: int, ends: int
 ) -> list[Weight]:
     n = len(rows)
-    source = np.array([k for k, row in enumerate(rows) for _ in row], dtype=np.int64)
-    target = np.array([j for row in rows for j in row], dtype=np.int64)
-    probability = np.array([float(p) for row in rows for p in row.values()])
-    start = np.zeros(n + ends)
-    start[first] = 1.0
-    solution = long_run(compressed(n + ends, source, target, probability), start)
+    solution = _solve_in_floats(rows, n + ends, first)
     probabilities = {int(c.states[0]) - n: c.probability for c in solution.classes}
     return [probabilities.get(e, 0.0) for e in range(ends)]
 

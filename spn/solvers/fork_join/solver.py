@@ -26,6 +26,7 @@ from spn.core.measure import (
     Reward,
     RunningClocks,
     TimeAverage,
+    list_rewards,
     measure_rewards,
     value,
 )
@@ -175,11 +176,7 @@ def evaluate_measures(model: Model, totals: Round, phases: Sequence[Phase]) -> d
         span = next((t.span for t in fired), None)
         help = "give one of these transitions a delay above 0"
         raise make_error(AnalysisError, "E0701", message, span=span, help=help)
-    rewards = {
-        p: _value(p, totals, phases)
-        for m in model.measures
-        for p in measure_rewards(m.body, model.net)
-    }
+    rewards = {p: _value(p, totals, phases) for p in list_rewards(model.measures, model.net)}
     bounds = _cancellation(rewards, totals, phases)
     estimates = {}
     for m in model.measures:

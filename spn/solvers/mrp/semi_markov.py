@@ -25,7 +25,8 @@ from spn.core.measure import (
     Reward,
     Special,
     TimeAverage,
-    measure_rewards,
+    list_rewards,
+    select_averages,
     value,
 )
 from spn.core.model import Model
@@ -127,11 +128,7 @@ class _Solution:
         self.doubts: list[str] = []  # notes on why values have not converged
         self.process: SemiMarkov | None = None
         self.steady_state: LongRun | None = None
-        requested = tuple(
-            dict.fromkeys(
-                chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
-            )
-        )
+        requested = list_rewards(model.measures, model.net)
         special = queries.special_queries(model)
         plain = [p for p in requested if not isinstance(p, Special)]
         steady = [q for q in special if isinstance(q, Quantile)]
@@ -194,17 +191,12 @@ class _Solution:
         }
         if len(self.steady_state.classes) == 1 and not kinds:
             return ()
-        steady = [
-            m
-            for m in self.model.measures
-            if not any(isinstance(p, Special) for p in measure_rewards(m.body, self.model.net))
-        ]
+        steady = select_averages(self.model.measures, self.model.net)
         classes = []
         for c in self.steady_state.classes:
             means = {
                 p: ctmc.average(space.rewards[p][c.states], c.solution.pi)
-                for m in steady
-                for p in measure_rewards(m.body, self.model.net)
+                for p in list_rewards(steady, self.model.net)
             }
             classes.append(
                 RecurrentClass(

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from itertools import chain
 from typing import TypeVar
 
 import numpy as np
@@ -32,8 +31,9 @@ from spn.core.measure import (
     Reward,
     Special,
     TimeAverage,
-    measure_rewards,
+    list_rewards,
     ratio,
+    select_averages,
     value,
 )
 from spn.core.model import Model
@@ -299,11 +299,7 @@ class _Solution:
     def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
         self.model = model
         self.options = options
-        requested = tuple(
-            dict.fromkeys(
-                chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
-            )
-        )
+        requested = list_rewards(model.measures, model.net)
         special = queries.special_queries(model)
         steady = [q for q in special if isinstance(q, Quantile)]
         plain = tuple(p for p in requested if not isinstance(p, Special))
@@ -474,14 +470,8 @@ class _Solution:
         )
 
     def _class(self, analysis: _Analysis, kind: str, c: RegenerativeClass) -> RecurrentClass:
-        steady = [
-            m
-            for m in self.model.measures
-            if not any(isinstance(p, Special) for p in measure_rewards(m.body, self.model.net))
-        ]
-        requested = dict.fromkeys(
-            chain.from_iterable(measure_rewards(m.body, self.model.net) for m in steady)
-        )
+        steady = select_averages(self.model.measures, self.model.net)
+        requested = list_rewards(steady, self.model.net)
         means = {p: _mean(analysis.process, p, c.pi, c.expiries) for p in requested}
         return RecurrentClass(
             probability=c.probability,

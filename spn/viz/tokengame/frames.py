@@ -9,7 +9,7 @@ from typing import TypedDict
 from spn.core.arrays import Floats
 from spn.core.compiled import compile_net
 from spn.core.expr.nodes import Tokens
-from spn.core.measure import FiringRate, TimeAverage, measure_rewards, value
+from spn.core.measure import FiringRate, TimeAverage, list_rewards, value
 from spn.core.model import Model, validate_model
 from spn.core.net import semantics
 from spn.core.net.model import Marking
@@ -53,7 +53,7 @@ class View:
         self.measures = tuple(m for m in model.measures if measure_kinds(m.body) == (LONG_RUN,))
         self._tokens = tuple(TimeAverage(Tokens(p.name)) for p in self.net.places)
         self._firings = tuple(FiringRate(t.name) for t in self.net.transitions)
-        required = (p for m in self.measures for p in measure_rewards(m.body, self.net))
+        required = list_rewards(self.measures, self.net)
         self.rewards = tuple(dict.fromkeys((*self._tokens, *self._firings, *required)))
         self.compiled = compile_net(self.net, self.rewards)
 
