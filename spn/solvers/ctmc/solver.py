@@ -41,7 +41,7 @@ from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, state_space
 from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
-from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE
+from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE, find_elimination_limit
 from spn.statespace import Limits
 from spn.statespace.packing import Markings
 from spn.statespace.space import LARGE
@@ -273,8 +273,8 @@ class _Solution:
         }
         if (
             options.solver == "auto"
-            and space.n <= STIFF_SPARSE
             and any(bounds[p] > abs(v) * 10**-DIGITS for p, v in self.values.items())
+            and (space.n <= STIFF_SPARSE or find_elimination_limit(space.rates) > 0)
         ):
             retry = long_run(space.rates, space.initial, options.tolerance, solver=RELATIVE)
             if retry.converged:

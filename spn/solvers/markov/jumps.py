@@ -90,6 +90,15 @@ def undirected_depth(jumps: JumpChain) -> int:
     return _search(jumps.rates.starts + jumps.starts, both)[1]
 
 
+def count_levels(jumps: JumpChain, enough: float) -> int:
+    """Return the undirected depth, or the cheaper directed depth if that is below `enough`.
+
+    Long backward arcs, as from the last phase of a clock, can make the directed depth much larger.
+    """
+    levels = depth(jumps)
+    return levels if levels < enough else undirected_depth(jumps)
+
+
 def unbalance(jumps: JumpChain, flow: Floats) -> float:
     """Return the sum of |inflow - outflow| over the states, relative to the total flow."""
     error, total = kernels.unbalance(*jumps.rows, flow)

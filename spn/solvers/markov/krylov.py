@@ -15,6 +15,7 @@ error amplification. The reported error is the largest ratio times the final res
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 import numpy as np
 
@@ -22,7 +23,13 @@ from spn import kernels
 from spn.core import budget
 from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
-from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
+from spn.solvers.markov.jumps import (
+    JumpChain,
+    Solution,
+    count_levels,
+    flow_to_probabilities,
+    unbalance,
+)
 from spn.solvers.markov.sor import symmetric_sweeps
 
 INITIAL_SWEEPS = 5  # initial symmetric Gauss-Seidel sweeps
@@ -31,10 +38,14 @@ SEED = 1  # fixed shadow vectors make results reproducible
 # Residual reduction of the first stage, before there is an error estimate.
 FIRST_REDUCTION = 1e-6
 MAX_PRODUCTS = 600  # per stage
+# The residual falls only once the corrections have crossed the chain, so deep chains get more.
+PRODUCTS_PER_LEVEL = 3
 STAGNATION_RATIO = 0.2  # a stage that leaves more of the residual than this is the last
 TOLERANCE_SHARE = 0.1  # target error as a fraction of the tolerance
-# Scaling the pivots saved 10 to 20 % of the products on all chains tested.
+# Scaling the pivots saved 10 to 20 % of the products on shallow chains. On deep ones, such as two long
+# queues, it costs products or causes a breakdown.
 RELAXATION = 0.9
+CORRECTION_TOLERANCE = 1e-4  # One stage normally meets it.
 MIN_RESIDUAL = 3e-16  # relative residual that rounding allows
 
 
@@ -45,6 +56,7 @@ class System:
     jumps: JumpChain
     pivots: Floats
     split: Ints
+    max_products: int  # per stage
 
 
 def build_system(jumps: JumpChain) -> System:
@@ -60,8 +72,8 @@ def build_system(jumps: JumpChain) -> System:
         pivots,
         split,
     )
-    pivots *= RELAXATION
-    return System(jumps, pivots, split)
+    levels = count_levels(jumps, MAX_PRODUCTS / PRODUCTS_PER_LEVEL)
+    return System(jumps, pivots, split, max(MAX_PRODUCTS, PRODUCTS_PER_LEVEL * levels))
 
 
 def shadow_vectors(
@@ -95,15 +107,37 @@ def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -
     )
 
 
+def correct_small_flows(jumps: JumpChain, solution: Solution) -> Solution:
+    """Give the improbable states of a converged solution about six more digits.
+
+    IDR(2) spreads its rounding errors evenly over the states. An error of 1e-18 is harmless to the
+    total, but unbalances a state of probability 1e-12 by 1e-6. The correction is therefore solved
+    for on its own, so that its rounding errors are relative to the correction and not to the flows.
+    """
+    from scipy.sparse import csr_array
+
+    flow = solution.pi * jumps.exits
+    residual = csr_array((jumps.values, jumps.sources, jumps.starts)) @ flow - flow
+    # The system is solvable only if the residual sums to 0. The largest flow absorbs the rounding.
+    residual[np.argmax(flow)] -= residual.sum()
+    correction, _, _ = refine_with_fallback(
+        build_system(jumps), residual, residual, CORRECTION_TOLERANCE
+    )
+    pi = flow_to_probabilities(jumps, flow + correction)
+    return replace(solution, pi=pi, error=solution.error + float(np.abs(pi - solution.pi).sum()))
+
+
 def refine_with_fallback(
     system: System, rhs: Floats, x: Floats, tolerance: float
 ) -> tuple[Floats, float, int]:
     """Call :func:`refine` with relaxed pivots, then with plain ones if that fails."""
-    relaxed, error, products = refine(system, rhs, x, tolerance)
+    if system.max_products > MAX_PRODUCTS:  # The chain is too deep for relaxed pivots.
+        return refine(system, rhs, x, tolerance)
+    scaled = replace(system, pivots=RELAXATION * system.pivots)
+    relaxed, error, products = refine(scaled, rhs, x, tolerance)
     if error <= tolerance:
         return relaxed, error, products
-    plain = System(system.jumps, system.pivots / RELAXATION, system.split)
-    other, other_error, more = refine(plain, rhs, x, tolerance)
+    other, other_error, more = refine(system, rhs, x, tolerance)
     return (
         (relaxed, error, products + more)
         if error < other_error
@@ -134,7 +168,7 @@ def refine(system: System, rhs: Floats, x: Floats, tolerance: float) -> tuple[Fl
             shadow_vectors(len(x), rng),
             np.zeros((6, len(x))),
             _target_reduction(before, amplification, tolerance) * math.sqrt(r @ r),
-            MAX_PRODUCTS,
+            system.max_products,
             budget.spend_kernel_interval,
         )
         budget.spend_kernel_remainder(stage_products * (len(x) + len(system.jumps.values)))

@@ -171,7 +171,7 @@ class _Relaxation:
         self.pause += 1
 
 
-def solve_gauss_seidel(jumps: JumpChain) -> Solution | None:
+def solve_gauss_seidel(jumps: JumpChain, *, patient: bool = True) -> Solution | None:
     """Compute every probability to a small relative error, or return None if that would be slow.
 
     This suits availability models, in which every state soon leads back to the one without
@@ -179,22 +179,28 @@ def solve_gauss_seidel(jumps: JumpChain) -> Solution | None:
 
     Two runs start from different vectors, and must agree in every state. If the chain has a regime
     that it rarely leaves, however improbable, each run keeps its own weight for that regime.
+
+    The steps begin to shrink only after the flow has drained from the improbable states. Unless
+    `patient`, the attempt does not wait for that beyond its first few blocks of sweeps.
     """
-    flows = np.ones((2, jumps.n))
-    flows[1] = np.random.default_rng(0).uniform(0.5, 1.5, jumps.n)
+    flow = np.ones(jumps.n)
+    second = np.random.default_rng(0).uniform(0.5, 1.5, jumps.n)
+    lag = 0  # of the second run, in sweeps; it is needed only once the first has settled
     last_step = math.inf
     for block in range(1, MAX_SHORT_BLOCKS + 1):
-        before = flows[0].copy()
-        for flow in flows:
-            symmetric_sweeps(jumps, flow, SHORT_BLOCK)
-        relative_step = _compare_flows(flows[0], before)
-        error = max(relative_step, _compare_flows(flows[0], flows[1]))
-        if error <= RELATIVE_GOAL:
-            work = f"{2 * SHORT_BLOCK * block} sweeps from each of two starts"
-            return Solution(flow_to_probabilities(jumps, flows[0]), max(error, ROUNDING), work)
-        step = float(np.abs(flows[0] - before).sum())
-        # The steps begin to shrink only after the flow has drained from the improbable states.
-        is_draining = block < MEMORY or relative_step > 1
+        before = flow.copy()
+        symmetric_sweeps(jumps, flow, SHORT_BLOCK)
+        lag += SHORT_BLOCK
+        relative_step = _compare_flows(flow, before)
+        if relative_step <= RELATIVE_GOAL:
+            symmetric_sweeps(jumps, second, lag)
+            lag = 0
+            error = max(relative_step, _compare_flows(flow, second), ROUNDING)
+            if error <= RELATIVE_GOAL:
+                work = f"{2 * SHORT_BLOCK * block} sweeps from each of two starts"
+                return Solution(flow_to_probabilities(jumps, flow), error, work)
+        step = float(np.abs(flow - before).sum())
+        is_draining = block < MEMORY or (patient and relative_step > 1)
         if not is_draining and step > RELATIVE_GOAL:
             contraction = min(step / max(last_step, ROUNDING), 1.0)
             if step * contraction ** (MAX_SHORT_BLOCKS - block) > RELATIVE_GOAL:

@@ -23,7 +23,7 @@ from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
-from spn.solvers.markov.jumps import JumpChain, Solution, build_jump_chain, depth, undirected_depth
+from spn.solvers.markov.jumps import JumpChain, Solution, build_jump_chain, count_levels
 from spn.solvers.markov.reduction import (
     EliminationPlan,
     plan_affordable_elimination,
@@ -263,18 +263,21 @@ def _large_chain_steps(
         jumps = build_jump_chain(rates)
     elimination = _Elimination(rates, LONG_WORK)
     reason, work = _find_reason_to_eliminate(rates, stiff, jumps)
+    has_memory = fits_in_memory(rates, 0, vectors=12)
+    # Sweeps are slow to cross a deep chain, but IDR(2) often beats a long elimination.
+    prefers_idr = work > SHORT_WORK and has_memory and not stiff
 
     # A trial of Gauss-Seidel costs less than the search for an elimination order or for groups.
-    # With rare events, IDR(2) often fails to balance the improbable states.
+    # With rare events, it often succeeds, and resolves the improbable states too.
     has_rare_events = rates.values.max() > RARE * rates.values.min()
     sweeps_first = n > QUICK and (stiff or has_rare_events or (_is_thin(rates) and n <= SPARSE))
-    has_memory = fits_in_memory(rates, 0, vectors=12)
     if jumps is not None and has_memory and sweeps_first:
-        yield _gauss_seidel_step(jumps)
+        yield _gauss_seidel_step(jumps, patient=not prefers_idr)
     if stiff and n > SPARSE:
         yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
     if reason:
-        yield elimination.build_step(f"{reason}: eliminated without subtraction", work)
+        first_work = SHORT_WORK if prefers_idr else work
+        yield elimination.build_step(f"{reason}: eliminated without subtraction", first_work)
     if stiff and n <= SPARSE:
         yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
 
@@ -289,6 +292,8 @@ def _large_chain_steps(
                 IDR, f"{_count(n)}: too many to eliminate", run, elimination.find_allowance()
             )
             reason = f"{IDR} fell short"
+            if prefers_idr:
+                yield elimination.build_step(f"and {reason}", work)
             if not sweeps_first:
                 yield _gauss_seidel_step(jumps)
         if _is_thin(rates) and not elimination.is_planned:
@@ -301,16 +306,17 @@ def _large_chain_steps(
 
 
 def _relative_steps(rates: Rates, jumps: JumpChain | None) -> Iterator[SolverAttempt]:
-    """Yield the methods that may resolve tiny probabilities within a few seconds."""
+    """Yield the methods that may resolve tiny probabilities at a moderate cost."""
+    work = SHORT_WORK
     if rates.n > QUICK:
         yield _gauss_seidel_step(jumps or build_jump_chain(rates))
-    yield _Elimination(rates, SHORT_WORK).build_step("with tiny probabilities", SHORT_WORK)
+        work = max(work, find_elimination_limit(rates, jumps))
+    yield _Elimination(rates, work).build_step("with tiny probabilities", work)
 
 
-def _gauss_seidel_step(jumps: JumpChain) -> SolverAttempt:
-    return SolverAttempt(
-        GAUSS_SEIDEL, f"{_count(jumps.n)} that mix fast", partial(solve_gauss_seidel, jumps)
-    )
+def _gauss_seidel_step(jumps: JumpChain, *, patient: bool = True) -> SolverAttempt:
+    run = partial(solve_gauss_seidel, jumps, patient=patient)
+    return SolverAttempt(GAUSS_SEIDEL, f"{_count(jumps.n)} that mix fast", run)
 
 
 class _Elimination:
@@ -374,7 +380,7 @@ def _iterate(
     has a negligible residual, and an iteration keeps the weights with which it starts. A loose
     tolerance would hide that, so iterations aim at least for the default.
     """
-    from spn.solvers.markov.krylov import solve_idr
+    from spn.solvers.markov.krylov import correct_small_flows, solve_idr
 
     target = min(tolerance, TOLERANCE)
     if method == AGGREGATION:
@@ -392,7 +398,11 @@ def _iterate(
     start = first.pi * np.random.default_rng(0).uniform(0.5, 1.5, len(first.pi))
     distance = float(np.abs(solve(start / start.sum()).pi - first.pi).sum())
     agrees = distance <= AGREEMENT * max(target, first.error)
-    return first if agrees else replace(first, error=math.inf)
+    if not agrees:
+        return replace(first, error=math.inf)
+    if method == IDR and aggregate_imbalance(rates, first.pi) > tolerance:
+        return correct_small_flows(chain, first)
+    return first
 
 
 def _aggregation_steps(rates: Rates, tolerance: float, allowance: float) -> Iterator[SolverAttempt]:
@@ -433,15 +443,17 @@ def _find_reason_to_eliminate(
     thin = _is_thin(rates)
     if thin and rates.n <= (STIFF_SPARSE if stiff else SPARSE):
         return "rates far apart" if stiff else "few rates each", SHORT_WORK
-    jumps = jumps or build_jump_chain(rates)
-    if (levels := depth(jumps)) >= DEEP * math.sqrt(rates.n):
-        # Long backward arcs, as from the last phase of a clock, connect distant levels.
-        levels = undirected_depth(jumps)
+    levels = count_levels(jumps or build_jump_chain(rates), DEEP * math.sqrt(rates.n))
     if narrow_band(rates, levels):
         return "a narrow band", SHORT_WORK
     if thin and rates.n <= PLANE and levels >= DEEP * math.sqrt(rates.n):
         return f"{levels:,} levels deep, so it has small separators", MEDIUM_WORK
     return "", 0.0
+
+
+def find_elimination_limit(rates: Rates, jumps: JumpChain | None = None) -> float:
+    """Return the work up to which the shape of a chain makes elimination worthwhile, or 0."""
+    return _find_reason_to_eliminate(rates, False, jumps)[1]
 
 
 def narrow_band(rates: Rates, levels: int) -> bool:
