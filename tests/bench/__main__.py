@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import math
 import os
 import platform
 import re
@@ -10,12 +11,14 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
 from importlib.metadata import version
 from importlib.util import find_spec
 from pathlib import Path
 
 import spn
+from tests.bench.bench_mechanisms import GOAL, measure_library
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -25,6 +28,7 @@ COMPARE = (
     "--params tests/bench/training_job.spn --seed 1 -o"
 )
 RESNET = ROOT.parent / "shared/traces/kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz"
+TANDEM = ROOT / "tests/data/ordinary/tandem-long-buffers/model.spn"
 EXAMPLE = "examples/plain_trace.json.gz"
 PIPELINE = (
     "--mechanism 1f1b --workers 3 --bandwidth 2Gbit/s -p size=434MB -p stages=3 -p microbatches=64 "
@@ -111,9 +115,13 @@ def measure_other_tools():
     PYTHONS.clear()  # The fresh installations lack the other tools.
     if find_spec("stormpy"):
         ours, _ = run_workload(ROOT, "kanban")
-        (theirs,) = run_workload(ROOT, "storm")
+        theirs, _ = run_workload(ROOT, "storm_kanban")
         tool = f"Storm (stormpy {version('stormpy')}, gmm++)"
         yield ["solve Kanban 5", tool, *format_cells([theirs, ours])]
+        ours, length = run_workload(ROOT, "solve", TANDEM, "length")
+        theirs, other = run_workload(ROOT, "storm", HERE / "nets/tandem.prism", "length")
+        assert math.isclose(length, other, rel_tol=1e-4), (length, other)
+        yield ["solve two long queues in series", tool, *format_cells([theirs, ours])]
     if find_spec("simpy"):
         rounds = [run_workload(ROOT, "server") for _ in range(3)]
         ours, theirs = map(statistics.median, zip(*rounds, strict=True))
@@ -220,6 +228,31 @@ def write_section(name, lines):
     PAGE.write_text("\n".join([before, "", *lines, "", after]), encoding="utf-8")
 
 
+def describe_machine():
+    machine = f"{os.cpu_count()} {platform.machine()} cores with Python {platform.python_version()}"
+    return f"The times were measured on {time.strftime('%Y-%m-%d')}, on {machine}."
+
+
+def write_mechanisms():
+    """Time the library with 32 workers, and name the mechanisms that miss the goal."""
+    missed = []
+
+    def list_rows():
+        for row, meets_goal in measure_library():
+            if not meets_goal:
+                missed.append(row[0])
+            yield row
+
+    table = format_table(["mechanism", "method", "CPU s", "units"], list_rows())
+    summary = f"Every mechanism meets the goal of {GOAL} units."
+    if missed:
+        summary = f"These mechanisms miss the goal of {GOAL} units: {', '.join(missed)}."
+    print(summary)
+    write_section(
+        "mechanisms", [*table, "", *textwrap.wrap(f"{summary} {describe_machine()}", 100)]
+    )
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", nargs=2, metavar=("LABEL", "CHECKOUT"), help="add a column")
@@ -227,7 +260,13 @@ def main():
     parser.add_argument(
         "--predictions", action="store_true", help="only print the costs of predict and record"
     )
+    parser.add_argument(
+        "--mechanisms", action="store_true", help="only rewrite the table of library mechanisms"
+    )
     options = parser.parse_args()
+    if options.mechanisms:
+        write_mechanisms()
+        return
     trees = [ROOT]
     columns = [spn.__version__]
     if options.baseline:
@@ -238,10 +277,7 @@ def main():
     recording = format_table(["cost", *columns], measure_recorder(trees))
     if options.predictions:
         return
-    machine = f"{os.cpu_count()} {platform.machine()} cores with Python {platform.python_version()}"
-    write_section(
-        "machine", [f"The times were measured on {time.strftime('%Y-%m-%d')}, on {machine}."]
-    )
+    write_section("machine", [describe_machine()])
     write_section("predictions", predictions)
     write_section("recording", recording)
     with tempfile.TemporaryDirectory() as folder:
@@ -250,6 +286,7 @@ def main():
         write_section("solvers", format_table(["benchmark", *columns], rows))
     titles = ["task", "other tool", "its time", "time of `spn`", "ratio"]
     write_section("tools", format_table(titles, measure_other_tools()))
+    write_mechanisms()
 
 
 if __name__ == "__main__":

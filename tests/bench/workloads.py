@@ -116,20 +116,35 @@ def kanban():
     return [seconds, megabytes / 1e3]
 
 
-def storm():
-    import stormpy.developer
+def solve(path, measure):
+    """CPU seconds of the whole process for a plain ``spn solve``, and the value of a measure."""
+    from spn.cli.main import main
 
+    with redirect_stdout(io.StringIO()) as output:
+        assert main(["solve", path, "--json"]) == 0
+    return [time.process_time(), json.loads(output.getvalue())["measures"][measure]["value"]]
+
+
+def storm_kanban():
     from tests.bench.scalable import kanban, prism
 
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "net.prism")
         path.write_text(prism(kanban(5)) + '\nrewards "busy" true : v1; endrewards')
-        program = stormpy.parse_prism_program(str(path))
-    query = stormpy.parse_properties('R{"busy"}=? [LRA]', program)
+        return storm(str(path), "busy")
+
+
+def storm(path, reward):
+    """Storm's CPU seconds for building a chain and solving it, and the long-run mean reward."""
+    import stormpy.developer
+
+    program = stormpy.parse_prism_program(path)
+    query = stormpy.parse_properties(f'R{{"{reward}"}}=? [LRA]', program)
     environment = stormpy.Environment()
     environment.solver().set_linear_equation_solver_type(stormpy.developer.EquationSolverType.GMMXX)
     chain, building = timed(stormpy.build_model, program, query)
-    return [building + timed(stormpy.model_checking, chain, query[0], environment=environment)[1]]
+    result, solving = timed(stormpy.model_checking, chain, query[0], environment=environment)
+    return [building + solving, result[chain.initial_states[0]]]
 
 
 def server():

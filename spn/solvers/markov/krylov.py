@@ -39,7 +39,7 @@ SEED = 1  # fixed shadow vectors make results reproducible
 FIRST_REDUCTION = 1e-6
 MAX_PRODUCTS = 600  # per stage
 # The residual falls only once the corrections have crossed the chain, so deep chains get more.
-PRODUCTS_PER_LEVEL = 3
+MAX_PRODUCTS_PER_LEVEL = 3
 STAGNATION_RATIO = 0.2  # a stage that leaves more of the residual than this is the last
 TOLERANCE_SHARE = 0.1  # target error as a fraction of the tolerance
 # Scaling the pivots saved 10 to 20 % of the products on shallow chains. On deep ones, such as two long
@@ -72,8 +72,8 @@ def build_system(jumps: JumpChain) -> System:
         pivots,
         split,
     )
-    levels = count_levels(jumps, MAX_PRODUCTS / PRODUCTS_PER_LEVEL)
-    return System(jumps, pivots, split, max(MAX_PRODUCTS, PRODUCTS_PER_LEVEL * levels))
+    levels = count_levels(jumps, MAX_PRODUCTS / MAX_PRODUCTS_PER_LEVEL)
+    return System(jumps, pivots, split, max(MAX_PRODUCTS, MAX_PRODUCTS_PER_LEVEL * levels))
 
 
 def shadow_vectors(

@@ -23,7 +23,13 @@ from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
-from spn.solvers.markov.jumps import JumpChain, Solution, build_jump_chain, count_levels
+from spn.solvers.markov.jumps import (
+    JumpChain,
+    Solution,
+    build_jump_chain,
+    count_levels,
+    undirected_depth,
+)
 from spn.solvers.markov.reduction import (
     EliminationPlan,
     plan_affordable_elimination,
@@ -49,6 +55,7 @@ DEEP = 1.2
 PLANE = 2_000_000  # largest such chain for which an elimination order is computed
 LONG_WORK = 2e11  # multiplications of a last-resort elimination, a few minutes
 ITERATION_SHARE = 0.25  # of the work of an elimination, for each iteration that comes before it
+PRODUCTS_PER_LEVEL = 2  # that IDR(2) needs on a deep chain, such as two long queues in series
 MAX_GROUP_SIZE = 5_000  # states of a group that aggregation factorises; SPARSE if the chain is thin
 BAND_WORK = 2e9  # multiplications of a banded elimination
 SHARE = 0.8  # of the available memory that a method may take
@@ -264,19 +271,23 @@ def _large_chain_steps(
     elimination = _Elimination(rates, LONG_WORK)
     reason, work = _find_reason_to_eliminate(rates, stiff, jumps)
     has_memory = fits_in_memory(rates, 0, vectors=12)
-    # Sweeps are slow to cross a deep chain, but IDR(2) often beats a long elimination.
-    prefers_idr = work > SHORT_WORK and has_memory and not stiff
+    # Sweeps are slow to cross a deep chain, but IDR(2) can beat a long elimination.
+    first_work = work
+    if jumps is not None and work > SHORT_WORK and has_memory and not stiff:
+        products = PRODUCTS_PER_LEVEL * undirected_depth(jumps)
+        idr_work = products * (n + len(rates.values))
+        first_work = min(work, max(SHORT_WORK, idr_work / ITERATION_SHARE))
+    may_postpone = first_work < work
 
     # A trial of Gauss-Seidel costs less than the search for an elimination order or for groups.
     # With rare events, it often succeeds, and resolves the improbable states too.
     has_rare_events = rates.values.max() > RARE * rates.values.min()
     sweeps_first = n > QUICK and (stiff or has_rare_events or (_is_thin(rates) and n <= SPARSE))
     if jumps is not None and has_memory and sweeps_first:
-        yield _gauss_seidel_step(jumps, patient=not prefers_idr)
+        yield _gauss_seidel_step(jumps, patient=not may_postpone)
     if stiff and n > SPARSE:
         yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
     if reason:
-        first_work = SHORT_WORK if prefers_idr else work
         yield elimination.build_step(f"{reason}: eliminated without subtraction", first_work)
     if stiff and n <= SPARSE:
         yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
@@ -292,7 +303,7 @@ def _large_chain_steps(
                 IDR, f"{_count(n)}: too many to eliminate", run, elimination.find_allowance()
             )
             reason = f"{IDR} fell short"
-            if prefers_idr:
+            if may_postpone:
                 yield elimination.build_step(f"and {reason}", work)
             if not sweeps_first:
                 yield _gauss_seidel_step(jumps)
