@@ -30,20 +30,15 @@ LIMIT = 30  # units, after which a command is stopped
 
 def run_python(*arguments: str, max_seconds: float | None = None) -> tuple[int, bytes, float, int]:
     """Return the exit status, output, CPU seconds and peak MB of a process on one core."""
-
-    def restrict() -> None:
-        os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])  # so that no worker process starts
-        if max_seconds is not None:
-            resource.setrlimit(resource.RLIMIT_CPU, (math.ceil(max_seconds),) * 2)
-
     environment = dict(os.environ)
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
-    with subprocess.Popen(
-        [sys.executable, *arguments],
-        stdout=subprocess.PIPE,
-        env=environment,
-        preexec_fn=restrict,
-    ) as process:
+    command = [sys.executable, *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment) as process:
+        os.sched_setaffinity(
+            process.pid, [min(os.sched_getaffinity(0))]
+        )  # so that no worker starts
+        if max_seconds is not None:
+            resource.prlimit(process.pid, resource.RLIMIT_CPU, (math.ceil(max_seconds),) * 2)
         output = process.stdout.read()
         _, status, usage = os.wait4(process.pid, 0)
     seconds = usage.ru_utime + usage.ru_stime

@@ -19,7 +19,7 @@ CASES = [pytest.param(x, id=x.name) for x in sorted((DATA / "ordinary").iterdir(
 LONG = {"sgd-spot-restart", "sgd-slow-periods"}
 # Their exact methods take as long at any precision, so tests/verify would only repeat them.
 LONG |= {"checkpoint-weibull", "mg1-lognormal-cv3", "mg1-pareto-4", "mm4-p99"}
-LONG |= {"two-classes-load-80"}  # Its Markov chain has half a million states.
+LONG |= {"tandem-long-buffers", "two-classes-load-80"}
 
 
 def check_case(folder: Path, **options: float) -> None:

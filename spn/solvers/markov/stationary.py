@@ -271,16 +271,12 @@ def _large_chain_steps(
     elimination = _Elimination(rates, LONG_WORK)
     reason, work = _find_reason_to_eliminate(rates, stiff, jumps)
     has_memory = fits_in_memory(rates, 0, vectors=12)
-    # Sweeps are slow to cross a deep chain, but IDR(2) can beat a long elimination.
-    first_work = work
-    if jumps is not None and work > SHORT_WORK and has_memory and not stiff:
-        products = PRODUCTS_PER_LEVEL * undirected_depth(jumps)
-        idr_work = products * (n + len(rates.values))
-        first_work = min(work, max(SHORT_WORK, idr_work / ITERATION_SHARE))
+    first_work = work if stiff or not has_memory else _limit_first_elimination(jumps, work)
     may_postpone = first_work < work
 
     # A trial of Gauss-Seidel costs less than the search for an elimination order or for groups.
-    # With rare events, it often succeeds, and resolves the improbable states too.
+    # With rare events, it often succeeds, and resolves the improbable states too. Sweeps are slow
+    # to drain a deep chain, however.
     has_rare_events = rates.values.max() > RARE * rates.values.min()
     sweeps_first = n > QUICK and (stiff or has_rare_events or (_is_thin(rates) and n <= SPARSE))
     if jumps is not None and has_memory and sweeps_first:
@@ -314,6 +310,17 @@ def _large_chain_steps(
     if not stiff:
         yield from _aggregation_steps(rates, tolerance, elimination.find_allowance())
     yield elimination.build_step("and iteration failed", LONG_WORK)
+
+
+def _limit_first_elimination(jumps: JumpChain | None, work: float) -> float:
+    """Return the work, at most `work`, up to which elimination comes before IDR(2).
+
+    IDR(2) is worth trying only if its allowance lets its corrections cross the chain.
+    """
+    if jumps is None or work <= SHORT_WORK:
+        return work
+    idr_work = PRODUCTS_PER_LEVEL * undirected_depth(jumps) * (jumps.n + len(jumps.values))
+    return min(work, max(SHORT_WORK, idr_work / ITERATION_SHARE))
 
 
 def _relative_steps(rates: Rates, jumps: JumpChain | None) -> Iterator[SolverAttempt]:
