@@ -58,6 +58,11 @@ class System:
     split: Ints
     max_products: int  # per stage
 
+    @property
+    def is_deep(self) -> bool:
+        """Whether the depth of the chain has raised the limit on products."""
+        return self.max_products > MAX_PRODUCTS
+
 
 def build_system(jumps: JumpChain) -> System:
     """Compute the pivots and row splits that precondition the balance equations."""
@@ -107,8 +112,8 @@ def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -
     )
 
 
-def correct_small_flows(jumps: JumpChain, solution: Solution) -> Solution:
-    """Give the improbable states of a converged solution about six more digits.
+def correct_solution(system: System, solution: Solution) -> Solution:
+    """Correct a converged solution once more, and add the change to its error.
 
     IDR(2) spreads its rounding errors evenly over the states. An error of 1e-18 is harmless to the
     total, but unbalances a state of probability 1e-12 by 1e-6. The correction is therefore solved
@@ -116,13 +121,12 @@ def correct_small_flows(jumps: JumpChain, solution: Solution) -> Solution:
     """
     from scipy.sparse import csr_array
 
+    jumps = system.jumps
     flow = solution.pi * jumps.exits
     residual = csr_array((jumps.values, jumps.sources, jumps.starts)) @ flow - flow
     # The system is solvable only if the residual sums to 0. The largest flow absorbs the rounding.
     residual[np.argmax(flow)] -= residual.sum()
-    correction, _, _ = refine_with_fallback(
-        build_system(jumps), residual, residual, CORRECTION_TOLERANCE
-    )
+    correction, _, _ = refine_with_fallback(system, residual, residual, CORRECTION_TOLERANCE)
     pi = flow_to_probabilities(jumps, flow + correction)
     return replace(solution, pi=pi, error=solution.error + float(np.abs(pi - solution.pi).sum()))
 
@@ -130,8 +134,8 @@ def correct_small_flows(jumps: JumpChain, solution: Solution) -> Solution:
 def refine_with_fallback(
     system: System, rhs: Floats, x: Floats, tolerance: float
 ) -> tuple[Floats, float, int]:
-    """Call :func:`refine` with relaxed pivots, then with plain ones if that fails."""
-    if system.max_products > MAX_PRODUCTS:  # The chain is too deep for relaxed pivots.
+    """Call :func:`refine` with relaxed pivots, or with plain ones if those fail or the chain is deep."""
+    if system.is_deep:
         return refine(system, rhs, x, tolerance)
     scaled = replace(system, pivots=RELAXATION * system.pivots)
     relaxed, error, products = refine(scaled, rhs, x, tolerance)

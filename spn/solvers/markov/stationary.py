@@ -398,7 +398,7 @@ def _iterate(
     has a negligible residual, and an iteration keeps the weights with which it starts. A loose
     tolerance would hide that, so iterations aim at least for the default.
     """
-    from spn.solvers.markov.krylov import correct_small_flows, solve_idr
+    from spn.solvers.markov.krylov import build_system, correct_solution, solve_idr
 
     target = min(tolerance, TOLERANCE)
     if method == AGGREGATION:
@@ -418,8 +418,12 @@ def _iterate(
     agrees = distance <= AGREEMENT * max(target, first.error)
     if not agrees:
         return replace(first, error=math.inf)
-    if method == IDR and aggregate_imbalance(rates, first.pi) > tolerance:
-        return correct_small_flows(chain, first)
+    if method != IDR:
+        return first
+    # On a deep chain, IDR(2) can underestimate its error fourfold. The correction measures it.
+    system = build_system(chain)
+    if system.is_deep or aggregate_imbalance(rates, first.pi) > tolerance:
+        return correct_solution(system, first)
     return first
 
 

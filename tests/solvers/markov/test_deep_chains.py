@@ -71,9 +71,19 @@ def test_tiny_probability_of_long_buffers_keeps_its_digits() -> None:
     assert result.measures["long_queue"].error is None
 
 
+@pytest.mark.heavy
 def test_idr_crosses_a_deep_chain() -> None:
     """The residual begins to fall only after more than 600 products."""
-    rates, expected = build_independent_queues(np.full(900, 0.9), np.full(9, 0.9))
+    rates, expected = build_independent_queues(np.full(2500, 0.8), np.full(9, 0.8))
+    solution = stationary(rates, solver="idr")
+    assert solution.converged
+    assert np.abs(solution.pi - expected).sum() <= solution.error
+
+
+@pytest.mark.heavy
+def test_error_of_idr_covers_the_true_error_of_a_deep_chain() -> None:
+    """Without the final correction, the error is four times its estimate."""
+    rates, expected = build_independent_queues(np.full(2000, 0.9), np.full(15, 0.9))
     solution = stationary(rates, solver="idr")
     assert solution.converged
     assert np.abs(solution.pi - expected).sum() <= solution.error
