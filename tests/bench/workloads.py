@@ -144,7 +144,7 @@ def storm(path, reward):
     environment.solver().set_linear_equation_solver_type(stormpy.developer.EquationSolverType.GMMXX)
     chain, building = timed(stormpy.build_model, program, query)
     result, solving = timed(stormpy.model_checking, chain, query[0], environment=environment)
-    return [building + solving, result[chain.initial_states[0]]]
+    return [building + solving, float(result[chain.initial_states[0]])]
 
 
 def server():
