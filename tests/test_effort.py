@@ -13,6 +13,7 @@ import pytest
 
 from spn.cli.main import main
 from spn.lang.build import Builder
+from spn.proofs import smt
 from spn.simulation.control import Control
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.replicas import _Copier
@@ -93,3 +94,20 @@ def test_everyday_commands_do_no_more_work(name, counts):
     for actual, expected in zip(effort, EXPECTED[name], strict=True):
         # The lower limit notices a count that is out of date, or work that is no longer counted.
         assert expected / 2 <= actual <= MARGIN * expected, effort
+
+
+def test_ssp_with_many_workers_attempts_no_futile_proof(counts, monkeypatch):
+    """With this seed, no worker waits early in the run, so the staleness looks constant."""
+    is_satisfiable = smt.Solver.is_satisfiable
+
+    def count_resources(solver, *assumptions):
+        before = solver._count_resources()
+        try:
+            return is_satisfiable(solver, *assumptions)
+        finally:
+            counts["Z3"] += solver._count_resources() - before
+
+    monkeypatch.setattr(smt.Solver, "is_satisfiable", count_resources)
+    assert main(["solve", "sgd/ssp.spn", "-p", "workers=32", "--seed", "1"]) == 0
+    for kind, expected in {"nets": 3, "solves": 1, "firings": 1_049_212, "Z3": 33_142}.items():
+        assert expected / 2 <= counts[kind] <= MARGIN * expected, counts

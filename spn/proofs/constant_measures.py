@@ -67,12 +67,17 @@ def prove_value_at_firings(model: Model, average: Average, value: int) -> bool:
 
     The simulator asks this when it has seen no other value.
     """
-    from spn.proofs.prover import Prover, create_provers
+    from spn.proofs.prover import MAX_GUESSED, Prover, create_provers
 
     def prove_with(prover: Prover, observed: Average) -> bool:
         transition = next(t for t in prover.net.transitions if t.name == observed.given)
         claim = ~prover.may_fire(transition) | equal(observed.value, value)
-        return prover.prove(claim, is_quick=True) is not None
+        if len(prover.net.places) <= MAX_GUESSED:
+            return prover.prove(claim, is_quick=True) is not None
+        # The claim reads most places, so an induction on it takes quadratic time. For sgd/ssp.spn
+        # with 16 workers and a bound of 100, it would hold up the simulation for 10 s and then fail.
+        prover.strengthen()
+        return prover.implies(claim)
 
     with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
         # A measure with a folded form is the one in the file, which the prover reads again.

@@ -7,6 +7,7 @@ tests/verify/test_ordinary_defaults.py uses the defaults.
 import json
 import math
 import re
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -25,7 +26,8 @@ LONG |= {"tandem-long-buffers", "two-classes-load-80"}
 def check_case(folder: Path, **options: float) -> None:
     """Twice the half-width has a false-alarm probability of 1e-4 per simulated value."""
     case = json.loads((folder / "case.json").read_text(encoding="utf-8"))
-    result = spn.solve(spn.load(folder / "model.spn"), seed=1, **options)
+    given = (value.split("=") for flag, value in pairwise(case["command"]) if flag == "-p")
+    result = spn.solve(spn.load(folder / "model.spn", **dict(given)), seed=1, **options)
     warnings = " ".join(note for note in map(str, result.notes) if note.startswith("warning"))
     if warnings:
         assert "or_warning" in case and re.search(case["or_warning"], warnings)

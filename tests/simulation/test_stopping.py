@@ -425,3 +425,11 @@ def test_a_constant_measure_has_no_error(name: str, staleness: int) -> None:
     estimate = result.measures["staleness"]
     assert (estimate.value, estimate.half_width) == (pytest.approx(staleness), 0)
     assert "inf" not in str(result)
+
+
+@pytest.mark.heavy
+def test_a_constant_staleness_is_proved_without_a_reachability_graph() -> None:
+    """All other workers always hold a gradient, and the server applies 4 gradients per update."""
+    result = simulate(spn.load("sgd/k_batch.spn", workers=16, needed=4), seed=1, precision=0.1)
+    estimate = result.measures["staleness"]
+    assert (estimate.value, estimate.half_width) == (pytest.approx(15 / 4), pytest.approx(0))

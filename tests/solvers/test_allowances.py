@@ -12,7 +12,8 @@ from scipy.linalg import expm
 
 import spn
 from spn.core import budget
-from spn.proofs.constant_measures import reduce_to_tokens
+from spn.core.measure import Average, atoms
+from spn.proofs.constant_measures import prove_value_at_firings, reduce_to_tokens
 from spn.solvers.auto.selection import solve_exactly
 from spn.solvers.markov import reduction
 from spn.solvers.markov.jumps import build_jump_chain
@@ -166,3 +167,14 @@ def test_a_small_ring_remains_exact() -> None:
     n = 16
     sets = [n / (n - k) * math.comb(n - k, k) for k in range(n // 2 + 1)]
     assert spn.solve(philosophers(n))["x"] == pytest.approx(np.average(range(9), weights=sets))
+
+
+@pytest.mark.heavy
+def test_a_false_claim_about_a_large_net_is_given_up_early():
+    """With a bound of 100, a worker waits too seldom for a short run to refute the claim."""
+    model = spn.load("sgd/ssp.spn", workers=16, bound=100)
+    model.net.unfold()
+    (staleness,) = (m for m in model.measures if m.name == "staleness")
+    (average,) = (atom for atom in atoms(staleness.body) if isinstance(atom, Average))
+    with budget.allow(1_000_000):
+        assert not prove_value_at_firings(model, average, 15)

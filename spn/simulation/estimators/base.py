@@ -77,7 +77,7 @@ from spn.simulation.estimators.mixture import ClassMixture
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.stopping import Decision
 from spn.simulation.estimators.transient import is_quantile
-from spn.simulation.estimators.value_ranges import ValueRanges
+from spn.simulation.estimators.value_ranges import ValueRanges, find_other_value
 from spn.simulation.options import SimulationOptions
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
@@ -447,7 +447,9 @@ class Estimation:
             if len(self._is_constant) <= MAX_PROOFS and seconds > 0:
                 with suppress(budget.TimeLimitError), budget.limit(seconds):
                     value = round(means[reward] / rate)
-                    self._is_constant[reward] = prove_value_at_firings(self.model, average, value)
+                    if not find_other_value(self.model.net, average, value):
+                        is_proved = prove_value_at_firings(self.model, average, value)
+                        self._is_constant[reward] = is_proved
         return self._is_constant.get(reward, False)
 
     def _bound_unseen_error(self, sample: Outcome, name: str, unseen: Sequence[Reward]) -> float:

@@ -11,17 +11,29 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import constant
-from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, StampReward, TimeAverage
+from spn.core.expr.nodes import constant, equal
+from spn.core.measure import (
+    Average,
+    FiringRate,
+    LinkRate,
+    Reward,
+    RunningClocks,
+    StampReward,
+    TimeAverage,
+)
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Timed, transition_index
+from spn.core.net.model import Marking, Net, Timed, transition_index
+from spn.simulation.control import Control
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
+from spn.simulation.streams import Simulator
+from spn.statespace.properties import untimed_net
 
 # Firings for which a run waits for an unobserved event, or follows up any other weak doubt. This is
 # a judgement of what a user hardly notices. A timeout that can never win costs this much in every
 # run.
 MIN_EFFORT = 1_000_000
+UNTIMED_FIRINGS = 100_000  # They take less time than the set-up of a proof.
 CLOSE = 1e-9  # relative rounding error of sums
 Range = tuple[float, float]
 
@@ -101,6 +113,24 @@ class ValueRanges:
             case LinkRate(link=link):
                 return (float(_is_link_busy(rules, link, m)) for m in tangible)
         raise TypeError(f"{reward} is not a state reward")
+
+
+def find_other_value(net: Net, average: Average, value: int) -> bool:
+    """Return whether a run of the untimed net shows that the x of ``E(x | t)`` can leave `value`.
+
+    A proof that x is constant would hold for any delays, so such a run shows that there is none.
+    With their regular delays, the 16 workers of sgd/ssp.spn seldom wait for each other, and the
+    staleness looks constant. The search for a proof takes 15 s, but in the untimed net a worker has
+    to wait after a few steps.
+    """
+    assert average.given is not None
+    exceptions = FiringRate(average.given, ~equal(average.value, value))
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
+    with suppress(SpnError):  # The delays may be what keeps the net from an invalid marking.
+        run = Simulator(untimed_net(net), [exceptions], seed=0, control=control).trajectory(0)
+        run.run(UNTIMED_FIRINGS, math.inf)
+        return bool(run.totals()[0])
+    return False
 
 
 def _extremes(values: Iterable[float]) -> Range:
