@@ -23,8 +23,12 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
 from spn.solvers import Simulation, solve
 from spn.solvers.auto.methods import AUTO
+from spn.solvers.auto.options import check_targets
 
 END_PERCENTILES = (99, 75, 25, 5)  # the first finite one ends the default range
+END_PRECISION = 0.1  # It only chooses the times, so the caller's target does not apply to it.
+DEFAULT_HALF_WIDTH = 0.01
+SMALL_PROBABILITY = 0.2  # A smaller one needs only the half-width that this one would.
 
 
 @budget.limited
@@ -50,7 +54,9 @@ def cdf(
     points : int
         Number of equally spaced times.
     method, **options
-        As for :func:`spn.solve`. Simulated probabilities are accurate to ±0.01 by default.
+        As for :func:`spn.solve`. Simulated probabilities are accurate to ±0.01 by default. A
+        ``precision`` is relative, but probabilities below 0.2 need only the half-width that it
+        gives at 0.2, or the option ``absolute``.
 
     Returns
     -------
@@ -78,21 +84,15 @@ def cdf(
     require(is_valid, "until", "a positive, finite number of seconds", until)
 
     def evaluate(bodies: Mapping[str, Node], **targets: Any) -> Result:
-        if options.keys() & {"absolute", "precision"}:
-            targets = {"precise_for": targets.get("precise_for")}
-        defaults = targets if method in (AUTO, Simulation.name) else {}
+        chosen = options | targets if method in (AUTO, Simulation.name) else options
         measures = tuple(Measure(name=name, body=body) for name, body in bodies.items())
-        return solve(
-            replace(model, measures=measures, properties=(), sweeps=()),
-            method,
-            **defaults | options,
-        )
+        return solve(replace(model, measures=measures, properties=(), sweeps=()), method, **chosen)
 
     if until is None:
         with budget.share(0.5):
+            quantiles = (replace(query, quantile=Fraction(p, 100)) for p in END_PERCENTILES)
             ends = (
-                evaluate({of: replace(query, quantile=Fraction(p, 100))}, precision=0.05)[of]
-                for p in END_PERCENTILES
+                evaluate({of: q}, precision=END_PRECISION, absolute=None)[of] for q in quantiles
             )
             until = next((1.1 * end for end in ends if 0 < end < math.inf), None)
     if until is None:
@@ -103,8 +103,13 @@ def cdf(
         for t in (exact(until) * k / (points - 1) for k in range(points))
     }
     bodies = {name: replace(query, within=t) for name, t in times.items()}
+    check_targets(options)
+    # The curve starts at 0, where no run could reach a relative precision.
+    precision = options.get("precision")
+    absolute = DEFAULT_HALF_WIDTH if precision is None else precision * SMALL_PROBABILITY
     # The value at time 0 is often constant, which a simulation would take long to confirm.
-    result = evaluate(bodies, absolute=0.01, precise_for=list(times)[1:])
+    targets = {"absolute": absolute, "precise_for": list(times)[1:]}
+    result = evaluate(bodies, **targets | options)
     result = merge_point_notes(result, list(times))
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}

@@ -61,8 +61,10 @@ from spn.simulation.streams import EngineChoice, Simulator
 from spn.statespace.properties import Exploration, check_graph, search_feasible
 from spn.statespace.space import Limits
 
-# Short trajectories run in groups that share one set-up. These two values are judgements of cost.
+# Short trajectories run in groups that share one set-up. These values are judgements of cost.
 TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajectory.
+FULL_GROUP = 8192  # firings, which take several times as long as a set-up
+TRIALS = 8  # The lengths of passages vary too widely to be judged by one.
 PASSAGE_REPEATS = 32  # Passages are repeated in Python, so larger groups would gain little.
 
 
@@ -86,7 +88,20 @@ class TransientEstimation(Estimation):
         # costs so much that longer trajectories are also worth repeating in the kernel.
         times = {reward.end for reward in self.rewards if isinstance(reward, Horizon)}
         max_firings = SHORT_TRAJECTORY * max(1, len(times) // TIMES_PER_SET_UP)
-        return self._replicate(task, self._count_repeats(max_firings))
+        repeats = self._count_repeats(max_firings)
+        return self._replicate(task, repeats if repeats > 1 else self._fill_group())
+
+    def _fill_group(self) -> int:
+        """Return how many trajectories together make about FULL_GROUP firings; at least 1."""
+        if self.simulator.stamps is not None:
+            return 1  # The stamps that measure staleness cannot be restored with the trajectory.
+        firings = 0
+        for stream in range(TRIALS):
+            trial = self.simulator.trajectory(stream)
+            if trial.run(FULL_GROUP, self._replication_end()) is StopReason.FIRINGS:
+                return 1
+            firings += trial.firings
+        return TRIALS * FULL_GROUP // max(firings, 1)
 
     def _replication_end(self) -> float:
         return max(float(reward.end) for reward in self.rewards if isinstance(reward, Horizon))
@@ -156,8 +171,7 @@ class PassageEstimation(TransientEstimation):
             condition=self.condition,
             horizon=horizon,
         )
-        ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, horizon)
-        return self._replicate(task, 1 if ending is StopReason.FIRINGS else PASSAGE_REPEATS)
+        return self._replicate(task, min(self._fill_group(), PASSAGE_REPEATS))
 
     def _replication_end(self) -> float:
         # A run that misses the target may never end.

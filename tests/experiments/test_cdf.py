@@ -1,0 +1,29 @@
+"""Simulated distribution functions of passage times, against the exact solver."""
+
+import spn
+
+QUEUE = """units none  place q capacity 12
+    timed arrive : -> q ~ exp(rate = 0.7)  timed serve : q -> ~ exp(rate = 1) servers 1"""
+TIME = "time until #q >= 10"
+
+
+def test_a_relative_precision_is_not_required_near_zero():
+    """The first probabilities are below 1e-5. False-alarm probability 1e-4 for each point."""
+    model = spn.parse(QUEUE)
+    exact = spn.cdf(model, TIME, until=40, points=21)["probability"]
+    table = spn.cdf(
+        model,
+        TIME,
+        until=40,
+        points=21,
+        method="simulate",
+        precision=0.1,
+        confidence=0.9999,
+        seed=1,
+        max_firings=5_000_000,
+    )
+    assert 0 < exact[1] < 1e-5
+    for row, expected in zip(table.rows, exact, strict=True):
+        estimate = row.measures["probability"]
+        assert row.result.converged
+        assert abs(estimate.value - expected) <= estimate.error <= 0.1 * max(estimate.value, 0.2)
