@@ -44,6 +44,7 @@ class ShowStructure(ModelCommand):
 
     def run(self) -> int:
         from spn.structural.analysis import structure
+        from spn.structural.liveness import decide_commoner
         from spn.structural.summary_format import heading, sections
 
         if self.json:
@@ -55,17 +56,21 @@ class ShowStructure(ModelCommand):
                 self._bound_throughputs(model) if self.throughput or self.transition else ({}, [])
             )
             analysis = structure(model, most=self.max_sets, **limit)
-        if self.json:
-            print_json(analysis.to_dict() | data)
-            return Code.OK
+            if self.json:
+                print_json(analysis.to_dict() | data)
+                return Code.OK
+            if self.verbose:
+                commoner = analysis.commoner
+            else:
+                commoner = decide_commoner(analysis.net, analysis.limits)
         print_blocks(
             [
-                heading(analysis),
+                heading(analysis, commoner),
                 analysis.to_table().head(None if self.verbose else MAX_PLACES),
                 *bounds,
             ]
         )
-        for title, lines in sections(analysis, self.verbose):
+        for title, lines in sections(analysis, commoner, self.verbose):
             print_blocks(["", title, *(f"  {line}" for line in lines)])
         if not self.verbose:
             print_blocks(

@@ -66,7 +66,7 @@ from spn.statespace.unboundedness import SHOWN, path_to
 from spn.statespace.witness import FULL_SUPPORT, is_schedulable
 from spn.structural.bounds import place_bounds
 from spn.structural.incidence import incidence
-from spn.structural.liveness import commoner, inapplicable
+from spn.structural.liveness import decide_commoner, inapplicable
 from spn.structural.marked_graph import (
     describe_circuit,
     empty_circuit,
@@ -75,7 +75,6 @@ from spn.structural.marked_graph import (
 )
 from spn.structural.proof import is_conserved, prove
 from spn.structural.semiflows import Limits as SearchLimits
-from spn.structural.siphons import minimal_siphons
 
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 UNBOUNDED = ("E0600", "E0601")
@@ -596,7 +595,7 @@ def check_siphons(exploration: Exploration, properties: Pending) -> Findings:
     claims = {i: p.claim for i, p in properties.items() if p.claim in ("deadlock_free", "live")}
     if not claims or inapplicable(net):
         return
-    conclusion = commoner(net, minimal_siphons(net, SEARCH))
+    conclusion = decide_commoner(net, SEARCH)
     for i, claim in claims.items():
         holds = conclusion.live if claim == "live" else conclusion.deadlock_free
         if holds:

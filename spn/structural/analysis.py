@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Any, Protocol
 
 from spn.core.display import Tabular
@@ -19,7 +20,7 @@ from spn.structural.classes import classes, obstacles, restrictions
 from spn.structural.conflicts import ConflictSet, conflict_sets
 from spn.structural.incidence import Incidence, Vector, incidence
 from spn.structural.lint import confusions
-from spn.structural.liveness import Commoner, commoner, inapplicable
+from spn.structural.liveness import Commoner, commoner, decide_commoner, inapplicable
 from spn.structural.lp import alternative_certificate, positive_certificate
 from spn.structural.proof import weighted_sum
 from spn.structural.siphons import Places, Sets, minimal_siphons, minimal_traps
@@ -58,7 +59,7 @@ class Invariant:
     total: int
 
 
-@immutable(kw_only=True, repr=False, enforced=True)
+@immutable(kw_only=True, slots=False, repr=False, enforced=True)
 class Structure(Tabular):
     """Structural properties of a net, as returned by :func:`structure`.
 
@@ -84,13 +85,15 @@ class Structure(Tabular):
     classes : tuple of str
         Net classes, such as "free choice".
     siphons, traps : Sets
-        Minimal siphons and traps.
+        Minimal siphons and traps. The search can take seconds, so it waits until they are read.
     commoner : Commoner
-        The siphon-trap property and its consequences.
+        The siphon-trap property and its consequences. Reading it starts the search for siphons.
     conflicts, confusions : tuple
         Extended conflict sets, and triples of immediate transitions in confusion.
     remarks : tuple of str
         Caveats for extensions such as inhibitor arcs.
+    limits : Limits
+        The limits of each search.
     """
 
     net: Net
@@ -104,12 +107,25 @@ class Structure(Tabular):
     consistent: bool | None
     repetitive: bool | None
     classes: tuple[str, ...]
-    siphons: Sets
-    traps: Sets
-    commoner: Commoner
     conflicts: tuple[ConflictSet, ...]
     confusions: tuple[tuple[str, str, str], ...]
     remarks: tuple[str, ...]
+    limits: search.Limits
+
+    @cached_property
+    def siphons(self) -> Sets:
+        """The minimal siphons."""
+        return minimal_siphons(self.net, self.limits)
+
+    @cached_property
+    def traps(self) -> Sets:
+        """The minimal traps."""
+        return minimal_traps(self.net, self.limits)
+
+    @cached_property
+    def commoner(self) -> Commoner:
+        """The siphon-trap property, with all the minimal siphons that violate it."""
+        return commoner(self.net, self.siphons)
 
     def __repr__(self) -> str:
         """Summarise the classes, invariants and places without a bound."""
@@ -209,7 +225,6 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
     p_flows = _place_flows(matrix, limits)
     t_flows = _transition_flows(matrix, limits)
     bounds = place_bounds(net)
-    siphons = minimal_siphons(net, limits)
     return Structure(
         net=net,
         rank=_rank(matrix, seconds),
@@ -219,12 +234,10 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
         bounds={p.name: b for p, b in zip(net.places, bounds, strict=True)},
         **_behaviour(net, matrix),
         classes=classes(net),
-        siphons=siphons,
-        traps=minimal_traps(net, limits),
-        commoner=commoner(net, siphons),
         conflicts=conflict_sets(net),
         confusions=tuple(confusions(net)),
         remarks=_remarks(net, matrix),
+        limits=limits,
     )
 
 
@@ -262,8 +275,7 @@ def bounds(model: Net | HasNet, *transitions: str) -> tuple[ThroughputBound, ...
     net = net_of(model).unfold()
     deadlock_free = (
         not inapplicable(net)
-        and commoner(net, minimal_siphons(net, search.Limits(most=500, seconds=1.0))).deadlock_free
-        is True
+        and decide_commoner(net, search.Limits(most=500, seconds=1.0)).deadlock_free is True
     )
     return throughput_bounds(net, transitions or None, deadlock_free=deadlock_free)
 

@@ -15,12 +15,24 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Set
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 
+from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
 from spn.core.immutable import immutable
-from spn.core.net.model import Arc, ArcKind, Immediate, Net, Transition, cached_by_net
+from spn.core.net.bounded_search import visit_markings
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Immediate,
+    Marking,
+    Net,
+    Transition,
+    cached_by_net,
+    initial_marking,
+)
 from spn.structural.algebra import product
 from spn.structural.incidence import Incidence, Vector, constant, incidence
 from spn.structural.lp import integer_candidates, minimum
@@ -29,6 +41,7 @@ from spn.structural.semiflows import Limits, extreme_rays
 QUICK = Limits(most=1_000, seconds=0.5)
 MANY_PLACES = 16
 MAX_PROGRAMS = 400  # places for which a linear program is solved
+FEW_PROGRAMS = 10  # They take about as long as sampling the markings.
 
 
 @immutable()
@@ -71,26 +84,35 @@ def place_bounds(net: Net, *, best: bool = True) -> tuple[int | None, ...]:
     solved only for places without a quick bound. Bounds need not be attained.
     """
     quick = bounds(net).most
-    targets = [i for i, p in enumerate(net.places) if best or p.name not in quick]
-    lp_bounds = {}
-    if targets and len(targets) <= MAX_PROGRAMS:
-        matrix = incidence(net)
-        lp_bounds = {i: best_bound(matrix, i) for i in targets}
-    return tuple(_least(quick.get(p.name), lp_bounds.get(i)) for i, p in enumerate(net.places))
+    most = [quick.get(p.name) for p in net.places]
+    targets = {i for i, bound in enumerate(most) if best or bound is None}
+    if not targets or len(targets) > MAX_PROGRAMS:
+        return tuple(most)
+    matrix = incidence(net)
+    initial = dict(enumerate(matrix.initial))
+    reached = _sample_maxima(net) if len(targets) > FEW_PROGRAMS else matrix.initial
+    for i in sorted(targets):
+        if most[i] == reached[i]:  # No program can improve a bound that is attained.
+            continue
+        # The best weights for one place also bound all the others that they cover.
+        weights = nonincreasing_weights(matrix, i) or {}
+        total = product(weights, initial)
+        for p in targets.intersection(weights):
+            most[p] = _least(most[p], total // weights[p])
+    return tuple(most)
+
+
+def _sample_maxima(net: Net) -> Marking:
+    """Return the most tokens that each place holds in a sample of the reachable markings."""
+    maxima = initial_marking(net)
+    with suppress(SpnError):  # The markings before an invalid one are still reachable.
+        for marking, _, _ in visit_markings(net):
+            maxima = tuple(map(max, maxima, marking))
+    return maxima
 
 
 def _least(*values: int | None) -> int | None:
     return min((v for v in values if v is not None), default=None)
-
-
-def best_bound(matrix: Incidence, place: int) -> int | None:
-    """Return the verified state-equation bound of one place, or None."""
-    weights = nonincreasing_weights(matrix, place)
-    return (
-        None
-        if weights is None
-        else product(weights, dict(enumerate(matrix.initial))) // weights[place]
-    )
 
 
 def nonincreasing_weights(matrix: Incidence, place: int) -> dict[int, int] | None:

@@ -1,7 +1,8 @@
 """Deadlock freedom and liveness from Commoner's siphon-trap property.
 
 The property states that every non-empty siphon contains an initially marked trap. It suffices to
-check the maximal trap of each minimal siphon.
+check the maximal trap of each minimal siphon. In a strongly connected marked graph, these siphons
+are the circuits, which are also traps. So it has the property if every circuit holds a token.
 
 - In an ordinary net without inhibitors, guards, capacities or variable multiplicities, it implies
   deadlock freedom, because the empty places of a dead marking form a siphon. Test arcs count as
@@ -17,12 +18,16 @@ fire. Places that no transition requires are ignored.
 
 from __future__ import annotations
 
+from functools import partial
+
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Net
 from spn.structural.classes import classes, is_ordinary, obstacles, restrictions
 from spn.structural.incidence import constant
-from spn.structural.siphons import Places, Sets, maximal_trap
+from spn.structural.marked_graph import is_live_marked_graph
+from spn.structural.semiflows import Limits
+from spn.structural.siphons import Places, Sets, maximal_trap, minimal_siphons
 
 
 @immutable()
@@ -41,15 +46,10 @@ class Commoner:
 
 def commoner(net: Net, siphons: Sets) -> Commoner:
     """Check the siphon-trap property, given the minimal siphons of a net."""
-    initial = [p.initial for p in net.places]
-    needed = {
-        a.place for t in net.transitions for a in t.arcs if a.kind in (ArcKind.INPUT, ArcKind.TEST)
-    }
-    used = [s for s in siphons.sets if any(net.places[p].name in needed for p in s)]
-    uncontrolled = tuple(s for s in used if not any(initial[p] for p in maximal_trap(net, s)))
+    uncontrolled = tuple(s for s in siphons.sets if _is_uncontrolled(net, s))
     if uncontrolled:
         holds = False
-    elif siphons.stopped:
+    elif siphons.stopped and not is_live_marked_graph(net):
         holds = None
     else:
         holds = True
@@ -59,6 +59,22 @@ def commoner(net: Net, siphons: Sets) -> Commoner:
         if why
         else _conclude(net, holds, uncontrolled)
     )
+
+
+def decide_commoner(net: Net, limits: Limits) -> Commoner:
+    """Check the property with no more siphons than it takes; ``uncontrolled`` has one at most."""
+    if is_live_marked_graph(net):
+        return commoner(net, Sets((), "none were needed"))
+    return commoner(net, minimal_siphons(net, limits, until=partial(_is_uncontrolled, net)))
+
+
+def _is_uncontrolled(net: Net, siphon: Places) -> bool:
+    """Return whether a siphon has a place that some transition requires, but no marked trap."""
+    if any(net.places[p].initial for p in maximal_trap(net, siphon)):
+        return False
+    names = {net.places[p].name for p in siphon}
+    arcs = (a for t in net.transitions for a in t.arcs)
+    return any(a.place in names and a.kind in (ArcKind.INPUT, ArcKind.TEST) for a in arcs)
 
 
 def inapplicable(net: Net) -> str:

@@ -12,7 +12,7 @@ Trans. SMC-A 35, 785).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Net, Transition, place_index
@@ -42,9 +42,14 @@ class _Effect:
     gives: Places
 
 
-def minimal_siphons(net: Net, limits: Limits) -> Sets:
-    """Return the minimal non-empty siphons, as sets of place indices."""
-    return _minimal(_siphon_effects(net), len(net.places), limits)
+def minimal_siphons(
+    net: Net, limits: Limits, until: Callable[[Places], bool] | None = None
+) -> Sets:
+    """Return the minimal non-empty siphons, as sets of place indices.
+
+    The search ends at the first siphon that satisfies `until`, which need not be minimal.
+    """
+    return _minimal(_siphon_effects(net), len(net.places), limits, until)
 
 
 def minimal_traps(net: Net, limits: Limits) -> Sets:
@@ -108,13 +113,17 @@ def _maximal(effects: list[_Effect], within: Places) -> Places:
     return frozenset(left)
 
 
-def _minimal(effects: list[_Effect], n: int, limits: Limits) -> Sets:
+def _minimal(
+    effects: list[_Effect], n: int, limits: Limits, until: Callable[[Places], bool] | None = None
+) -> Sets:
     clock = StepBudget(limits.seconds)
     siphons: list[Places] = []
     try:
         for siphon in _enumerate_siphons(effects, frozenset(range(n)), clock):
             siphons = [s for s in siphons if not siphon < s]
             siphons.append(siphon)
+            if until and until(siphon):
+                return Sets(_sort_sets(siphons), "no more were needed")
             if len(siphons) > limits.most:
                 return Sets(
                     _sort_sets(siphons[: limits.most]), f"more than {limits.most:,} of them"

@@ -13,6 +13,7 @@ from spn.structural.proof import weighted_sum
 
 if TYPE_CHECKING:
     from spn.structural.analysis import Flows, Structure
+    from spn.structural.liveness import Commoner
     from spn.structural.siphons import Places, Sets
     from spn.structural.throughput import ThroughputBound
 
@@ -21,22 +22,22 @@ MAX_INVARIANTS = 3  # that are printed by default
 Section = tuple[str, list[str]]
 
 
-def heading(structure: Structure) -> str:
+def heading(structure: Structure, commoner: Commoner) -> str:
     """Say how large a net is, and whether its structure proves it bounded and free of deadlocks."""
     net = structure.net
     size = f"{count(len(net.places), 'place')} and {count(len(net.transitions), 'transition')}"
     bounds = "Every place is bounded"
     if unbounded := sum(bound is None for bound in structure.bounds.values()):
         bounds = f"No bound was found for {count(unbounded, 'place')}"
-    if structure.commoner.deadlock_free:
+    if commoner.deadlock_free:
         return f"{net.name} has {size}. {bounds}, and the net cannot deadlock."
     deadlocks = "This analysis does not rule out a deadlock; `spn prove` looks for one"
     return f"{net.name} has {size}. {bounds}. {deadlocks}."
 
 
-def sections(structure: Structure, everything: bool) -> Iterator[Section]:
+def sections(structure: Structure, commoner: Commoner, everything: bool) -> Iterator[Section]:
     """Yield (title, lines) per section; only the main ones unless ``everything`` is set."""
-    yield "structural properties", _property_lines(structure, everything)
+    yield "structural properties", _property_lines(structure, commoner, everything)
     invariants = [
         _equation(i.weights, i.total, 0 if everything else MAX_LISTED) for i in structure.invariants
     ]
@@ -65,7 +66,7 @@ def _list_details(structure: Structure) -> Iterator[Section]:
         )
 
 
-def _property_lines(structure: Structure, everything: bool) -> list[str]:
+def _property_lines(structure: Structure, commoner: Commoner, everything: bool) -> list[str]:
     lines = []
     if structure.net.transitions:
         classes = ", ".join(structure.classes) or "not ordinary (weights other than 1)"
@@ -97,24 +98,23 @@ def _property_lines(structure: Structure, everything: bool) -> list[str]:
     lines += [yes if value else no for value, yes, no in words if value is not None]
     if not structure.bounded and None not in structure.bounds.values():
         lines.append("bounded from this initial marking: every place has a bound")
-    c = structure.commoner
-    if c.holds:
+    if commoner.holds:
         lines.append("Commoner's condition holds: every siphon holds a marked trap")
-    elif c.holds is False:
+    elif commoner.holds is False:
         lines.append("Commoner's condition fails: a siphon holds no marked trap")
-    if c.holds is not None:
+    if commoner.holds is not None:
         lines.append(
             "(a siphon is a set of places that stays empty once empty; a marked trap never empties)"
         )
     if everything:
-        for siphon in c.uncontrolled[:3]:
+        for siphon in commoner.uncontrolled[:3]:
             lines.append(f"the siphon {_set(structure, siphon, MAX_LISTED)} holds no marked trap")
-    if c.deadlock_free:
+    if commoner.deadlock_free:
         lines.append("deadlock-free: no reachable marking is dead")
-    if c.live is not None:
-        lines.append(f"{'live' if c.live else 'not live'} ({c.why})")
+    if commoner.live is not None:
+        lines.append(f"{'live' if commoner.live else 'not live'} ({commoner.why})")
     else:
-        lines.append(c.why)
+        lines.append(commoner.why)
     return lines
 
 

@@ -95,3 +95,10 @@ def test_markup_in_names_is_escaped(pnml: Run) -> None:
 def test_format_and_parameters_reject_pnml(pnml: Run) -> None:
     assert "E0829" in pnml("format", "ring.pnml").err
     assert "E0828" in pnml("solve", "ring.pnml", "-p", "n=3").err
+
+
+def test_the_summary_does_not_list_siphons_and_traps(spn: Run, monkeypatch) -> None:
+    for search in ("minimal_siphons", "minimal_traps"):
+        monkeypatch.delattr(f"spn.structural.analysis.{search}")
+    done = spn("structure", "sgd/ssp.spn", "-p", "workers=2")
+    assert done.code == 0 and "Commoner's condition fails" in done.out

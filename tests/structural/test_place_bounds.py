@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import combinations
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -11,7 +13,10 @@ from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.io.loading import parse
 from spn.structural.analysis import structure
-from spn.structural.bounds import bounds, place_bounds
+from spn.structural.bounds import bounds, nonincreasing_weights, place_bounds
+from spn.structural.incidence import incidence
+from spn.structural.liveness import decide_commoner
+from spn.structural.lp import minimum
 from spn.structural.semiflows import Limits
 from spn.structural.siphons import (
     Places,
@@ -137,3 +142,46 @@ def _can_fire(ahead: dict, start: tuple) -> set[int]:  # type: ignore[type-arg]
 def test_certificates(text: str, proved: tuple[bool | None, ...]) -> None:
     s = structure(parse(text))
     assert (s.bounded, s.conservative, s.consistent, s.repetitive) == proved
+
+
+def solve_each_program(net: Net) -> tuple[int | None, ...]:
+    """Bound each place by its own linear program."""
+    matrix = incidence(net)
+    most = []
+    for i, place in enumerate(net.places):
+        candidates = [bounds(net).most.get(place.name)]
+        if weights := nonincreasing_weights(matrix, i):
+            candidates.append(sum(w * matrix.initial[p] for p, w in weights.items()) // weights[i])
+        most.append(min((x for x in candidates if x is not None), default=None))
+    return tuple(most)
+
+
+@given(wild())
+def test_skipping_programs_changes_no_bound(net: Net) -> None:
+    with patch("spn.structural.bounds.FEW_PROGRAMS", 0):
+        assert place_bounds(net) == solve_each_program(net)
+
+
+def test_a_long_circuit_needs_few_programs_and_an_empty_place_keeps_the_bound_0() -> None:
+    net = parse("""units none  place p[i in 0..19] = if(i == 0, 1, 0), key, locked
+        timed t[i in 0..19] : p[i] -> p[(i + 1) mod 20] ~ det(1)
+        timed open : p[0], key -> locked ~ det(1)""").net.unfold()
+    with patch("spn.structural.bounds.minimum", wraps=minimum) as solve:
+        assert place_bounds(net) == (1,) * 20 + (0, 0)
+    assert solve.call_count <= 2
+
+
+@given(wild() | plain())
+def test_an_early_end_of_the_search_changes_no_verdict(net: Net) -> None:
+    complete = replace(structure(net).commoner, uncontrolled=())
+    assert replace(decide_commoner(net, Limits()), uncontrolled=()) == complete
+
+
+@pytest.mark.parametrize("tokens", [0, 1])
+def test_a_marked_graph_is_decided_without_listing_its_circuits(tokens: int) -> None:
+    """Two parallel places after each of 20 transitions make 2^20 circuits."""
+    net = parse(f"""units none  place a[i in 0..19] = if(i == 0, 1, 0)
+        place b[i in 0..19] = if(i == 0, {tokens}, 0)
+        timed t[i in 0..19] : a[i], b[i] -> a[(i + 1) mod 20], b[(i + 1) mod 20] ~ exp(rate = 1)
+        """).net.unfold()
+    assert decide_commoner(net, Limits()).live is bool(tokens)

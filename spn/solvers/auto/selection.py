@@ -49,6 +49,7 @@ from spn.core.failures import attribute_errors, with_failures
 from spn.core.keywords import check_keywords
 from spn.core.measure import STALENESS, Measure, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, validate_model
+from spn.core.net.bounded_search import max_concurrent_clocks
 from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
 from spn.core.note import Note
 from spn.core.provenance import digest
@@ -73,7 +74,6 @@ from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
-from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model
 from spn.structural.token_delay import expand_mean_delays

@@ -19,10 +19,10 @@ from spn.core.expr.nodes import as_node, constant
 from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net import semantics
+from spn.core.net.bounded_search import settle, visit_markings
 from spn.core.net.model import Net, Timed, timed_transitions, transition_index
 from spn.solvers.mrp.race import Race, Runner
 from spn.statespace.batch import ClockCounter
-from spn.statespace.bounded_search import settle, visit_markings
 from spn.statespace.explore import state_space_of
 from spn.statespace.graph import explore_graph
 from spn.statespace.space import Limits, StateSpace

@@ -17,10 +17,10 @@ from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
 from spn.core.net import semantics
+from spn.core.net.bounded_search import visit_markings
 from spn.core.net.general_clock import GeneralClockNet
 from spn.core.net.model import Net, place_index, transition_index
 from spn.statespace.batch import ClockCounter
-from spn.statespace.bounded_search import visit_markings
 from spn.statespace.explore import absorbing, firing_values, initial_distribution, state_rewards
 from spn.statespace.graph import explore_graph
 from spn.statespace.space import Graph, Limits

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from spn.core.errors import AnalysisError
+from spn.core.net.bounded_search import MAX_MARKINGS, max_concurrent_clocks, visit_markings
 from spn.core.net.model import timed_transitions
 from spn.io.loading import parse
 from spn.solvers.mrp.semi_markov_space import count_markings
-from spn.statespace.bounded_search import MAX_MARKINGS, max_concurrent_clocks, visit_markings
 from spn.statespace.space import Limits
 
 MANY = """units none
