@@ -329,13 +329,11 @@ def count_changes(
     return changes
 
 
-def relate_by_firings(
-    first: Marking, second: Marking, firings: Marking, *, with_totals: bool = True
-) -> Term:
+def relate_by_firings(first: Marking, second: Marking, firings: Marking) -> Term:
     """Return the state equation, second = first + C firings, which every run satisfies."""
     changes = count_changes(firings, of_totals=False)
     equations = [second.get(p) == first.get(p) + x for p, x in changes.items()]
-    if with_totals and firings.replicated:
+    if firings.replicated:
         changes = count_changes(firings, of_totals=True)
         equations += [second.get_total(p) == first.get_total(p) + x for p, x in changes.items()]
     return z3.And(equations)

@@ -265,12 +265,13 @@ class Prover:
     def _search_proof(self, condition: Node, *, is_quick: bool) -> list[str] | None:
         # Sums over n replicas can make a query nonlinear, so it is first tried without them.
         totals = (False, True) if self.family.replicated else (False,)
-        # A large net has many long invariants, so the sparse state equation comes first.
-        if len(self.net.places) > MAX_GUESSED:
-            for with_totals in totals:
-                with suppress(UnsupportedError):
-                    if self._follows_from_state_equation(condition, with_totals=with_totals):
-                        return [_STATE_EQUATION]
+        # A large net has many long invariants, so the sparse state equation comes first. With
+        # replicas, it is copied for each replica that the claim names, and a deadlock names one per
+        # transition. For sgd/ssp.spn with 30 layers, that would use up all the work.
+        if len(self.net.places) > MAX_GUESSED and not self.family.replicated:
+            with suppress(UnsupportedError):
+                if self._follows_from_state_equation(condition):
+                    return [_STATE_EQUATION]
         for with_totals in totals:
             if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
                 return proof
@@ -292,14 +293,10 @@ class Prover:
                     return proof
         return self._deduce(condition, with_firings=True)
 
-    def _follows_from_state_equation(self, condition: Node, *, with_totals: bool) -> bool:
+    def _follows_from_state_equation(self, condition: Node) -> bool:
         formula = Formula(self.family)
         marking = Marking(formula)
-        formula.assume(
-            relate_by_firings(
-                InitialMarking(formula), marking, Marking(formula), with_totals=with_totals
-            )
-        )
+        formula.assume(relate_by_firings(InitialMarking(formula), marking, Marking(formula)))
         violated = marking.truth(~condition)
         return not formula.create_solver().is_satisfiable(violated)
 

@@ -105,3 +105,9 @@ def test_exit_codes(capsys, arguments, code, verdict):
 def test_only_counts_can_be_symbols(name):
     with pytest.raises(spn.ModelError, match="no count parameter"):
         spn.prove(spn.load("sgd/ssp.spn"), name)
+
+
+@pytest.mark.heavy
+def test_many_layers_do_not_prevent_a_proof_for_all_workers():
+    result = spn.prove(spn.load("sgd/ssp.spn", layers=30), for_all="workers")
+    assert [verdict.holds for verdict in result.properties.values()] == [True] * 3
