@@ -353,3 +353,13 @@ def test_a_deadlock_leaves_staleness_undefined():
     text = GEOMETRIC.replace("computed -> idle", "computed ->")
     result = simulate(text + STATISTICS)
     assert math.isnan(result["tail"]) and math.isnan(result["mean"])
+
+
+def test_staleness_is_not_simulated_if_other_measures_are_selected():
+    model = spn.parse(PAIRS + ROLES)
+    result = spn.solve(model, precise_for=["steps"])
+    assert list(result.measures) == ["steps"] and result.converged and not result.failures
+    (note,) = result.notes
+    assert "staleness is left out" in note.message and "add it to --for" in note.message
+    both = spn.solve(model, precise_for=["steps", "staleness"], seed=1)
+    assert_covers(both.measures["staleness"], 1)

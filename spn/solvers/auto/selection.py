@@ -661,6 +661,10 @@ def _solve_beside_gradients(
         obstacle = "it follows single gradients, which only a simulation can do"
     elif sum(count_nodes(model.net.folded or model.net)) > MAX_STATEMENTS:
         obstacle = "the net is too large to follow single gradients; use fewer workers"
+    elif followed == [STALENESS] and STALENESS not in (options.get("precise_for") or followed):
+        obstacle = (
+            "it needs a separate simulation; to get it, add it to --for (precise_for in Python)"
+        )
     else:
         seeded = _select_options(options, SIMULATION_OPTIONS)
         if result.seed is not None:  # One seed must reproduce both runs.
