@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from fractions import Fraction
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from spn.core.errors import ModelError, NotApplicableError
@@ -24,6 +25,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.io.loading import ModelSource
+from spn.lang.dependencies import list_effective
 from spn.solvers import Solver
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
 from spn.solvers.auto.selection import without_replicas
@@ -67,6 +69,7 @@ class _Factor:
     value: Exact
     step: Exact
     points: Mapping[int, Point]
+    has_effect: bool = True  # False if the model ignores it, so that no point has to be solved
 
 
 def sensitivity(
@@ -81,6 +84,7 @@ def sensitivity(
     difference over ±5 %, or ±1 % if the slopes on its two sides differ. At the end of a range,
     the difference is one-sided. Counts and Booleans change by 1, which counts as 100 % if they are 0.
     Other parameters are skipped if 0, and so are arrays and choices; a note names them.
+    In a simulation, and wherever an exact method counts them, equal replicas change together.
 
     Parameters
     ----------
@@ -122,9 +126,8 @@ def sensitivity(
         assert base is not None
         nearby = [
             (f.name, p)
-            for f in _factors(origin, SIMULATED_STEP, (-1, 1))
+            for f in _vary_parameters(origin, SIMULATED_STEP, (-1, 1))
             for p in f.points.values()
-            if f.kind != "speed"
         ]
         notes = describe_unused([origin], nearby)
         ranked: dict[str, list[Row]] = {}
@@ -167,11 +170,21 @@ def sensitivity(
         table.annotate(bottleneck=bottlenecks, result=base.to_dict()),
         rows=tuple(row for name in base.measures for row in ranked[name]),
         measure="elasticity",
-        appendix=(LEGEND,),
+        appendix=(LEGEND, *_describe_replicas(model.net, ranked)),
         notes=tuple(notes),
         seconds=time.perf_counter() - started,
     )
     return _abridge(table, [ranked[name] for name in base.measures])
+
+
+def _describe_replicas(net: Net, ranked: Mapping[str, Sequence[Row]]) -> Iterator[str]:
+    """Yield a sentence if some speeds stand for several replicas."""
+    folding = net.folded.folding if net.folded else None
+    for row in filter(_is_speed, chain(*ranked.values())):
+        name = row.result.details["name"] if row.result else ""
+        if folding and (n := folding.count(name.removeprefix("link "))) > 1:
+            yield f"Equal replicas were varied together: {name} stands for {n:,} copies."
+            return
 
 
 def _abridge(table: ResultTable, ranked: Sequence[Sequence[Row]]) -> ResultTable:
@@ -244,14 +257,24 @@ def _rank_factors(
         pairs = zip(factors, _solve_neighbours(factors, method, context), strict=True)
         return [{name: _differentiate(base, near, f, name) for name in names} for f, near in pairs]
 
+    # Equal replicas change together if they are solved as tokens, which must stay interchangeable.
+    # So do simulated ones, since the effect of one among many would be lost in the sampling error.
+    model = origin.load()
+    net = model.net
+    if net.folded and (not exact or without_replicas(model) is not model):
+        net = net.folded
+
+    def list_factors(step: Fraction, offsets: Sequence[int]) -> list[_Factor]:
+        return [*_vary_parameters(origin, step, offsets), *_vary_speeds(origin, net, step, offsets)]
+
     step, offsets = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
-    rows = differentiate(list(_factors(origin, step, offsets)))
+    rows = differentiate(list_factors(step, offsets))
     # Only a kink remains at a smaller step.
     if rough := [
         k for k, by_name in enumerate(rows) if any(map(_needs_smaller_step, by_name.values()))
     ]:
         step /= REFINEMENT if exact else SIMULATED_REFINEMENT
-        fine, wide = (list(_factors(origin, step, own)) for own in (offsets, FINE_OFFSETS))
+        fine, wide = (list_factors(step, own) for own in (offsets, FINE_OFFSETS))
         factors = [(wide if any(map(_is_one_sided, rows[k].values())) else fine)[k] for k in rough]
         for k, refined in zip(rough, differentiate(factors), strict=True):
             # A smaller step magnifies the sampling error, so smooth measures keep the large one.
@@ -274,17 +297,25 @@ def _solve_neighbours(
             },
         )
         for f in factors
+        if f.has_effect
         for k, point in f.points.items()
     ]
     table = run(points, solver, context)
     if table.interrupted:
         raise KeyboardInterrupt
     rows = iter(table.rows)
-    return [{k: next(rows) for k in factor.points} for factor in factors]
+    return [{k: next(rows) for k in f.points} if f.has_effect else {} for f in factors]
 
 
-def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Iterator[_Factor]:
-    model = origin.load()
+def _vary_parameters(
+    origin: Point, relative: Fraction, offsets: Sequence[int]
+) -> Iterator[_Factor]:
+    model = replace(origin, measures=None).load()
+    # Many parameters of a library belong to features that are switched off. However, a measure that
+    # is given as an expression can read a parameter that the file does not use.
+    effective = {p.name for p in model.parameters}
+    if model.text_definition and {m.name for m in model.measures}.issuperset(origin.measures or ()):
+        effective, _ = list_effective(model.text_definition.instantiate())
     if model.definition:
         for p in model.parameters:
             kind = "derivative"
@@ -297,11 +328,12 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
                 steps = [-1 if at_maximum else 1]
             if step and not p.kind.startswith("["):
                 points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
-                yield _Factor(p.name, kind, p.value, step, points)
-    # Replicas that are solved as tokens must stay interchangeable, so they change together.
-    net = model.net
-    if net.folded and without_replicas(model) is not model:
-        net = net.folded
+                yield _Factor(p.name, kind, p.value, step, points, p.name in effective)
+
+
+def _vary_speeds(
+    origin: Point, net: Net, relative: Fraction, offsets: Sequence[int]
+) -> Iterator[_Factor]:
     capacities = {link.name: link.capacity for link in net.unfold().links}
     for t in timed_transitions(net):
         # The speed of a transfer is set by its links, unless its cap is lower.
@@ -387,7 +419,9 @@ def _differentiate(
         for formula in FORMULAS
         if formula.keys() <= results.keys()
     ]
-    if not estimates:
+    if not factor.has_effect:
+        estimates = [linear_combination([(0.0, base)], measure)]
+    elif not estimates:
         error = next(row.error for row in neighbours.values() if row.error)
         if not isinstance(error, ModelError | NotApplicableError):
             return Row(coordinates, error=error)

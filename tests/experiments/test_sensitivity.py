@@ -165,3 +165,35 @@ def test_folded_workers_have_the_elasticities_of_tokens():
     ]:
         expected = share * tokens.select(parameter=second)["elasticity"][0]
         assert folded.select(parameter=first)["elasticity"][0] == pytest.approx(expected)
+
+
+def test_simulated_replicas_are_varied_together():
+    """The throughput is proportional to the common speed. False-alarm probability 1e-4."""
+    model = spn.parse("""units none  param workers : count = 8  place p[i in 1..workers] = 1
+        timed work[i in 1..workers] : p[i] -> p[i] ~ uniform(1, 2)
+        measure rate = sum(throughput(work[i]) for i in 1..workers)""")
+    table = spn.sensitivity(model, method="simulate", seed=1, confidence=0.9999, n_jobs=1)
+    assert sorted(table["parameter"]) == ["speed of work[*]", "workers"]
+    elasticity = table.select(parameter="speed of work[*]").rows[0].measures["elasticity"]
+    assert 0.8 < elasticity.low < 1 < elasticity.high
+    assert "varied together: work[*] stands for 8 copies" in str(table)
+
+
+@pytest.mark.parametrize("method", ["ctmc", "simulate"])
+def test_an_ignored_parameter_needs_no_solution(method):
+    text = """units none  param limit : number = 2  place p = 1
+        timed t : p -> p ~ exp(rate = 1)  measure rate = throughput(t)"""
+    sizes = set()
+    table = spn.sensitivity(
+        spn.parse(text), method=method, seed=1, n_jobs=1, progress=lambda _, total: sizes.add(total)
+    )
+    assert (derivative(table, "limit").value, derivative(table, "limit").error or 0) == (0, 0)
+    assert max(sizes) == (4 if method == "ctmc" else 2)  # the points for the speed of t
+    assert "are exact (method: simulate)" not in str(table)
+
+
+def test_a_measure_in_the_request_can_use_an_otherwise_ignored_parameter():
+    model = spn.parse("""units none  param price : number = 2  place p = 1
+        timed t : p -> p ~ exp(rate = 3)  measure rate = throughput(t)""")
+    table = spn.sensitivity(model, ["price * throughput(t)"])
+    assert table.select(parameter="price")["derivative"] == [pytest.approx(3)]
