@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from fractions import Fraction
 from numbers import Real
@@ -16,6 +16,7 @@ from spn.core.expr.nodes import Node, exact
 from spn.core.formatting import common_unit, number
 from spn.core.measure import Delay, Measure, Passage
 from spn.core.model import validate_model
+from spn.core.note import GROWTH_KINDS
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
 from spn.experiments.transient import merge_point_notes
@@ -90,14 +91,7 @@ def cdf(
 
     if until is None:
         with budget.share(0.5):
-            quantiles = (replace(query, quantile=Fraction(p, 100)) for p in END_PERCENTILES)
-            ends = (
-                evaluate({of: q}, precision=END_PRECISION, absolute=None)[of] for q in quantiles
-            )
-            until = next((1.1 * end for end in ends if 0 < end < math.inf), None)
-    if until is None:
-        message = f"the {of} is almost always 0 or infinite"
-        raise make_error(AnalysisError, "E0705", message, help="set the option until")
+            until = _choose_end(query, of, evaluate)
     times = {
         f"P(T <= {number(float(t))} s)": t
         for t in (exact(until) * k / (points - 1) for k in range(points))
@@ -123,3 +117,18 @@ def cdf(
         shares=table["probability"],
         half_widths=[e.error for e in result.measures.values()],
     )
+
+
+def _choose_end(query: Delay | Passage, text: str, evaluate: Callable[..., Result]) -> float:
+    """Return a time a little beyond a high percentile, or raise AnalysisError if there is none."""
+    for percentile in END_PERCENTILES:
+        quantile = replace(query, quantile=Fraction(percentile, 100))
+        result = evaluate({text: quantile}, precision=END_PRECISION, absolute=None)
+        if 0 < result[text] < math.inf:
+            return 1.1 * result[text]
+        for note in result.notes:
+            if note.kind in GROWTH_KINDS and text in note.measures:
+                message = f"the {text} has no distribution: {note.message}"
+                raise make_error(AnalysisError, "E0628", message)
+    message = f"the {text} is almost always 0 or infinite"
+    raise make_error(AnalysisError, "E0705", message, help="set the option until")

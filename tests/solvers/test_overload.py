@@ -10,6 +10,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
+from spn.solvers.auto import truncation
 
 ARRIVALS = """units none  param load : number = 1.2  place q
     timed arrive : -> q ~ exp(rate = load)
@@ -70,6 +71,20 @@ def test_quantiles_and_unknown_limits():
     check_overload(result)
     assert (result["q90"], result["p90"], result["prompt"]) == (math.inf, math.inf, 0)
     assert math.isnan(result["ratio"])
+
+
+@pytest.mark.heavy
+def test_a_delay_has_no_distribution():
+    with pytest.raises(spn.AnalysisError, match="tokens in q grows without bound"):
+        spn.cdf(spn.parse(QUEUE), "time from arrive to serve", seed=1)
+
+
+def test_truncation_ends_once_a_long_queue_is_nearly_full(monkeypatch):
+    limits = []
+    truncate = truncation._truncate
+    monkeypatch.setattr(truncation, "_truncate", lambda m, n: limits.append(n) or truncate(m, n))
+    check_overload(spn.solve(spn.parse(QUEUE), seed=1))
+    assert max(limits) == 1024
 
 
 @pytest.mark.heavy

@@ -49,6 +49,7 @@ MAX_WORK = 2e7  # for stiff nets, whose cost the number of states does not show
 MAX_RATIO = 0.9  # of successive changes; it tends to 1 if a mean diverges logarithmically
 LONG_QUEUE = 1_000  # limit from which a net that stays half full is called unstable
 HALF_FULL = 0.45  # At a load of 1, the mean population tends to half of the limit.
+NEARLY_FULL = 0.9  # A queue that fills this much of a long limit cannot settle by MAX_LIMIT.
 UNSTABLE = (
     f"the net seems to have no steady state: even with room for over {LONG_QUEUE:,} tokens, its "
     "queues are on average half full or more; check that the load is below 1"
@@ -256,6 +257,8 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
                 return UNSETTLED  # The net is bounded after all.
             history.append(result)
             failure = UNSTABLE if _is_saturated(model.net, result, limit) else UNSETTLED
+            if failure is UNSTABLE and result[POPULATION] > NEARLY_FULL * limit:
+                return UNSTABLE
             next_states = states * growth
             if has_tagged_token:  # It can be at any position in the queue.
                 next_states *= limit
