@@ -8,7 +8,7 @@ from dataclasses import replace
 from numbers import Real
 
 from spn.core.errors import ModelError, make_error, require, suggest
-from spn.core.formatting import join_names, percent
+from spn.core.formatting import count, join_names, percent
 from spn.core.note import Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
 from spn.core.result_table import MODEL, ResultTable, Row
@@ -162,7 +162,8 @@ def describe_curves(table: ResultTable, over: str) -> ResultTable:
     scaling = is_scaling(table, over)
     for others, rows in table.along(over):
         points = {r.coordinates[over]: r.measures[table.measure] for r in rows if r.result}
-        xs = sorted(x for x in points if isinstance(x, int | float))
+        numeric = sorted(x for x in points if isinstance(x, int | float))
+        xs = [x for x in numeric if math.isfinite(points[x].value)]
         if len(xs) < 2:
             continue
         peak = max(xs, key=lambda x: points[x].value)
@@ -186,13 +187,18 @@ def describe_curves(table: ResultTable, over: str) -> ResultTable:
         sentence = f"{subject} `{table.measure}` {verb} from {first} to {last}"
         printed = {str(replace(points[x], digits=4)) for x in xs}
         if verb == "goes" and len(printed) == 1:
+            scope = "all these" if xs == numeric else len(xs)
             sentence = (
-                f"{subject} `{table.measure}` is {printed.pop()} for all these values of {over}"
+                f"{subject} `{table.measure}` is {printed.pop()} for {scope} values of {over}"
             )
         elif saturated:
             sentence += f", and is within {percent(PLATEAU)} of its maximum from {table.label({over: knee})} on"
         elif max(points[xs[0]].high, points[xs[-1]].high) < floor:
             sentence += f", with a peak of {top}"
+        if infinite := [x for x in numeric if points[x].value == math.inf]:
+            sentence += f". It is infinite at {table.label({over: infinite[0]})}"
+            if len(infinite) > 1:
+                sentence += f" and at {count(len(infinite) - 1, 'larger value')}"
         sentences.append(f"{sentence}.")
         saturation[table.label(others)] = knee if saturated else None
     return table.annotate(*sentences, saturation=saturation)

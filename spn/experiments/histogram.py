@@ -32,6 +32,7 @@ from spn.simulation.estimators.transient import mean_of
 from spn.simulation.run import resolve_seed, simulate
 from spn.solvers import Simulation, solve
 from spn.solvers.auto.methods import AUTO
+from spn.structural.growth import find_limit, note_growth
 
 DEFAULT_BINS = 40
 PRECISION = 0.002  # target half-width of the confidence interval of each probability
@@ -124,6 +125,8 @@ def histogram(
     )
     binned = replace(model, measures=(*measures, *statistics), properties=(), sweeps=())
     result = solve_shares(binned, method, precision, options)
+    if not isinstance(average, Staleness):
+        _reject_divergence(average, text, result, model)
     estimates = [result.measures[m.name] for m in measures]
     filled = [k for k, e in enumerate(estimates) if e.value != 0] or [0, len(ranges) - 1]
     used = range(filled[0], filled[-1] + 1)
@@ -149,6 +152,14 @@ def histogram(
             for k in used
         ],
     )
+
+
+def _reject_divergence(average: Average, text: str, result: Result, model: Model) -> None:
+    """Raise AnalysisError if the expression grows without bound, and so ends in the last bin."""
+    growing = result.growing_places
+    if growing and find_limit(average, model.net, growing) in (math.inf, -math.inf):
+        message = f"{text} has no distribution: {note_growth(growing, ())}"
+        raise make_error(AnalysisError, "E0628", message)
 
 
 def solve_shares(model: Model, method: str, precision: float, options: Mapping[str, Any]) -> Result:

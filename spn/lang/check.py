@@ -142,7 +142,7 @@ class Checker(QueryChecker):
         else:
             help = f"did you mean {close}?" if close else ""
         types = (
-            "count, number, bool, probability, time, bytes, or a product of units such as 1/s "
+            "count, number, bool, probability, time, bytes, or a product of base units such as 1/s "
             "or bytes/s"
         )
         self.report.error(

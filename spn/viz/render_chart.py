@@ -33,6 +33,7 @@ MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
 HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
 # Lengths of strokes and gaps, in line widths. Further patterns have a dash and ever more dots.
 DASHES: Final = ((), (4, 2), (1, 1.5), (6, 2, 1, 2))
+MISSING: Final = "x"  # marks a point without a finite value on the axis
 LEGEND_SIZE: Final = 9  # points
 MAX_LABELLED_COLUMNS: Final = 8  # of a map; narrower cells have no room for their lead
 MAX_COLUMNS: Final = 3  # charts in a row
@@ -342,7 +343,7 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
         axes.plot(
             missing,
             [0.0] * len(missing),
-            "x",
+            MISSING,
             color=colour,
             transform=axes.get_xaxis_transform(),
             clip_on=False,
@@ -480,9 +481,13 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
 
 def _add_legend(axes: Axes, chart: Chart) -> float:
     """Put a legend below the axes, in as many columns as fit, and return its height in pixels."""
+    from matplotlib.lines import Line2D
     from matplotlib.transforms import ScaledTranslation
 
     handles, labels = axes.get_legend_handles_labels()
+    if any(line.get_marker() == MISSING for line in axes.lines):
+        handles.append(Line2D([], [], color="black", linestyle="", marker=MISSING))
+        labels.append("no finite value")
     if not handles:
         return 0.0
     figure = axes.figure.figure

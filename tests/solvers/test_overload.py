@@ -24,6 +24,7 @@ SERVICES = [
     "timed serve : q -> ~ exp(rate = 1) servers 1 when #q > 0",
     """place idle = 2, busy  immediate start : q, idle -> busy  measure working = E(#busy)
        timed serve : busy -> idle ~ gamma(mean = 2, cv = 0.6) servers inf""",
+    "link wire(capacity = 2)  timed serve : q -> ~ exp(mean = 2) over wire",
 ]
 LIMITS = {
     "sojourn(q)": math.inf,
@@ -74,9 +75,11 @@ def test_quantiles_and_unknown_limits():
 
 
 @pytest.mark.heavy
-def test_a_delay_has_no_distribution():
+def test_a_delay_and_a_length_have_no_distribution():
     with pytest.raises(spn.AnalysisError, match="tokens in q grows without bound"):
         spn.cdf(spn.parse(QUEUE), "time from arrive to serve", seed=1)
+    with pytest.raises(spn.AnalysisError, match="tokens in q grows without bound"):
+        spn.histogram(spn.parse(QUEUE), "#q", seed=1)
 
 
 def test_truncation_ends_once_a_long_queue_is_nearly_full(monkeypatch):
@@ -110,6 +113,15 @@ def test_growth_that_must_end_is_not_called_unbounded(net):
     assert not result.growing_places and not result.converged and result["length"] != math.inf
 
 
+@pytest.mark.heavy
+def test_an_overloaded_link_ends_the_run():
+    """Equal transfers finish in ever longer waves, so no run would narrow their throughput."""
+    text = ARRIVALS + "link wire(capacity = 1)  timed serve : q -> ~ det(1) over wire"
+    result = spn.simulate(spn.parse(text), seed=1, precision=1e-4, max_firings=30_000_000)
+    assert result.growing_places == ["q"] and result["length"] == math.inf
+    assert result.details["firings"] < 10_000_000
+
+
 def test_a_horizon_gives_a_finite_length():
     """The queue grows by 0.2 per time unit, and is ahead of that trend by at most 1 / 0.2 jobs."""
     length = spn.simulate(spn.parse(QUEUE), horizon=10_000, seed=1).measures["length"]
@@ -129,3 +141,12 @@ def test_a_plot_has_no_value_for_an_overloaded_point(loads):
     table = spn.sweep(spn.parse(CONSTANT), {"load": loads}, n_jobs=1)
     (series,) = spn.plot(table, y="length").charts[0].series
     assert [math.isnan(y) for y in series.y] == [load > 1 for load in loads]
+
+
+def test_a_comparison_says_where_a_measure_becomes_infinite():
+    table = spn.compare(spn.parse(CONSTANT), {"load": [0.25, 0.5, 2, 4]}, n_jobs=1)
+    assert table.summary == (
+        "The measure `length` rises from 0.25 at load = 0.25 to 0.5 at load = 0.5. "
+        "It is infinite at load = 2 and at 1 larger value.",
+    )
+    assert b"no finite value" in spn.plot(table).render("svg")

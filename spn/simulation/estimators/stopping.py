@@ -60,6 +60,8 @@ class Decision:
 
 def decide_on_problems(assessment: Assessment, sample: Outcome) -> Decision | None:
     """Return the decision that the convergence problems require, or None if they require none."""
+    if any(p.ends_run for p in assessment.problems):
+        return Decision(STOP, not assessment.has_own_rule and assessment.worst() <= 1)
     if assessment.effort < MIN_EFFORT:
         # Continuing is still cheap, so follow up even weak doubts, and give up on nothing.
         min_severity = Severity.INCONCLUSIVE

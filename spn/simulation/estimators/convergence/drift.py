@@ -68,6 +68,10 @@ def check_drift(
         is_moving |= _find_new_extremes(facts, runs)
     is_drifting = is_correlated & is_moving
     is_saturated = min_tokens.min(axis=0) > list(facts.graph.saturation.values())
+    is_congested = np.zeros_like(is_growing)
+    if is_growing.any():
+        is_congested |= _find_congested(facts, counters, sum(run.duration for run in runs))
+    is_saturated |= is_congested
     # A trend may end when some place runs empty or reaches a threshold.
     may_end = (is_shrinking | (is_growing & ~is_saturated)).any()
     is_lasting = not may_end and sum(run.firings.sum() for run in runs) >= LONG_RUN
@@ -93,7 +97,11 @@ def check_drift(
             # Further tokens change nothing, so only the measures of this place are undefined.
             severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
             yield Problem(severity, message, direct_measures, math.inf, kind=kind, places=(name,))
-            yield Problem(Severity.MINOR, message, measures, kind=kind, places=(name,))
+            # Each transfer takes memory, so a longer run on an overloaded link would exhaust it.
+            ends_run = is_congested[p] and is_lasting
+            yield Problem(
+                Severity.MINOR, message, measures, kind=kind, places=(name,), ends_run=ends_run
+            )
             continue
         problem = Problem(Severity.UNSAMPLED, message, measures, kind=kind, places=(name,))
         if is_lasting and kind is NoteKind.DRIFT:
@@ -105,6 +113,25 @@ def check_drift(
         if not is_shrinking[p] and _is_balanced(facts, p, runs, counters):
             problem = replace(problem, measures=direct_measures)
         yield problem
+
+
+def _find_congested(facts: NetFacts, counters: Floats, duration: float) -> list[bool]:
+    """Return which places have no bound, and are emptied only by transfers over overloaded links.
+
+    Each further token starts a transfer at once, but the link carries no more bytes for it. A link
+    is overloaded if the bytes of the transfers that start on it exceed its capacity.
+    """
+    routes = {i: t.transfer.links for i, t in facts.timed.items() if t.transfer}
+    offered = dict.fromkeys((link.name for link in facts.net.links), 0.0)
+    for i, route in routes.items():
+        for name in route:
+            offered[name] += counters[Counter.STARTS, i] * facts.timed[i].distribution.mean()
+    full = {link.name for link in facts.net.links if offered[link.name] > link.capacity * duration}
+    congested = {i for i, route in routes.items() if not full.isdisjoint(route)}
+    return [
+        bool(consumers) and congested.issuperset(consumers) and name not in bounds(facts.net).most
+        for name, consumers in facts.graph.consumers.items()
+    ]
 
 
 def _rises_clearly(p: int, runs: Sequence[Activity]) -> bool:

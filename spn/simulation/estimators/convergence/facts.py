@@ -87,6 +87,8 @@ class Problem:
         The kind of the note that reports it.
     places : tuple of str
         The places that grow or drift, if that is the problem.
+    ends_run : bool
+        Whether the run must not be extended, even for the measures that are not affected.
     """
 
     severity: Severity
@@ -97,6 +99,7 @@ class Problem:
     slow_start: bool = False
     kind: NoteKind = NoteKind.SHORT_RUN
     places: tuple[str, ...] = ()
+    ends_run: bool = False
 
     def to_note(self) -> Note:
         """Return the note that reports this problem in a result."""
@@ -244,6 +247,8 @@ class NetFacts:
             for i in self.graph.consumers[place]:
                 if i not in self.timed:
                     elements.update(("place", arc.place) for arc in self.net.transitions[i].arcs)
+                elif transfer := self.timed[i].transfer:
+                    elements.update(("link", name) for name in transfer.links)
         for t in self.net.transitions:
             if any(("place", arc.place) in elements for arc in t.arcs):
                 elements.add(("transition", t.name))
