@@ -40,6 +40,8 @@ PRINTED_BY = {
     "simulation/timeline": "simulate",
     "solvers": f"{SOLVING} draw",
     "solvers/auto/options": "solve simulate",
+    "solvers/auto/preview": "solve",
+    "solvers/auto/selection": "solve compare sensitivity",
     "solvers/verification/prove": "prove",
     "solvers/verification/verdicts": SOLVING,
     "structural/summary_format": "structure",

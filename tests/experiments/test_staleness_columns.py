@@ -26,7 +26,7 @@ def test_columns(table):
     assert table["staleness_p99"][:3] == [3, 0, 0]
     assert table["discarded"][:3] == pytest.approx([0, 3 / 7, 0], abs=0.005)
     assert "staleness" not in table[3].measures
-    assert any("ad_psgd" in note and "role gradient" in str(note) for note in table.notes)
+    assert any("ad_psgd" in str(note) and "role gradient" in str(note) for note in table.notes)
 
 
 @pytest.mark.heavy

@@ -38,6 +38,8 @@ MAX_TOKEN_CORRELATION = 0.65
 # Standard errors by which the mean step of a count must exceed 0 for its growth to be certain. A
 # queue at load 1 can rise throughout one run by chance, but is far from this in all runs together.
 MIN_GROWTH_SCORE = 6
+# Each transfer on an overloaded link takes a few hundred bytes, so a run with more is not extended.
+MAX_TRANSFERS = 1_000_000
 
 
 def check_drift(
@@ -97,8 +99,8 @@ def check_drift(
             # Further tokens change nothing, so only the measures of this place are undefined.
             severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
             yield Problem(severity, message, direct_measures, math.inf, kind=kind, places=(name,))
-            # Each transfer takes memory, so a longer run on an overloaded link would exhaust it.
-            ends_run = is_congested[p] and is_lasting
+            is_large = sum(run.marking[p] for run in runs) > MAX_TRANSFERS
+            ends_run = is_congested[p] and is_lasting and is_large
             yield Problem(
                 Severity.MINOR, message, measures, kind=kind, places=(name,), ends_run=ends_run
             )

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from spn.core.arrays import Floats
+from spn.core.note import NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.drift import check_drift
@@ -32,12 +33,12 @@ def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
     renewals = list(check_renewals(facts, counters, duration, len(runs)))
     # A queue that grows during a long outage may shrink after a repair that no run has seen.
     awaits_event = any(p.severity >= Severity.UNSAMPLED for p in (*rare, *renewals))
-    return [
-        *rare,
-        *check_drift(facts, runs, counters, awaits_event=awaits_event),
-        *renewals,
-        *check_diffusion(facts, runs, counters, duration),
-    ]
+    drift = list(check_drift(facts, runs, counters, awaits_event=awaits_event))
+    problems = [*rare, *drift, *renewals]
+    # The transfers that pile up on an overloaded link did not start together.
+    if all(problem.kind is not NoteKind.NO_STEADY_STATE for problem in drift):
+        problems += check_diffusion(facts, runs, counters, duration)
+    return problems
 
 
 def check_short_runs(facts: NetFacts, runs: Sequence[Activity], min_firings: int) -> list[Problem]:
