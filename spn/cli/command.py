@@ -191,9 +191,11 @@ class ModelCommand(Command):
 
     @cached_property
     def _file_parameters(self) -> dict[str, str]:
+        if self.params is None:
+            return {}
         from spn.io.parameter_files import read_settings
 
-        return read_settings(existing_file(self.params)) if self.params else {}
+        return read_settings(existing_file(self.params))
 
     def overrides(self, *models: Path | Source) -> dict[str, Any]:
         """Return the values of -p, and those of --params that any of the models declares."""

@@ -100,8 +100,6 @@ class TransientEstimation(Estimation):
             trial = self.simulator.trajectory(stream)
             if trial.run(FULL_GROUP, self._replication_end()) is StopReason.FIRINGS:
                 return 1
-            if not trial.drew:  # Repeating it would only give the same trajectory.
-                return 1
             firings += trial.firings
         return TRIALS * FULL_GROUP // max(firings, 1)
 

@@ -468,7 +468,7 @@ def test_amplified_rounding_is_reported(seconds: int, is_exact: bool) -> None:
     assert result.converged == is_exact == (estimate.error == 0)
     assert is_exact or abs(estimate.value - 342) <= estimate.error
     # The reruns count as firings, and a limit that ends them keeps the value.
-    cut = spn.simulate(model, seed=1, n_jobs=1, max_firings=0.95 * result.details["firings"])
+    cut = spn.simulate(model, seed=1, n_jobs=1, max_firings=result.details["firings"] - 600)
     assert cut["x"] == result["x"] and not cut.converged
     assert "the check for rounding errors did not finish" in str(cut)
 
