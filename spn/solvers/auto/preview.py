@@ -1,9 +1,9 @@
 """Provisional values, which are shown while a long solution is still running.
 
 An exact method has nothing to show until it ends. A queue with two kinds of job at a load of 80 %
-needs a Markov chain with half a million states, although half a second of simulation gives
-its mean waiting time to a few percent. A :class:`Preview` therefore collects the best value so far for each
-measure, from three sources:
+needs a Markov chain with 260,000 states, although half a second of simulation gives its mean waiting
+time to about 5 %. A :class:`Preview` therefore collects the best value so far for each measure, from
+three sources:
 
 - a brief simulation, which pauses the exact methods once they have done a few seconds of work;
 - the current estimates of a running simulation;
