@@ -125,6 +125,8 @@ class Solve(AnalysisCommand):
             return self.present_histogram(model, self.histogram, self.method, options)
         if self.cdf:
             self.reject("with --cdf", "precise_for")
+            if self.method in ("auto", "simulate"):
+                options["progress"] = status.on_simulation
             return self.present(cdf(model, self.cdf, method=self.method, **options), [model])
         assert self.transient is not None
         selected = options.pop("precise_for", None)

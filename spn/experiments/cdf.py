@@ -124,6 +124,8 @@ def _choose_end(query: Delay | Passage, text: str, evaluate: Callable[..., Resul
     for percentile in END_PERCENTILES:
         quantile = replace(query, quantile=Fraction(percentile, 100))
         result = evaluate({text: quantile}, precision=END_PRECISION, absolute=None)
+        if result.interrupted:
+            raise KeyboardInterrupt
         if 0 < result[text] < math.inf:
             return 1.1 * result[text]
         for note in result.notes:

@@ -27,7 +27,8 @@ def heading(structure: Structure, commoner: Commoner) -> str:
     net = structure.net
     size = f"{count(len(net.places), 'place')} and {count(len(net.transitions), 'transition')}"
     bounds = "Every place is bounded"
-    if unbounded := sum(bound is None for bound in structure.bounds.values()):
+    unbounded = sum(bound is None for bound in structure.bounds.values())
+    if unbounded and not structure.bounded:  # A large net can be bounded without known bounds.
         bounds = f"No bound was found for {count(unbounded, 'place')}"
     if commoner.deadlock_free:
         return f"{net.name} has {size}. {bounds}, and the net cannot deadlock."

@@ -9,6 +9,7 @@ import os
 import signal
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -115,6 +116,17 @@ def test_the_measures_survive_an_interrupted_proof(spn, monkeypatch):
     code, data = solve(spn, QUEUE + "property runs : deadlock_free")
     assert code == 130 and data["measures"]["length"]["value"] == pytest.approx(4)
     assert data["properties"] == {}
+
+
+def test_an_interruption_ends_the_search_for_the_range_of_a_cdf(spn, monkeypatch):
+    compute = simulation.compute
+
+    def interrupted(*arguments, **options):
+        return replace(compute(*arguments, **options), details={"interrupted": True})
+
+    monkeypatch.setattr(simulation, "compute", interrupted)
+    done = spn("solve", "mm1k.spn", "--cdf", "time until #queue > 1", "--method", "simulate")
+    assert (done.code, done.out) == (130, "")
 
 
 def test_a_rare_event_has_no_provisional_value(spn, shown):

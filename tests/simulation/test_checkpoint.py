@@ -47,7 +47,7 @@ def files(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 def comparable_fields(result: Result) -> dict[str, Any]:
     """Return the result without its duration and the hint on resuming."""
     data = result.to_dict()
-    del data["seconds"]
+    del data["seconds"], data["diagnostics"]  # The diagnostics repeat the notes.
     data["notes"] = [n for n in data["notes"] if not n.startswith("repeat the command")]
     return data
 

@@ -13,6 +13,7 @@ from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import call, tokens
 from spn.core.measure import Average, Sojourn, Throughput, Utilisation
 from spn.experiments.expectations import Outcome, check_expectations
+from spn.io.loading import parse
 from spn.simulation import simulate
 from spn.simulation.estimators.absorption import absorption_probabilities
 from spn.simulation.estimators.batch_means import GROUPS
@@ -433,3 +434,13 @@ def test_a_constant_staleness_is_proved_without_a_reachability_graph() -> None:
     result = simulate(spn.load("sgd/k_batch.spn", workers=16, needed=4), seed=1, precision=0.1)
     estimate = result.measures["staleness"]
     assert (estimate.value, estimate.half_width) == (pytest.approx(15 / 4), pytest.approx(0))
+
+
+def test_a_run_without_selected_measures_lets_its_queue_fill() -> None:
+    """An M/M/1 queue at load 0.95 holds 19 jobs; the false-alarm probability is about 1e-4."""
+    model = parse("""units none  place q  timed arrive : -> q ~ exp(rate = 0.95)
+        timed serve : q -> ~ exp(rate = 1) servers 1
+        measure length = E(#q)  measure first = E(time until #q > 0)""")
+    result = simulate(model, seed=1, precise_for=["first"], precision=0.2)
+    length = result.measures["length"]
+    assert abs(length.value - 19) <= 2 * length.error < 10

@@ -92,7 +92,10 @@ def decide_on_precision(assessment: Assessment, sample: Outcome, *, is_steady: b
     # A timer that fires once in 2,000 s has the throughput 0 in all early batches.
     has_unseen = not assessment.unseen.keys().isdisjoint(assessment.relevant())
     awaits_first_event = has_unseen and assessment.effort < MIN_EFFORT
-    is_reliable = is_steady and not awaits_first_event
+    # If --for selects only measures of other runs, no target keeps this one from ending at once. A
+    # busy queue would then be reported before it has filled.
+    is_unchecked = sample.batches and not assessment.relevant() and assessment.effort < MIN_EFFORT
+    is_reliable = is_steady and not (awaits_first_event or is_unchecked)
 
     if is_reliable and assessment.worst() <= 1:
         return Decision(
