@@ -158,9 +158,9 @@ class Structure(Tabular):
 
     def to_table(self) -> Table:
         """Tabulate the initial marking and the bound of each place."""
-        rows = tuple(
-            (p.name, str(p.initial), str(self.bounds[p.name]).lower()) for p in self.net.places
-        )
+        unknown = "finite" if self.bounded else "none"  # Bounds of a large net are not computed.
+        most = {name: unknown if n is None else str(n) for name, n in self.bounds.items()}
+        rows = tuple((p.name, str(p.initial), most[p.name]) for p in self.net.places)
         return Table(
             (Column("place"), Column("initial", Align.RIGHT), Column("at most", Align.RIGHT)), rows
         )
