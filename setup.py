@@ -15,7 +15,9 @@ from setuptools.command.build_py import build_py
 KERNELS = Path("spn/kernels")
 DECLARATIONS = ["common.pxd", "tables.pxd", "state.pxd", "search.pxd"]
 PLAIN_PYTHON = {"__init__.py", "ziggurat.py"}
-SOURCES = DECLARATIONS + sorted({path.name for path in KERNELS.glob("*.py")} - PLAIN_PYTHON)
+BASE_CLASSES = ["observer.py"]  # Cython needs a class before its subclasses.
+MODULES = {path.name for path in KERNELS.glob("*.py")} - PLAIN_PYTHON
+SOURCES = DECLARATIONS + BASE_CLASSES + sorted(MODULES.difference(BASE_CLASSES))
 SANITIZE = os.environ.get("SPN_SANITIZE") == "1"
 DIRECTIVES = {
     "language_level": 3,

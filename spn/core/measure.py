@@ -184,8 +184,7 @@ class Delay(Atom):
     """Long-run delay of a token between firings of ``first`` and ``second``.
 
     The default statistic is the mean. ``within`` selects P(delay <= within), and ``quantile``
-    selects a quantile. :mod:`spn.structural.token_path` finds the intermediate places and
-    determines whether tokens can overtake.
+    selects a quantile. :mod:`spn.structural.job_route` explains how tokens are followed.
     """
 
     first: str

@@ -35,6 +35,7 @@ class NoteKind(StrEnum):
     PROVISIONAL = auto()  # A solution was stopped, and these are its best values so far.
     NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
     SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
+    OTHER_EXITS = auto()  # A delay is that of only those jobs that reach its end.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
     ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.
     UNRELIABLE_INTERVAL = auto()  # A few episodes dominate an estimate.

@@ -8,6 +8,12 @@ from spn.kernels.graphs import group_by_key as group_by_key
 from spn.kernels.graphs import label_components as label_components
 from spn.kernels.graphs import sweep_reachable as sweep_reachable
 from spn.kernels.graphs import sweep_reaching as sweep_reaching
+from spn.kernels.jobs import JobArc as JobArc
+from spn.kernels.jobs import JobObserver as JobObserver
+from spn.kernels.jobs import JobPlace as JobPlace
+from spn.kernels.jobs import JobRule as JobRule
+from spn.kernels.jobs import MixedJobsError as MixedJobsError
+from spn.kernels.jobs import RepeatedJobError as RepeatedJobError
 from spn.kernels.krylov import Preconditioned as Preconditioned
 from spn.kernels.krylov import pivots as pivots
 from spn.kernels.markov import exit_rates as exit_rates
@@ -34,6 +40,7 @@ from spn.kernels.state_table import fill_hash_table as fill_hash_table
 # Enumerations of the .pxd files.
 ArcType: Any
 Op: Any
+Pick: Any
 RewardType: Any
 Sampler: Any
 Status: Any

@@ -396,15 +396,31 @@ def expire_clock(sim: pointer[Simulation], t: Index) -> void:
     sim.expired.work = clocks.running[slot].work
     sim.expired.clock = clocks.running[slot].number
     sim.expired_token = clocks.running[slot].token
-    if sim.ranks_clocks:
-        sim.expired.rank = 0
-        for other in range(count_running(sim, t)):
-            sim.expired.rank += clocks.running[other].number < sim.expired.clock
+    if sim.transitions[t].is_ranked:
+        sim.expired.rank = rank_expired_clock(sim, t)
     if transition.group >= 0:
         change_workload(sim, transition.group, -1)
     remove_clock(sim, t, slot)
     if clocks.working.size[0] > 0:  # thousands of clocks do not fit into the cache
         prefetch(clocks.running + clocks.working.events[0].item)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def rank_expired_clock(sim: pointer[Simulation], t: Index) -> int64_t:
+    """Count the tokens that are older than that of the expired clock, or else the older clocks."""
+    rank: int64_t = 0
+    if sim.net.transitions[t].token_place >= 0:
+        tokens = sim.token_lists + sim.net.transitions[t].token_place
+        token = token_row(sim, tokens, sim.expired_token).older
+        while token != 0:
+            token = token_row(sim, tokens, token).older
+            rank += 1
+    else:
+        for other in range(count_running(sim, t)):
+            rank += clocks_of(sim, t).running[other].number < sim.expired.clock
+    return rank
 
 
 @cfunc

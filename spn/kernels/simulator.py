@@ -191,9 +191,11 @@ class Trajectory:
         self.sim.log.size = 0
         return self.sim.log.data[:size] if size else b""
 
-    def rank_clocks(self) -> None:
-        """Log how many older clocks of its transition each expiring clock has overtaken."""
-        self.sim.ranks_clocks = True
+    def rank_clocks(self, transitions: Any) -> None:
+        """Log how many older clocks or tokens the expiring clocks of some transitions overtake."""
+        t: Index
+        for t in transitions:
+            self.sim.transitions[t].is_ranked = True
 
     def clock_origins(self, transitions: Any) -> set[int]:
         """Return the firing numbers that future log entries of some transitions can name."""

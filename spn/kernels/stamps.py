@@ -7,15 +7,14 @@ share one set, so most firings only move a reference.
 
 from typing import Any
 
-from cython import address, bint, cast, cclass, cfunc, declare, final, p_char, pointer, sizeof, void
+from cython import bint, cast, cclass, cfunc, declare, final, pointer, void
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import Index
 from cython.cimports.spn.kernels.state import Firing
-from cython.cimports.spn.kernels.tables import ArcType, Context
+from cython.cimports.spn.kernels.tables import ArcType
 
-from spn.kernels.firing import arc_multiplicity, move_tokens
-from spn.kernels.memory import Arena
-from spn.kernels.net import NetTables, new_context
+from spn.kernels.net import NetTables
+from spn.kernels.observer import Observer
 
 NO_STAMPS = declare(object, frozenset())
 
@@ -185,21 +184,16 @@ class Rule:
 
 @final
 @cclass
-class StampObserver:
+class StampObserver(Observer):
     """Moves the stamps of one trajectory.
 
     ``rules`` has a Rule for each transition, or None if it touches no stamp. With ``splits_batches``,
     a firing that takes n gradients and puts n tokens into a place gives one gradient to each.
     """
 
-    tables: NetTables
-    arena: Arena
-    context: Context
     carriers: list[Carrier]
-    rules: list[Any]
     splits_batches: bint
     taken: TokenQueue  # the tokens with stamps that the current firing has taken
-    firings: int64_t
     n_reads: int64_t
     n_applied_reads: int64_t
     counts: list[int]  # of the applied gradients, by staleness
@@ -207,27 +201,11 @@ class StampObserver:
     def __init__(
         self, tables: NetTables, marking: Any, carriers: Any, rules: Any, splits_batches: bint
     ) -> None:
-        self.tables = tables
-        self.arena = Arena()
-        self.context = new_context(self.arena, address(tables.net))
-        for place in range(len(marking)):
-            self.context.marking[place] = marking[place]
+        super().__init__(tables, marking, rules)
         self.carriers = carriers
-        self.rules = rules
         self.splits_batches = splits_batches
         self.taken = TokenQueue(0)
         self.counts = []
-
-    def follow(self, log: bytes) -> None:
-        """Process the ``Firing`` records that follow those of the previous call."""
-        data: p_char = log
-        for i in range(cast(Index, len(log) // sizeof(Firing))):
-            firing = cast(pointer[Firing], data) + i
-            self.firings += 1
-            rule = self.rules[firing.transition]
-            if rule is not None:
-                self.fire(rule, firing)
-            move_tokens(address(self.context), self.context.net.transitions + firing.transition)
 
     def get_counts(self) -> list[int]:
         """Return the number of gradients that were applied with each staleness, from 0."""
@@ -265,9 +243,10 @@ class StampObserver:
         return reads
 
     @cfunc
-    def fire(self, rule: Rule, firing: pointer[Firing]) -> void:
+    def fire(self, rule_object: Any, firing: pointer[Firing]) -> void:
         """Take the stamps of the inputs, apply or replace them, and give them to the outputs."""
         move: Move
+        rule = cast(Rule, rule_object)
         self.take_inputs(rule, firing)
         stamps = self.taken.merge()
         if len(rule.updated) > 0:
@@ -337,12 +316,7 @@ class StampObserver:
         """Return the multiplicity of an arc in the marking before a firing."""
         if move.count >= 0:
             return move.count
-        arcs = self.context.net.transitions[firing.transition].arcs
-        for i in range(arcs.begin, arcs.end):
-            arc = self.context.net.arcs + i
-            if arc.type == arc_type and arc.place == move.place.index:
-                return arc_multiplicity(address(self.context), arc)
-        return 0
+        return self.read_multiplicity(move.place.index, arc_type, firing)
 
     @cfunc
     def apply_gradients(self, stamps: Any, updated: list[Parameters]) -> Any:

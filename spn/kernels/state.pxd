@@ -70,6 +70,7 @@ cdef struct TransitionState:
     Flag changed  # its earliest clock must be scheduled again
     Flag watching
     Flag undefined
+    Flag is_ranked  # its log entries have ranks, which take time in proportion to the clocks
     Index clocks_offset, events_offset, positions_offset  # bytes into Simulation.pool
     int capacity, n_working, n_delayed, n_suspended
     # for the convergence checks; see spn.simulation.engines.protocol.Counter
@@ -143,7 +144,30 @@ cdef struct Firing:  # an entry of the log
     int64_t origin  # of the clock that expired, if any
     double work  # of a transfer: bytes times ticks per second
     int64_t clock  # Clock.number, if the transition has several servers
-    int64_t rank  # of that clock among the running ones, the oldest first; see `ranks_clocks`
+    int64_t rank  # of that clock among the running ones, or of its token; the oldest has 0
+
+cdef struct Job:  # a job, or one link in the list of a batch; see spn.kernels.jobs
+    Instant start
+    int64_t collected_at  # the last firing that has listed it
+    int64_t references  # by tokens and links
+    Index member  # the job of a link; 0 in a job
+    Index next  # the next link of the batch, or the next unused entry
+    bint is_measured, has_finished
+
+cdef struct JobToken:
+    Index job  # a job, or the first link of a batch
+    int64_t entered  # the firing that brought it to its place
+
+cdef struct JobQueue:  # `size` tokens in order of arrival, from number `first` of a buffer
+    Buffer buffer
+    Index first, size
+
+cpdef enum Pick:  # how an observer finds the job whose clock has expired
+    OLDEST  # There is at most one server.
+    RANK  # The log says how many older jobs it has overtaken.
+    NUMBER  # The k-th job of the place has the k-th clock, which takes constant time to find.
+    AT_RANDOM  # All running clocks were equally likely to expire.
+    UNORDERED  # The same, and the order of the jobs in service no longer matters.
 
 cdef struct Tape:  # values of a leaf that Python has drawn in advance
     double* values
@@ -190,7 +214,6 @@ cdef struct Simulation:
     Tape* tapes  # NULL, or one per leaf
     void* owner  # the Trajectory, which refills the tapes
     bint logging
-    bint ranks_clocks  # whether the log has ranks, which take time in proportion to the clocks
     Buffer log
     Firing expired
     int expired_token

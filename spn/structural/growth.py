@@ -32,7 +32,7 @@ from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
-from spn.structural.token_path import find_token_path
+from spn.structural.job_route import find_job_route
 
 # A term that stays finite is represented by a few values that it may have. Beside an infinite term,
 # only its sign can matter.
@@ -58,10 +58,14 @@ def _list_limits(node: Node, net: Net, growing: Collection[str]) -> frozenset[fl
             return frozenset({math.inf})
         case Average(value=value) | Quantile(value=value):
             return _list_limits(value, net, growing)
-        case Delay(first=first, second=second, within=within) if any(
-            place in growing for place in find_token_path(net, first, second).places
-        ):
-            return frozenset({math.inf if within is None else 0.0})
+        case Delay(first=first, second=second, within=within, quantile=quantile):
+            route = find_job_route(net, first, second)
+            if route.places.isdisjoint(growing):
+                return _FINITE
+            is_mean = within is None and quantile is None
+            if (is_mean or route.must_pass(growing)) and not route.list_exits():
+                return frozenset({math.inf if within is None else 0.0})
+            return _UNKNOWN  # Some jobs avoid the growing queue, or give up.
         case Throughput():
             return _POSITIVE
         case Tokens() | Atom():

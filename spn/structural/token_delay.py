@@ -7,58 +7,73 @@ from dataclasses import replace
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
+from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import Average, Delay, Throughput, atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
+from spn.structural.job_route import find_job_route
 from spn.structural.token_path import NoTokenPathError, TokenPath, find_token_path
-
-LITTLE = (
-    "percentiles need a path that no token leaves or joins; the mean time along a path is the sum of "
-    "sojourn(p) over its places, if all tokens follow it"
-)
 
 
 def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each token delay that no method, or no ``exact`` one, can compute."""
-    for delay in dict.fromkeys(
-        a for m in model.measures for a in atoms(m.body) if isinstance(a, Delay)
-    ):
-        try:
-            path = find_token_path(model.net, delay.first, delay.second)
-        except NoTokenPathError as why:
+    for delay in list_delays(model):
+        path = _find_path(model.net, delay)
+        if path and is_mean(delay):
+            continue
+        route = find_job_route(model.net, delay.first, delay.second)
+        if not route.places:
             yield Diagnostic(
                 code="E0621",
-                message=f"the time from {delay.first} to {delay.second} cannot be determined: "
-                f"{why}",
+                message=f"{_name(delay)} is not defined: no job goes from {delay.first} to "
+                f"{delay.second} without passing either again",
                 span=delay.span,
-                help=LITTLE,
+                help="name the transition that starts a job, and then the one that ends it",
             )
             continue
-        if path.overtaking and not is_mean(delay):
-            yield Diagnostic(
-                code="E0626",
-                message=f"how the time from {delay.first} to {delay.second} is distributed "
-                f"cannot be determined: {path.overtaking}",
-                span=delay.span,
-                help=f"its mean is known whatever the order: E(time from {delay.first} to "
-                f"{delay.second})",
-            )
-        elif exact and not is_mean(delay) and (obstacle := _find_tagging_obstacle(path)):
+        try:
+            route.check_order()
+        except UnsupportedError as error:
+            yield explain_ambiguity(delay, error)
+            continue
+        if exact and (obstacle := _find_tagging_obstacle(path)):
             yield Diagnostic(
                 code="E0627",
-                message=f"the exact methods do not follow tokens {obstacle}",
+                message=f"the exact methods do not follow jobs that {obstacle}",
                 span=delay.span,
-                help="simulate, or measure the mean",
+                help="simulate",
             )
 
 
-def _find_tagging_obstacle(path: TokenPath) -> str:
-    for stage in path.stages:
-        if stage.parallel:
-            return f"through {stage.transition}, which has several servers"
-    if path.arrivals != ONE or path.stages[-1].batch != ONE:
-        return "that arrive or leave in batches"
-    return ""
+def explain_ambiguity(delay: Delay, error: UnsupportedError) -> Diagnostic:
+    """Return the diagnostic for a net that does not determine the delays of its jobs."""
+    message = f"{_name(delay)} is ambiguous: {error.reason}"
+    return Diagnostic(code="E0626", message=message, span=delay.span, help=error.advice)
+
+
+def _name(delay: Delay) -> str:
+    return f"the time from {delay.first} to {delay.second}"
+
+
+def list_delays(model: Model) -> list[Delay]:
+    """Return the distinct token delays in the measures of a model."""
+    terms = (atom for m in model.measures for atom in atoms(m.body))
+    return list(dict.fromkeys(atom for atom in terms if isinstance(atom, Delay)))
+
+
+def _find_path(net: Net, delay: Delay) -> TokenPath | None:
+    try:
+        return find_token_path(net, delay.first, delay.second)
+    except NoTokenPathError:
+        return None
+
+
+def _find_tagging_obstacle(path: TokenPath | None) -> str:
+    if path is None:
+        return "enter or leave on the way, or are split or merged"
+    if path.arrivals != ONE or path.departures != ONE:
+        return "arrive or leave in batches"
+    return "" if path.keeps_order else "can overtake each other"
 
 
 def is_mean(delay: Delay) -> bool:
@@ -71,7 +86,7 @@ def expand_mean_delays(model: Model) -> Model:
 
     Little's law holds in any service order. Delays without a token path are left unchanged.
     """
-    if not any(isinstance(a, Delay) and is_mean(a) for m in model.measures for a in atoms(m.body)):
+    if not any(map(is_mean, list_delays(model))):
         return model
     return replace(
         model,
@@ -83,10 +98,9 @@ def expand_mean_delays(model: Model) -> Model:
 
 def _apply_littles_law(node: Node, net: Net) -> Node:
     match node:
-        case Delay(first=first, second=second) if is_mean(node):
-            try:
-                path = find_token_path(net, first, second)
-            except NoTokenPathError:
+        case Delay(first=first) if is_mean(node):
+            path = _find_path(net, node)
+            if path is None:
                 return node
             rate: Node = Throughput(first, span=node.span)
             if not isinstance(path.arrivals, Number):

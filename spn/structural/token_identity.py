@@ -28,7 +28,7 @@ def check_token_order(net: Net) -> Iterator[Diagnostic]:
         place = clocked.place
         if place.order is not None:
             continue
-        if choosers := [t.name for t in clocked.choosers if _may_leave_tokens(net, t, place.name)]:
+        if choosers := [t.name for t in clocked.choosers if may_leave_tokens(net, t, place.name)]:
             yield Diagnostic(
                 code="W0309",
                 message=f"each token in {place.name} has its own clock of "
@@ -67,7 +67,8 @@ def find_arc_places(t: Transition, *kinds: ArcKind) -> set[str]:
     return {arc.place for arc in t.arcs if arc.kind in kinds}
 
 
-def _may_leave_tokens(net: Net, t: Transition, place: str) -> bool:
+def may_leave_tokens(net: Net, t: Transition, place: str) -> bool:
+    """Return whether a place may hold more tokens than a transition takes from it."""
     taken = sum(constant(a) or 1 for a in t.arcs if a.kind is INPUT and a.place == place)
     return _may_exceed(net, place, taken)
 

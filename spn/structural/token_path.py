@@ -3,34 +3,28 @@
 A set S of places is a *token path* from t1 to t2 if t1 adds one token to S, t2 removes one, and no
 other transition changes the total. Candidates lie on directed paths from t1 to t2. Only minimal
 sets count, which excludes resources that are acquired and released in between. If several remain,
-their initial token counts must agree, or the path is ambiguous, and all must be FIFO for the path to be.
+their initial token counts must agree, or the path is ambiguous.
 
 If there is no such set, t1 and t2 may add and remove *batches*: any number of tokens, which may
 depend on the marking. Each token of a batch has its own delay.
 
-The path is FIFO if it never holds more than one token, or if it is a chain: each place has one
-producer and one consumer, which is immediate or single-server. With n initial tokens, the k-th
-token that t1 adds is then token k + n of those that t2 removes.
-
-Tokens overtake each other at a transition with several servers. They enter service in order of
-arrival, so if no clock is ever discarded, the k-th token of its input place leaves when its k-th
-clock expires. On any other path, only the mean delay is determined (Little, Operations Research 9,
-1961).
+The mean delay on a path follows from Little's law (Operations Research 9, 1961), in any order of
+service. The exact distribution needs tokens that keep their order. They do if the path never holds
+more than one, or if it is a chain: each place has one producer and one consumer, which is immediate
+or single-server. All other delays are simulated; see :mod:`spn.structural.job_route`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Iterable, Iterator
 from functools import reduce
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Node, tokens
+from spn.core.expr.nodes import Node, tokens
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     ArcKind,
-    Memory,
     Net,
     Order,
     Timed,
@@ -39,9 +33,8 @@ from spn.core.net.model import (
     place_index,
     transition_index,
 )
-from spn.core.net.phase_expansion import is_persistent
-from spn.core.net.token_clocks import clocked_input
-from spn.structural.incidence import Incidence, constant, express_changes, incidence
+from spn.structural.gradients import find_reachable
+from spn.structural.incidence import Incidence, express_changes, incidence
 from spn.structural.proof import prove
 
 MAX_SETS = 2000  # sets of places looked at
@@ -50,68 +43,55 @@ Places = frozenset[str]
 
 
 @immutable(kw_only=True)
-class PathSection:
-    """Places that tokens leave by one transition, in order of arrival unless ``parallel``."""
-
-    places: tuple[str, ...]
-    transition: str
-    parallel: bool = False
-    batch: Node = ONE  # the tokens that leave per firing
-
-
-@immutable(kw_only=True)
 class TokenPath:
-    """The places of a path in net order, and its ``stages`` in the order in which tokens pass.
+    """The places of a path in net order. A fork has a set of places for each of its ``branches``."""
 
-    A FIFO path is one stage. If tokens cannot be followed, ``overtaking`` gives the reason.
-    """
+    net: Net
+    branches: tuple[Places, ...]  # the shortest first
+    arrivals: Node  # the tokens that enter per firing of the first transition
+    departures: Node  # and that leave per firing of the second
 
-    places: tuple[str, ...]
-    stages: tuple[PathSection, ...] = ()
-    overtaking: str = ""
-    arrivals: Node = ONE  # the tokens that enter per firing of the first transition
+    @property
+    def places(self) -> tuple[str, ...]:
+        """The places of the shortest branch."""
+        return tuple(p.name for p in self.net.places if p.name in self.branches[0])
 
     @property
     def held(self) -> Node:
         """The number of tokens on the path, as an expression."""
-        nodes: list[Node] = [tokens(p) for p in self.places]
-        return reduce(lambda a, b: a + b, nodes)
+        return _count_tokens(self.places)
+
+    @property
+    def holds_one_token(self) -> bool:
+        """Whether the path is proved to hold at most one token."""
+        return prove(self.net, self.held <= 1) is not None
+
+    @property
+    def keeps_order(self) -> bool:
+        """Whether tokens leave in the order in which they have entered."""
+        # A counter of the tokens in flight keeps their order even if they themselves do not.
+        return all(_is_chain(self.net, places) for places in self.branches) or self.holds_one_token
 
 
 class NoTokenPathError(Exception):
-    """There is no unambiguous token path; the message gives the reason."""
+    """There is no unambiguous token path; the mean delay must then be simulated."""
 
 
 def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     """Find the path from ``first`` to ``second``, or raise :class:`NoTokenPathError`."""
     if first == second:
-        raise NoTokenPathError(f"{first} is at both ends")
+        raise NoTokenPathError
     finder = _Finder(net, first, second)
     candidates = _minimal_sets(finder.sets(batches=False) or finder.sets(batches=True))
-    if not candidates:
-        raise NoTokenPathError(finder.why())
     held = {sum(finder.initial[p] for p in s) for s in candidates}
     batches = {(finder.count_added(first, s), finder.count_removed(second, s)) for s in candidates}
-    if len(held) > 1 or len(batches) > 1:
-        raise NoTokenPathError(
-            f"it is ambiguous which tokens between {first} and {second} move on and which stay"
-        )
+    if len(held) != 1 or len(batches) != 1:
+        raise NoTokenPathError
+    if _may_mix_jobs(net, candidates):
+        raise NoTokenPathError
     candidates.sort(key=lambda s: (len(s), sorted(s)))
-    paths = [TokenPath(places=tuple(p.name for p in net.places if p.name in s)) for s in candidates]
-    # A counter of the tokens in flight keeps their order even if they themselves do not.
-    unordered = [path for path in paths if not _is_fifo(net, path)]
     ((arrivals, departures),) = batches
-    shortest = replace(paths[0], arrivals=arrivals)
-    if not unordered:
-        stage = PathSection(places=shortest.places, transition=second, batch=departures)
-        return replace(shortest, stages=(stage,))
-    for path in unordered:
-        if why := _find_obstacle(net, path):
-            return replace(shortest, overtaking=why)
-    if sum(len(path.places) > 1 for path in paths) > 1:
-        why = "tokens overtake one another on one of several parallel branches"
-        return replace(shortest, overtaking=why)
-    return replace(shortest, stages=tuple(_list_stages(net, finder, unordered[-1])))
+    return TokenPath(net=net, branches=tuple(candidates), arrivals=arrivals, departures=departures)
 
 
 class _Finder:
@@ -135,15 +115,15 @@ class _Finder:
     def _between(self) -> Places:
         """Return the places on paths between the two transitions that revisit neither."""
         inner = [t for t in self.transitions if t not in (self.first, self.second)]
-        onward = _reachable(
+        onward = find_reachable(
             self.gives[self.first],
             lambda p: (q for t in inner if p in self.takes[t] for q in self.gives[t]),
         )
-        back = _reachable(
+        back = find_reachable(
             self.takes[self.second],
             lambda p: (q for t in inner if p in self.gives[t] for q in self.takes[t]),
         )
-        return onward & back
+        return frozenset(onward & back)
 
     def count_added(self, t: str, places: Places) -> Node:
         """Return the net change that a firing makes to the tokens in a set of places."""
@@ -189,14 +169,6 @@ class _Finder:
         is_one_way = places.isdisjoint(self.takes[self.first] | self.gives[self.second])
         return is_one_way and gains.keys() == {self.first, self.second}
 
-    def why(self) -> str:
-        """Explain why no path was found."""
-        if not self.between:
-            return f"no token goes from {self.first} to {self.second}"
-        return (
-            f"tokens enter or leave between {self.first} and {self.second}, or are split or merged"
-        )
-
 
 def _places(t: Transition, *kinds: ArcKind) -> Places:
     return frozenset(a.place for a in t.arcs if a.kind in kinds)
@@ -209,16 +181,6 @@ def _varying(matrix: Incidence) -> Places:
     )
 
 
-def _reachable(start: Iterable[str], after: Callable[[str], Iterable[str]]) -> Places:
-    seen = set(start)
-    waiting = list(start)
-    while waiting:
-        new = set(after(waiting.pop())) - seen
-        seen |= new
-        waiting.extend(new)
-    return frozenset(seen)
-
-
 def _minimal_sets(sets: list[Places]) -> list[Places]:
     """Return the inclusion-minimal sets."""
     return [s for s in sets if not any(other < s for other in sets)]
@@ -227,59 +189,37 @@ def _minimal_sets(sets: list[Places]) -> list[Places]:
 # --- order ----------------------------------------------------------------------------------------
 
 
-def _list_consumers(net: Net, places: Iterable[str]) -> list[Transition]:
-    return [t for t in net.transitions if not _places(t, *TAKING).isdisjoint(places)]
-
-
-def _is_parallel(t: Transition) -> bool:
+def has_several_servers(t: Transition) -> bool:
+    """Return whether a transition can work on several tokens at once."""
     return isinstance(t, Timed) and t.servers != 1
 
 
-def _is_fifo(net: Net, path: TokenPath) -> bool:
-    if any(map(_is_parallel, _list_consumers(net, path.places))) or _find_obstacle(net, path):
-        return prove(net, path.held <= 1) is not None
+def _may_mix_jobs(net: Net, branches: list[Places]) -> bool:
+    """Return whether a join may take parts of different jobs, because some overtake others.
+
+    Little's law would then understate the delay: 1.15 s instead of 1.5 s for 7 jobs per second that
+    each wait for two independent exponential delays of 1 s. A branch of one place is only a counter.
+    """
+    common = frozenset.intersection(*branches)
+    parallel = [places - common for places in branches if len(places - common) > 1]
+    if len(parallel) < 2:
+        return False
+    unordered = next((places for places in parallel if not _is_chain(net, places)), None)
+    return unordered is not None and prove(net, _count_tokens(sorted(unordered)) <= 1) is None
+
+
+def _count_tokens(places: Iterable[str]) -> Node:
+    nodes: list[Node] = [tokens(p) for p in places]
+    return reduce(lambda a, b: a + b, nodes)
+
+
+def _is_chain(net: Net, places: Places) -> bool:
+    """Return whether tokens pass some places one after another, and never overtake each other."""
+    for place in (p for p in net.places if p.name in places):
+        producers = [t for t in net.transitions if place.name in _places(t, ArcKind.OUTPUT)]
+        consumers = [t for t in net.transitions if place.name in _places(t, *TAKING)]
+        if len(producers) > 1 or len(consumers) > 1 or place.order is Order.RANDOM:
+            return False
+        if any(has_several_servers(t) or len(_places(t, *TAKING) & places) > 1 for t in consumers):
+            return False
     return True
-
-
-def _find_obstacle(net: Net, path: TokenPath) -> str:
-    """Return why the tokens on a path cannot be followed, or ""."""
-    if why := _branching(net, frozenset(path.places)):
-        return why
-    reset = {name for t in net.transitions for name in t.resets}
-    for t in _list_consumers(net, path.places):
-        arcs = [a for a in t.arcs if a.kind in TAKING and a.place in path.places]
-        arc = arcs[0]
-        if any(other.place != arc.place for other in arcs):
-            return f"{t.name} consumes tokens from several places of the path at once"
-        takes_one = len(arcs) == 1 and arc.kind is ArcKind.INPUT and constant(arc) == 1
-        if _is_parallel(t) and not takes_one:
-            return f"{t.name} has several servers that each consume several tokens at once"
-        if net.places[place_index(net)[arc.place]].order is Order.RANDOM and not clocked_input(t):
-            return f"{t.name} takes the tokens of {arc.place} in random order"
-        if isinstance(t, Timed) and t.servers != 1:
-            restarts = t.memory is Memory.RESTART and not is_persistent(t, net)
-            if restarts or t.name in reset:
-                return f"{t.name} has several servers whose work can be interrupted and discarded"
-    return ""
-
-
-def _list_stages(net: Net, finder: _Finder, chain: TokenPath) -> Iterator[PathSection]:
-    name = finder.first
-    while name != finder.second:
-        places = tuple(finder.gives[name].intersection(chain.places))
-        (t,) = _list_consumers(net, places)
-        name = t.name
-        batch = finder.count_removed(name, frozenset(places))
-        yield PathSection(places=places, transition=name, parallel=_is_parallel(t), batch=batch)
-
-
-def _branching(net: Net, places: Places) -> str:
-    for p in sorted(places):
-        for kinds, what in ((TAKING, "empty"), ((ArcKind.OUTPUT,), "fill")):
-            names = [t.name for t in net.transitions if p in _places(t, *kinds)]
-            if len(names) > 1:
-                return (
-                    f"{', '.join(names)} {what} {p}, so tokens can follow paths of different "
-                    "lengths"
-                )
-    return ""

@@ -90,7 +90,7 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
             continue
         if _has_single_token(net, name, neighbours):
             continue
-        choosers = [t for t in consumers if not clocked_input(t) and _chooses_tokens(net, t, name)]
+        choosers = [t for t in consumers if not clocked_input(t) and chooses_tokens(net, t, name)]
         if len(own) > 1 or choosers:
             place = net.places[place_index(net)[name]]
             found.append(ClockedPlace(place, tuple(own), ageing, tuple(choosers)))
@@ -140,7 +140,7 @@ def is_ageing(t: Timed) -> bool:
     return phases is None or len(phases.alpha) > 1
 
 
-def _chooses_tokens(net: Net, t: Transition, place: str) -> bool:
+def chooses_tokens(net: Net, t: Transition, place: str) -> bool:
     """Return False if ``t`` empties an input place, or puts back what it takes."""
     arcs = [a for a in t.arcs if a.place == place]
     taken = [a.multiplicity for a in arcs if a.kind is INPUT]

@@ -217,6 +217,7 @@ class Trajectory:
         self.on_firing: Callable[[int, Marking, float], None] | None = None
         self._log: list[tuple[float, Instant, int, int, float, int, int]] = []
         self.expired: RunningClock | None = None  # the clock whose transition fired last
+        self._rank = 0  # the tokens that are older than its own, or else the older clocks
         self._clocks: dict[Marking, dict[int, int]] = {}
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
         self._at_instant: list[int] = []
@@ -261,7 +262,7 @@ class Trajectory:
 
     def _log_firing(self, t: int, _: Marking, time: float) -> None:
         number = self.expired.number if self.expired else 0
-        self._log.append((time, self.now, t, -1, math.nan, number, 0))
+        self._log.append((time, self.now, t, -1, math.nan, number, self._rank))
 
     def totals(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""
@@ -473,8 +474,12 @@ class Trajectory:
         if s.group is not None and not s.running[which].entering:
             self._end_work(self.speed_groups[s.group])
         self.expired = _take(s.running, which)
-        if s.token_list is not None:
-            self.token_lists[s.token_list].remove(self.expired.token)
+        if s.token_list is None:
+            self._rank = sum(clock.number < self.expired.number for clock in s.running)
+        else:
+            tokens = self.token_lists[s.token_list]
+            self._rank = sum(token < self.expired.token for token in tokens.present)
+            tokens.remove(self.expired.token)
         self._fire(t)
 
     def _winner(self, candidates: list[int]) -> int:

@@ -92,7 +92,7 @@ class GradientObserver:
             if isinstance(t, Timed) and t.name in flow.reads
         ]
         self._next_forgetting = FORGET_EVERY
-        trajectory.rank_clocks()
+        trajectory.rank_clocks(t for t, rule in enumerate(rules) if rule is not None)
         trajectory.take_log()
 
     def _create_carriers(self, marking: Sequence[int], rng: random.Random) -> dict[str, Any]:

@@ -21,7 +21,7 @@ An estimator for each kind of measure, which :mod:`spn.simulation.run` chooses::
     short_runs         the same with fewer checks, for predictions of training throughput
     terminating        transient values and first passages
     steady_quantiles   quantiles of a marking expression; ``support`` finds its values
-    delays             the times of tokens; ``batch_sizes`` counts those that move together
+    delays             the times that jobs take between two transitions
     staleness          quantiles of the staleness of gradients
 
 Sampling::

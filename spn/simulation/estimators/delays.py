@@ -1,15 +1,12 @@
-"""Probabilities and quantiles of the time that tokens take between two transitions.
+"""Means, probabilities and quantiles of the time that jobs take between two transitions.
 
-The log of firings moves each token's arrival time through the stages of its path
-(:mod:`spn.structural.token_path`). Long runs are divided into batches of equally many tokens.
+An observer follows each job (:mod:`spn.structural.job_route`). Long runs are divided into batches
+of equally many finished jobs.
 The interval of a quantile inverts the interval of the empirical distribution function there.
 
 That is Woodruff's method (JASA 47, 1952). If 90 % ± 1 % of the tokens take at most the estimated
 90th percentile, its interval runs from the 89th to the 91st percentile of the sample. Batch means
 give the ± 1 %, because the delays of successive tokens in a queue are strongly correlated.
-
-An *instant* is a pair of doubles whose sum is a time in ticks. It keeps short delays exact late in
-a long run.
 """
 
 from __future__ import annotations
@@ -21,15 +18,18 @@ from functools import partial
 from typing import ClassVar
 
 import numpy as np
-from numpy.typing import NDArray
 
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE
+from spn.core.expr.symbols import UnsupportedError
+from spn.core.formatting import join_names
 from spn.core.measure import Delay, FiringRate, Measure, Reward, atoms
 from spn.core.model import Model
-from spn.core.net.model import place_index, transition_index
+from spn.core.note import Note, NoteKind
 from spn.simulation.control import Control
+from spn.simulation.engines.compiled import LOGGED_FIRINGS
+from spn.simulation.engines.jobs import JobTracker
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import Estimates, Estimation
 from spn.simulation.estimators.batch_means import (
@@ -42,7 +42,6 @@ from spn.simulation.estimators.batch_means import (
     Outcome,
     Sample,
 )
-from spn.simulation.estimators.batch_sizes import BatchSizes
 from spn.simulation.estimators.intervals import Interval, regroup, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import (
     QuantileInterval,
@@ -52,8 +51,9 @@ from spn.simulation.estimators.quantiles import (
 )
 from spn.simulation.options import SimulationOptions
 from spn.simulation.record import observe
-from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream
-from spn.structural.token_path import TokenPath, find_token_path
+from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream, generator
+from spn.structural.job_route import JobRoute, find_job_route
+from spn.structural.token_delay import explain_ambiguity
 
 # Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
 # most 8 million, in 64 MiB.
@@ -63,49 +63,8 @@ MAX_KEPT = 16_384
 ROUNDING = 1e-10
 
 
-class StageQueue:
-    """The tokens in one stage of a path.
-
-    Tokens leave in the order of their entry, unless the stage has `parallel` servers. Tokens and
-    clocks are both numbered from 1 in that order, so the logged clock then identifies the token.
-
-    ``arrivals``, of shape (tokens, 2), holds the instants at which they entered the path; nan for
-    initial tokens.
-    """
-
-    def __init__(self, transition: int, tokens: int, *, parallel: bool) -> None:
-        self.transition = transition
-        self.parallel = parallel
-        self.entered = tokens
-        self.numbers = np.arange(1, tokens + 1)
-        self.arrivals = np.full((tokens, 2), np.nan)
-
-    def advance(self, entering: Floats, log: NDArray[np.void], sizes: NDArray[np.int64]) -> Floats:
-        """Add tokens, and return the arrival instants of those that the logged firings remove.
-
-        ``sizes`` holds the number of tokens that each firing moves.
-        """
-        arrivals = np.vstack([self.arrivals, entering])
-        is_departure = log["transition"] == self.transition
-        if not self.parallel:
-            count = int(sizes @ is_departure)
-            self.arrivals = arrivals[count:]
-            return arrivals[:count]
-        clocks = log["clock"][is_departure]
-        numbers = np.append(self.numbers, self.entered + 1 + np.arange(len(entering)))
-        self.entered += len(entering)
-        leaving = np.searchsorted(numbers, clocks)
-        self.numbers = np.delete(numbers, leaving)
-        self.arrivals = np.delete(arrivals, leaving, axis=0)
-        departures: Floats = np.take(arrivals, leaving, axis=0)
-        return departures
-
-
 class TokenStream(Stream):
-    """A long run whose rows hold the number of tokens in a batch and their totals.
-
-    The rewards of the simulator are the firing rates of the first and the second transition.
-    """
+    """A long run whose rows hold the number of jobs in a batch and their totals."""
 
     TRACED: ClassVar[bool] = False
 
@@ -114,28 +73,14 @@ class TokenStream(Stream):
         simulator: Simulator,
         number: int,
         batch: int,
-        token_path: TokenPath,
+        route: JobRoute,
         summarise: Callable[[Floats], Floats],
     ) -> None:
         super().__init__(simulator, number, batch)
-        self.first_batch = batch  # about the tokens of FIRST_BATCH firings, or more
+        self.first_batch = batch  # about the jobs of FIRST_BATCH firings, or more
         self.summarise = summarise
-        index = transition_index(simulator.net)
-        places = place_index(simulator.net)
-        self.ends = [
-            index[reward.transition]
-            for reward in simulator.rewards
-            if isinstance(reward, FiringRate)
-        ]
-        self.engine.run(0, np.inf)  # resolve a vanishing initial marking first
-        self.engine.take_log()
-        self.queues = []
-        for stage in token_path.stages:
-            tokens = sum(self.engine.marking[places[name]] for name in stage.places)
-            self.queues.append(StageQueue(index[stage.transition], tokens, parallel=stage.parallel))
-        moved = {index[stage.transition]: stage.batch for stage in token_path.stages}
-        moved[self.ends[0]] = token_path.arrivals
-        self.sizes = BatchSizes(simulator.net, moved, self.engine.marking)
+        own_stream = generator(simulator.seed, number).spawn(1)[0]
+        self.tracker = JobTracker(route, simulator.compiled, self.engine, own_stream)
         self.times: list[Floats] = []  # of each batch
         self.pending: Floats = np.zeros(0)  # delays that are not yet in a batch
         self._rng = np.random.default_rng(number)
@@ -153,20 +98,19 @@ class TokenStream(Stream):
             self.log.record(observe(self.engine))
 
     def _advance(self) -> None:
-        """Fire about as often as is needed to fill the batch, and match the departures."""
+        """Fire about as often as is needed to fill the batch, and collect the delays."""
         observed = self.engine.firings / ((len(self.rows) + 1) * self.batch)
         per_token = max(FIRST_BATCH / self.first_batch, observed)
         tokens = max(self.first_batch, self.batch - len(self.pending))
         firings = min(CHUNK, math.ceil(per_token * tokens))
-        self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
+        end = self.engine.firings + firings
+        delays = [self.pending]
+        while self.engine.firings < end and not self.absorbed:
+            count = min(LOGGED_FIRINGS, end - self.engine.firings)
+            self.absorbed = self.simulator.run(self.engine, count, np.inf) is StopReason.STILL
+            delays.append(self.tracker.read_delays())
         self.firings = self.engine.firings
-        log = self.engine.take_log()
-        sizes = self.sizes.read(log["transition"])
-        arrived, departed = (_list_instants(log, sizes, t) for t in self.ends)
-        for queue in self.queues:
-            arrived = queue.advance(arrived, log, sizes)
-        high, low = (departed - arrived)[~np.isnan(arrived[:, 0])].T
-        self.pending = np.append(self.pending, (high + low) / float(self.simulator.compiled.ticks))
+        self.pending = np.concatenate(delays)
 
     def _thin(self, times: Floats) -> Floats:
         """Bound the memory by a random subset; a regular one could alias with periodic delays."""
@@ -186,18 +130,18 @@ class TokenBatches(Batches):
     def __init__(
         self,
         simulator: Simulator,
-        token_path: TokenPath,
+        route: JobRoute,
         summarise: Callable[[Floats], Floats],
     ) -> None:
         batch = FIRST_BATCH
-        if token_path.arrivals != ONE:
+        if any(count != ONE for count in route.arcs[route.first].outputs.values()):
             # Tokens that arrive together are one observation, so a batch needs many such groups.
             # An example is the crowds of tests/simulation/estimators/test_batch_delays.py.
-            pilot = TokenStream(simulator, STREAMS, batch, token_path, summarise)
+            pilot = TokenStream(simulator, STREAMS, batch, route, summarise)
             pilot.extend(1)
             batch *= 1 + len(pilot.pending) // max(1, pilot.firings)
         self.token_streams = [
-            TokenStream(simulator, k, batch, token_path, summarise) for k in range(STREAMS)
+            TokenStream(simulator, k, batch, route, summarise) for k in range(STREAMS)
         ]
         self.pooled: list[list[Floats]] = []
         super().__init__(simulator, None, self.token_streams)
@@ -257,7 +201,7 @@ class TokenDelayEstimation(Estimation):
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         delay = self._first_delay()
-        self.token_path = find_token_path(self.model.net, delay.first, delay.second)
+        self.route = find_job_route(self.model.net, delay.first, delay.second)
         simulator = Simulator(
             self.model.net,
             (FiringRate(delay.first), FiringRate(delay.second)),
@@ -265,9 +209,8 @@ class TokenDelayEstimation(Estimation):
             self.control,
             engine,
         )
-        if any(stage.parallel for stage in self.token_path.stages):
-            simulator.clock_rates = None  # the direct method has no clocks to follow
-            simulator.method = "event queue (tokens are followed through several servers)"
+        if any(map(self.route.needs_ranks, self.model.net.transitions)):
+            simulator.compiled = replace(simulator.compiled, has_stamps=True)
         return simulator
 
     def _batch_totals(self, times: Floats) -> Floats:
@@ -285,7 +228,7 @@ class TokenDelayEstimation(Estimation):
 
     def _sample(self) -> Outcome | None:
         self.reason = "token delays, by equal-sized batches of tokens from independent long runs"
-        self.runs = TokenBatches(self.simulator, self.token_path, self._batch_totals)
+        self.runs = TokenBatches(self.simulator, self.route, self._batch_totals)
         try:
             return self._collect(self.runs)
         except NotErgodicError as error:
@@ -295,6 +238,17 @@ class TokenDelayEstimation(Estimation):
                 f"token delays cannot be estimated, since {error.why}",
                 span=self._first_delay().span,
             ) from None
+        except UnsupportedError as error:
+            raise AnalysisError(*(explain_ambiguity(d, error) for d in self._delays())) from None
+
+    def _notes(self, sample: Outcome) -> Iterator[Note]:
+        yield from super()._notes(sample)
+        finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
+        if lost:
+            names = tuple(m.name for m in self.model.measures)
+            exits = tuple(self.route.list_exits())
+            message = _describe_share(self.route, finished / (finished + lost))
+            yield Note(message, NoteKind.OTHER_EXITS, names, exits)
 
     def _list_quantiles(self) -> Iterator[tuple[Measure, float]]:
         """Yield the measures that depend on a quantile, each with its level."""
@@ -362,11 +316,17 @@ class TokenDelayEstimation(Estimation):
         )
 
 
-def _list_instants(log: NDArray[np.void], sizes: NDArray[np.int64], transition: int) -> Floats:
-    """Return the instant of a transition's firing for each token that it has moved."""
-    firings = np.flatnonzero(log["transition"] == transition)
-    instants: Floats = log["instant"].take(firings.repeat(sizes[firings]), axis=0)
-    return instants
+def _describe_share(route: JobRoute, share: float) -> str:
+    """Say which share of the jobs reaches the end, with two digits of that share and of the rest."""
+    decimals = max(0, -math.floor(math.log10(min(share, 1 - share))) - 1)
+    text = (
+        f"the time from {route.first} to {route.second} is that of the {100 * share:.{decimals}f} % "
+        f"of the jobs that reach {route.second}; the others leave by "
+        f"{join_names(route.list_exits())}"
+    )
+    if route.may_return():
+        text += f", and count as new jobs if they return to {route.first}"
+    return text
 
 
 def _empirical_quantile(ordered: Floats, level: float) -> float:

@@ -60,7 +60,7 @@ from spn.core.net.model import (
     initial_marking,
     timed_transitions,
 )
-from spn.structural.token_path import find_token_path
+from spn.structural.job_route import find_job_route
 
 Element = tuple[Literal["place", "transition", "link"], str]
 
@@ -94,7 +94,7 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
             case Delay(first=first, second=second):
                 yield "transition", first
                 yield "transition", second
-                yield from (("place", name) for name in find_token_path(net, first, second).places)
+                yield from (("place", name) for name in find_job_route(net, first, second).places)
 
 
 def _is_only_compared(node: Node, place: str) -> bool:

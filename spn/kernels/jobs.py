@@ -1,0 +1,548 @@
+"""Follows jobs through the log of a run, and records how long they take.
+
+:mod:`spn.structural.job_route` explains the rules, and decides which places hold jobs. A firing
+takes only about 30 ns, so jobs are entries of a pool rather than Python objects. They are numbered
+from 1, and an entry is reused when no token refers to it. A token that stands for several jobs
+refers to a linked list in the same pool. Initial tokens, and those from other entries, are jobs
+that are not measured.
+"""
+
+from typing import Any
+
+from cython import (
+    address,
+    bint,
+    cast,
+    cclass,
+    cfunc,
+    declare,
+    double,
+    exceptval,
+    final,
+    inline,
+    pointer,
+    sizeof,
+    void,
+)
+from cython.cimports.libc.stdint import int64_t
+from cython.cimports.libc.stdlib import free
+from cython.cimports.libc.string import memmove, memset
+from cython.cimports.spn.kernels.common import Index
+from cython.cimports.spn.kernels.state import Buffer, Firing, Job, JobQueue, JobToken, Pick, Stream
+from cython.cimports.spn.kernels.tables import ArcType
+
+from spn.kernels.event_queue import elapsed
+from spn.kernels.firing import running_clocks
+from spn.kernels.memory import append_bytes, resize_buffer
+from spn.kernels.net import NetTables
+from spn.kernels.observer import Observer
+from spn.kernels.sampling import random_index, stream_from_words
+
+
+class MixedJobsError(Exception):
+    """The transition whose index is the argument has joined parts of different jobs."""
+
+
+class RepeatedJobError(Exception):
+    """A job has reached the end twice."""
+
+
+@cfunc
+@inline
+@exceptval(check=False)
+def get_tokens(queue: pointer[JobQueue]) -> pointer[JobToken]:
+    """Return the tokens of a queue, the oldest first. The pointer is valid until one is added."""
+    return cast(pointer[JobToken], queue.buffer.data) + queue.first
+
+
+@cfunc
+@inline
+@exceptval(-1, check=False)
+def append_token(queue: pointer[JobQueue], job: Index, entered: int64_t) -> Index:
+    """Add a token at the end of a queue."""
+    end: Index = (queue.first + queue.size + 1) * sizeof(JobToken)
+    if end > queue.buffer.capacity:
+        if queue.first > queue.size:
+            memmove(queue.buffer.data, get_tokens(queue), queue.size * sizeof(JobToken))
+            queue.first = 0
+        elif not resize_buffer(address(queue.buffer), end):
+            raise MemoryError
+    get_tokens(queue)[queue.size] = JobToken(job, entered)
+    queue.size += 1
+    return 0
+
+
+@cfunc
+@inline
+@exceptval(check=False)
+def remove_job(queue: pointer[JobQueue], position: Index) -> Index:
+    """Remove a token from a queue by shifting the shorter side, and return its job."""
+    tokens = get_tokens(queue)
+    job = tokens[position].job
+    queue.size -= 1
+    if 2 * position > queue.size:
+        memmove(
+            tokens + position, tokens + position + 1, (queue.size - position) * sizeof(JobToken)
+        )
+    else:
+        if position > 0:
+            memmove(tokens + 1, tokens, position * sizeof(JobToken))
+        queue.first += 1
+    return job
+
+
+@final
+@cclass
+class JobPlace:
+    """A place that holds jobs."""
+
+    index: Index
+    queue: JobQueue
+    n_dropped: int64_t  # with Pick.NUMBER, the tokens that have preceded the first of the queue
+    vacated: list[int]  # the positions of the departed tokens whose clocks may still continue
+    vacated_after: int64_t  # the timed firing in whose instant they left
+
+    def __init__(self, index: Index) -> None:
+        self.index = index
+        self.vacated = []
+        self.vacated_after = -1
+
+    def __dealloc__(self) -> None:
+        free(self.queue.buffer.data)
+
+
+@final
+@cclass
+class JobArc:
+    """An arc at a job place. ``count`` is -1 if the multiplicity depends on the marking.
+
+    An input arc `is_random` if it takes random tokens. It `leaves_clocks` if the clocks of its token
+    continue for another token that enters the place in the same instant.
+    """
+
+    place: JobPlace
+    count: int64_t
+    is_random: bint
+    leaves_clocks: bint
+
+    def __init__(
+        self, place: JobPlace, count: int64_t, is_random: bint = False, leaves_clocks: bint = False
+    ) -> None:
+        self.place = place
+        self.count = count
+        self.is_random = is_random
+        self.leaves_clocks = leaves_clocks
+
+
+@final
+@cclass
+class JobRule:
+    """What the firing of one transition does to jobs."""
+
+    inputs: list[JobArc]
+    flushes: list[JobArc]
+    outputs: list[JobArc]
+    is_first: bint
+    is_last: bint
+    pick: Pick
+
+    def __init__(self, arcs: Any, is_first: bint, is_last: bint, pick: Pick) -> None:
+        self.inputs, self.flushes, self.outputs = arcs
+        self.is_first = is_first
+        self.is_last = is_last
+        self.pick = pick
+
+
+@final
+@cclass
+class JobObserver(Observer):
+    """Moves the jobs of one trajectory. ``words`` is the state of its own random stream."""
+
+    stream: Stream
+    pool: Buffer
+    first_unused: Index
+    taken: JobQueue  # the tokens that the current firing has taken
+    jobs: JobQueue  # their jobs, each once
+    delays: Buffer  # in seconds
+    n_finished: int64_t
+    n_lost: int64_t
+
+    def __init__(
+        self, tables: NetTables, marking: Any, places: Any, rules: Any, words: Any
+    ) -> None:
+        place: JobPlace
+        super().__init__(tables, marking, rules)
+        self.stream = stream_from_words(words)
+        self.create_job()  # Entry 0 stands for no job.
+        for place in places:
+            for _ in range(self.context.marking[place.index]):
+                append_token(address(place.queue), self.create_job(), 0)
+
+    def __dealloc__(self) -> None:
+        free(self.pool.data)
+        free(self.taken.buffer.data)
+        free(self.jobs.buffer.data)
+        free(self.delays.data)
+
+    def take_delays(self) -> bytes:
+        """Return the delays of the jobs that have finished since the last call, as doubles."""
+        size = self.delays.size
+        self.delays.size = 0
+        return self.delays.data[:size] if size else b""
+
+    def count_jobs(self) -> tuple[int, int]:
+        """Return the numbers of measured jobs that have finished and that have left otherwise."""
+        return self.n_finished, self.n_lost
+
+    # --- the pool
+
+    @cfunc
+    @inline
+    @exceptval(check=False)
+    def get_job(self, number: Index) -> pointer[Job]:
+        """Return an entry of the pool. The pointer is valid until a job is created."""
+        return cast(pointer[Job], self.pool.data) + number
+
+    @cfunc
+    @exceptval(-1, check=False)
+    def create_job(self) -> Index:
+        """Return the number of an empty entry with one reference."""
+        number = self.first_unused
+        if number > 0:
+            self.first_unused = self.get_job(number).next
+        else:
+            number = self.pool.size // sizeof(Job)
+            if not resize_buffer(address(self.pool), self.pool.size + sizeof(Job)):
+                raise MemoryError
+        memset(self.get_job(number), 0, sizeof(Job))
+        self.get_job(number).references = 1
+        return number
+
+    @cfunc
+    @exceptval(-1, check=False)
+    def create_batch(self) -> Index:
+        """Return the first link of a list of all ``jobs``, with one reference."""
+        batch: Index = 0
+        for position in range(self.jobs.size - 1, -1, -1):
+            link = self.create_job()
+            member = get_tokens(address(self.jobs))[position].job
+            self.get_job(member).references += 1
+            self.get_job(link).member = member
+            self.get_job(link).next = batch
+            batch = link
+        return batch
+
+    @cfunc
+    @exceptval(check=False)
+    def release(self, number: Index) -> void:
+        """Drop a reference to a job or batch. A job that vanishes before its end is lost."""
+        while number > 0:
+            job = self.get_job(number)
+            job.references -= 1
+            if job.references > 0:
+                return
+            if job.is_measured and not job.has_finished:
+                self.n_lost += 1
+            if job.member > 0:
+                self.release(job.member)
+            following = job.next
+            job.next = self.first_unused
+            self.first_unused = number
+            number = following
+
+    @cfunc
+    def list_measured(self, tokens: pointer[JobToken], n_tokens: Index) -> set[int]:
+        """Return the measured jobs of some tokens."""
+        numbers = set()
+        for token in tokens[:n_tokens]:
+            link = token.job
+            while link > 0:
+                number = self.get_job(link).member or link
+                if self.get_job(number).is_measured:
+                    numbers.add(number)
+                link = self.get_job(link).next
+        return numbers
+
+    # --- a firing
+
+    @cfunc
+    def fire(self, rule_object: Any, firing: pointer[Firing]) -> void:
+        """Take the jobs of the inputs, end or start jobs, and give them to the outputs."""
+        rule = cast(JobRule, rule_object)
+        rank: Index = 0
+        if rule.pick == Pick.RANK:
+            rank = firing.rank
+        elif rule.pick in (Pick.AT_RANDOM, Pick.UNORDERED):
+            n_clocks = running_clocks(address(self.context), firing.transition)
+            rank = random_index(address(self.stream), n_clocks)
+        if rule.pick in (Pick.NUMBER, Pick.UNORDERED):
+            self.take_from_service(rule, rank, firing)
+        elif len(rule.inputs) == 1:
+            self.take_tokens(cast(JobArc, rule.inputs[0]), rank, firing)
+        elif len(rule.inputs) > 1:
+            self.join(rule, rank, firing)
+        self.collect_jobs(0, self.taken.size)
+        if len(rule.flushes) > 0:
+            self.flush(rule, firing)
+        if rule.is_last:
+            self.finish_jobs(firing)
+        if len(rule.outputs) > 0:
+            if rule.is_first or rule.is_last or self.jobs.size == 0:
+                self.start_jobs(rule, firing)
+            self.put_jobs(rule, firing)
+        self.discard_taken(0)
+        self.jobs.size = 0
+
+    @cfunc
+    @inline
+    @exceptval(check=False)
+    def discard_taken(self, n_kept: Index) -> void:
+        """Shorten ``taken`` to its first tokens."""
+        for token in get_tokens(address(self.taken))[n_kept : self.taken.size]:
+            self.release(token.job)
+        self.taken.size = n_kept
+
+    @cfunc
+    @inline
+    @exceptval(check=False)
+    def count_tokens(self, arc: JobArc, arc_type: Index, firing: pointer[Firing]) -> int64_t:
+        """Return the multiplicity of an arc in the marking before a firing."""
+        if arc.count >= 0:
+            return arc.count
+        return self.read_multiplicity(arc.place.index, arc_type, firing)
+
+    @cfunc
+    def take_from_service(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> void:
+        """Take one token in constant time, even if thousands of servers are busy."""
+        place = cast(JobArc, rule.inputs[0]).place
+        queue = address(place.queue)
+        tokens = get_tokens(queue)
+        if rule.pick == Pick.UNORDERED:
+            tokens[0], tokens[rank] = tokens[rank], tokens[0]
+            append_token(address(self.taken), remove_job(queue, 0), 0)
+            return
+        # The token leaves a gap until all older ones have left too.
+        position: Index = firing.clock - 1 - place.n_dropped
+        append_token(address(self.taken), tokens[position].job, 0)
+        tokens[position].job = 0
+        while queue.size > 0 and get_tokens(queue).job == 0:
+            remove_job(queue, 0)
+            place.n_dropped += 1
+
+    @cfunc
+    @inline
+    def take_tokens(self, arc: JobArc, rank: Index, firing: pointer[Firing]) -> void:
+        """Take the tokens of the clock that has `rank` older ones, or else random tokens."""
+        count = self.count_tokens(arc, ArcType.INPUT, firing)
+        position: Index = min(rank * count, arc.place.queue.size - count)
+        for _ in range(count):
+            if arc.is_random:
+                position = random_index(address(self.stream), arc.place.queue.size)
+            self.take_token(arc, position)
+
+    @cfunc
+    @inline
+    @exceptval(-1, check=False)
+    def take_token(self, arc: JobArc, position: Index) -> Index:
+        """Move a token from the place of an arc to ``taken``."""
+        if arc.leaves_clocks:
+            if arc.place.vacated_after != self.last_timed_firing:
+                arc.place.vacated_after = self.last_timed_firing
+                del arc.place.vacated[:]
+            arc.place.vacated.append(position)
+        return append_token(address(self.taken), remove_job(address(arc.place.queue), position), 0)
+
+    @cfunc
+    def join(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> void:
+        """Take the same jobs from several places, or raise MixedJobsError."""
+        arc: JobArc
+        common = self.find_common_job(rule, rank, firing)
+        if common > 0:
+            self.get_job(common).references += 1
+            append_token(address(self.taken), common, 0)
+            for arc in rule.inputs:
+                for _ in range(self.count_tokens(arc, ArcType.INPUT, firing)):
+                    self.take_token(arc, self.find_token(arc, common, 1))
+            self.discard_taken(1)
+            return
+        # A batch may be one token in one place, and several tokens in another.
+        n_kept: Index = 0
+        for arc in rule.inputs:
+            self.take_tokens(arc, rank, firing)
+            n_kept = n_kept or self.taken.size
+            if self.taken.size > n_kept:
+                tokens = get_tokens(address(self.taken))
+                others = self.list_measured(tokens + n_kept, self.taken.size - n_kept)
+                if others != self.list_measured(tokens, n_kept):
+                    raise MixedJobsError(firing.transition)
+                self.discard_taken(n_kept)
+
+    @cfunc
+    def find_common_job(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> Index:
+        """Return the job that `rank` jobs precede among those that are ready to join, or 0.
+
+        A job is ready once its last part has arrived.
+        """
+        arc: JobArc
+        shortest: JobArc = None
+        for arc in rule.inputs:
+            is_shorter: bint = shortest is None or arc.place.queue.size < shortest.place.queue.size
+            if is_shorter and self.count_tokens(arc, ArcType.INPUT, firing) == 1:
+                shortest = arc
+        if shortest is None:
+            return 0
+        candidates = get_tokens(address(shortest.place.queue))
+        if shortest.place.queue.size == 1:  # This is usual, since an immediate join never waits.
+            return candidates.job if self.find_ready_time(rule, candidates.job, firing) >= 0 else 0
+        ready = []
+        latest: int64_t = 0
+        for token in candidates[: shortest.place.queue.size]:
+            if len(ready) > rank and token.entered >= latest and not shortest.is_random:
+                break
+            since = self.find_ready_time(rule, token.job, firing)
+            if since >= 0:
+                if len(ready) <= rank:
+                    latest = max(latest, since)
+                ready.append((since, len(ready), token.job))
+        if shortest.is_random:
+            rank = random_index(address(self.stream), len(ready))
+        return sorted(ready)[rank][2] if rank < len(ready) else 0
+
+    @cfunc
+    def find_ready_time(self, rule: JobRule, job: Index, firing: pointer[Firing]) -> int64_t:
+        """Return the firing that brought the last part of a job to a join; -1 if one is missing."""
+        arc: JobArc
+        since: int64_t = 0
+        for arc in rule.inputs:
+            count = self.count_tokens(arc, ArcType.INPUT, firing)
+            if count > 0:
+                position = self.find_token(arc, job, count)
+                if position < 0:
+                    return -1
+                since = max(since, get_tokens(address(arc.place.queue))[position].entered)
+        return since
+
+    @cfunc
+    def find_token(self, arc: JobArc, job: Index, count: Index) -> Index:
+        """Return the position of token number `count` of a job in the place of an arc, or -1.
+
+        The parts of an initial job cannot be recognised, so jobs that are not measured are alike.
+        """
+        wanted = JobToken(job, 0)
+        tokens = get_tokens(address(arc.place.queue))
+        for position in range(arc.place.queue.size):
+            is_same: bint = tokens[position].job == job
+            if not (is_same or self.get_job(job).is_measured):
+                measured = self.list_measured(tokens + position, 1)
+                is_same = measured == self.list_measured(address(wanted), 1)
+            if is_same:
+                count -= 1
+                if count == 0:
+                    return position
+        return -1
+
+    @cfunc
+    def flush(self, rule: JobRule, firing: pointer[Firing]) -> void:
+        """Take all tokens of the flushed places, or raise MixedJobsError."""
+        arc: JobArc
+        n_tokens = self.taken.size
+        n_jobs = self.jobs.size
+        for arc in rule.flushes:
+            while arc.place.queue.size > 0:
+                self.take_token(arc, 0)
+        self.collect_jobs(n_tokens, self.taken.size)
+        if n_jobs in (0, self.jobs.size):
+            return
+        # A firing that moves one job and flushes others may pass them on or cancel them. Only an
+        # output with a token for each of them shows which is meant.
+        for arc in rule.outputs:
+            if self.count_tokens(arc, ArcType.OUTPUT, firing) == self.jobs.size:
+                return
+        if rule.is_last or len(rule.outputs) > 0:
+            raise MixedJobsError(firing.transition)
+
+    @cfunc
+    @inline
+    @exceptval(-1, check=False)
+    def collect_jobs(self, begin: Index, end: Index) -> Index:
+        """Add to ``jobs`` those of some taken tokens, unless they are there already."""
+        for token in get_tokens(address(self.taken))[begin:end]:
+            link = token.job
+            while link > 0:
+                number = self.get_job(link).member or link
+                if self.get_job(number).collected_at != self.firings:
+                    self.get_job(number).collected_at = self.firings
+                    append_token(address(self.jobs), number, 0)
+                link = self.get_job(link).next
+        return 0
+
+    @cfunc
+    @inline
+    def finish_jobs(self, firing: pointer[Firing]) -> void:
+        """Record the delays of the measured jobs, or raise RepeatedJobError."""
+        delay = declare(double)
+        for token in get_tokens(address(self.jobs))[: self.jobs.size]:
+            job = self.get_job(token.job)
+            if not job.is_measured:
+                continue
+            if job.has_finished:
+                raise RepeatedJobError
+            job.has_finished = True
+            self.n_finished += 1
+            delay = elapsed(job.start, firing.instant) / self.context.net.ticks
+            if not append_bytes(address(self.delays), address(delay), sizeof(double)):
+                raise MemoryError
+
+    @cfunc
+    @inline
+    def start_jobs(self, rule: JobRule, firing: pointer[Firing]) -> void:
+        """Replace the taken jobs by as many new ones as the smallest output has tokens."""
+        arc: JobArc
+        n_jobs: int64_t = 0
+        for arc in rule.outputs:
+            count = self.count_tokens(arc, ArcType.OUTPUT, firing)
+            if n_jobs == 0 or 0 < count < n_jobs:
+                n_jobs = count
+        self.discard_taken(0)
+        self.jobs.size = 0
+        for _ in range(n_jobs):
+            number = self.create_job()
+            self.get_job(number).start = firing.instant
+            self.get_job(number).is_measured = rule.is_first
+            append_token(address(self.taken), number, 0)
+            append_token(address(self.jobs), number, 0)
+
+    @cfunc
+    @inline
+    def put_jobs(self, rule: JobRule, firing: pointer[Firing]) -> void:
+        """Give the jobs to each output: one by one if the numbers agree, else all to each token."""
+        arc: JobArc
+        batch: Index = 0
+        for arc in rule.outputs:
+            count = self.count_tokens(arc, ArcType.OUTPUT, firing)
+            for k in range(count):
+                if self.jobs.size == 1:
+                    job = get_tokens(address(self.jobs)).job
+                elif count == self.jobs.size:
+                    job = get_tokens(address(self.jobs))[k].job
+                elif count == self.taken.size:
+                    job = get_tokens(address(self.taken))[k].job
+                else:
+                    batch = batch or self.create_batch()
+                    job = batch
+                self.put_token(arc.place, job)
+        self.release(batch)
+
+    @cfunc
+    @inline
+    @exceptval(-1, check=False)
+    def put_token(self, place: JobPlace, job: Index) -> Index:
+        """Add a token at the end, unless it continues the clocks of one that has just left."""
+        self.get_job(job).references += 1
+        append_token(address(place.queue), job, self.firings)
+        if place.vacated_after == self.last_timed_firing and len(place.vacated) > 0:
+            position: Index = place.vacated.pop()
+            token = get_tokens(address(place.queue)) + position
+            memmove(token + 1, token, (place.queue.size - 1 - position) * sizeof(JobToken))
+            token[0] = JobToken(job, self.firings)
+        return 0

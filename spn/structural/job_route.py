@@ -1,0 +1,317 @@
+"""The places through which jobs pass from one transition to another, and which token each takes.
+
+``time from A to B`` starts a *job* at each firing of A, and ends it when B takes it. Tokens have no
+identity in a net, so the following rules give them one. :mod:`spn.kernels.jobs` applies them.
+
+1. *Job places* lie on a path from A to B that passes neither again, and are not resources. Two
+   places are *partners* if a transition has input arcs from both. A job cannot wait for itself, so a
+   place that A reaches only through its partners is a resource, such as an idle server.
+2. A transition takes the token whose clock has expired. Without a clock for each token it takes the
+   oldest, or a random one from a place with ``order random``.
+3. Every output to a job place carries the job. A join takes the same job from all its job places.
+4. If a firing takes n jobs and puts n tokens into a place, each token gets one job. Otherwise each
+   token stands for all of them.
+5. A job that leaves by another transition is not part of the result.
+
+Where the net does not determine which job a firing takes, the measure is refused.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from functools import cache, partial
+
+from spn.core import budget
+from spn.core.expr.nodes import ONE, Tokens, places_of
+from spn.core.expr.symbols import UnsupportedError
+from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transition, cached_by_net
+from spn.core.net.phase_expansion import is_persistent
+from spn.core.net.token_clocks import chooses_tokens, clocked_input, find_clocked_places, is_ageing
+from spn.structural.gradient_flow import _collect_arcs as collect_arcs
+from spn.structural.gradients import find_reachable
+from spn.structural.token_identity import may_leave_tokens
+from spn.structural.token_path import NoTokenPathError, find_token_path, has_several_servers
+
+
+class JobRoute:
+    """The way of jobs from the transition `first` to the transition `second`.
+
+    Use :func:`find_job_route`, which remembers the result.
+
+    Attributes
+    ----------
+    arcs : dict of str to Arcs
+        The arcs of each transition.
+    places : set of str
+        The job places; empty if no token goes from `first` to `second`.
+    """
+
+    def __init__(self, net: Net, first: str, second: str) -> None:
+        self.net = net
+        self.first = first
+        self.second = second
+        self.arcs = {t.name: collect_arcs(t) for t in net.transitions}
+        self._takers: dict[str, list[Transition]] = defaultdict(list)
+        self._givers: dict[str, list[str]] = defaultdict(list)
+        for t in net.transitions:
+            for place in self._list_taken(t.name):
+                self._takers[place].append(t)
+            for place in self.arcs[t.name].outputs:
+                self._givers[place].append(t.name)
+        self._clocked = {clocked.place.name for clocked in find_clocked_places(net)}
+        self.places = self._find_places() if first != second else set()
+
+    # --- 1. job places ----------------------------------------------------------------------------
+
+    def _find_places(self) -> set[str]:
+        places = self._find_between({place.name for place in self.net.places})
+        while dropped := self._find_resources(places) or self._find_redundant(places):
+            places = self._find_between(places - dropped)
+        # A single token needs no rules, whatever barriers and counters it passes.
+        with suppress(NoTokenPathError):
+            path = find_token_path(self.net, self.first, self.second)
+            if places != set().union(*path.branches) and path.holds_one_token:
+                return set(path.places)
+        return places
+
+    def _list_taken(self, t: str) -> list[str]:
+        return list(dict.fromkeys([*self.arcs[t].inputs, *self.arcs[t].flushed]))
+
+    def _passes_jobs(self, t: str) -> bool:
+        return t not in (self.first, self.second)
+
+    def _find_onward(self, places: set[str]) -> set[str]:
+        """Return those of some places that jobs can reach without entering any other."""
+
+        def follow(place: str) -> Iterator[str]:
+            for t in self._takers[place]:
+                if self._passes_jobs(t.name):
+                    yield from places.intersection(self.arcs[t.name].outputs)
+
+        budget.check()
+        return find_reachable(places.intersection(self.arcs[self.first].outputs), follow)
+
+    def _find_between(self, places: set[str]) -> set[str]:
+        """Return those of some places that lie on a path to the end that uses no other."""
+        onward = self._find_onward(places)
+
+        def follow(place: str) -> Iterator[str]:
+            for t in filter(self._passes_jobs, self._givers[place]):
+                yield from onward.intersection(self._list_taken(t))
+
+        return find_reachable(onward.intersection(self._list_taken(self.second)), follow)
+
+    def _find_partners(self, place: str, places: set[str]) -> set[str]:
+        partners: set[str] = set()
+        for t in self._takers[place]:
+            if t.name != self.first and place in self.arcs[t.name].inputs:
+                partners |= places.intersection(self.arcs[t.name].inputs)
+        return partners - {place}
+
+    def _find_resources(self, places: set[str]) -> set[str]:
+        """Return the places that jobs reach only through their partners."""
+        resources = set()
+        for place in places:
+            partners = self._find_partners(place, places)
+            if partners and place not in self._find_onward(places - partners):
+                resources.add(place)
+        return resources
+
+    def _find_redundant(self, places: set[str]) -> set[str]:
+        """Return at most one place whose tokens only accompany jobs that are also elsewhere.
+
+        Examples are a server that the first transition releases and the job needs again, a kanban
+        card that returns after a join, and a counter that several kinds of job share. Other jobs
+        take their tokens too, so of two candidates the one with more arcs is dropped.
+        """
+        candidates = [
+            place.name
+            for place in self.net.places
+            if place.name in places
+            and self._never_moves_alone(place.name, places)
+            and (place.initial or self._is_always_copied(place.name, places))
+            and self._find_partners(place.name, places) <= self._find_onward(places - {place.name})
+        ]
+        if not candidates:
+            return set()
+        return {max(candidates, key=lambda p: len(self._takers[p]) + len(self._givers[p]))}
+
+    def _never_moves_alone(self, place: str, places: set[str]) -> bool:
+        """Return whether each firing that moves a token of a place on also takes a partner's."""
+        for t in self._takers[place]:
+            arcs = self.arcs[t.name]
+            leads_on = t.name == self.second or not places.isdisjoint(arcs.outputs)
+            has_partner = len(places.intersection(arcs.inputs) - {place}) > 0
+            if leads_on and t.name != self.first and not has_partner:
+                return False
+        return bool(self._find_partners(place, places))
+
+    def _is_always_copied(self, place: str, places: set[str]) -> bool:
+        """Return whether each firing that brings jobs to a place puts as many into another."""
+        for t in self._givers[place]:
+            outputs = self.arcs[t].outputs
+            has_jobs = self._passes_jobs(t) and not places.isdisjoint(self._list_taken(t))
+            copies = (count for p, count in outputs.items() if p != place and p in places)
+            if (has_jobs or t == self.first) and outputs[place] not in copies:
+                return False
+        return True
+
+    def list_places(self) -> list[Place]:
+        """Return the job places in the order of the net."""
+        return [place for place in self.net.places if place.name in self.places]
+
+    def must_pass(self, places: Collection[str]) -> bool:
+        """Return whether every way to the end leads through one of some places."""
+        return not self._find_between(self.places.difference(places))
+
+    def list_exits(self) -> list[str]:
+        """Return the transitions by which a job can leave before the end."""
+        return [
+            t
+            for t, arcs in self.arcs.items()
+            if t != self.second
+            and not self.places.isdisjoint(self._list_taken(t))
+            and (t == self.first or self.places.isdisjoint(arcs.outputs))
+        ]
+
+    def may_return(self) -> bool:
+        """Return whether a job that leaves by another exit can come back to the first transition."""
+
+        def follow(t: str) -> Iterator[str]:
+            for place in self.arcs[t].outputs:
+                # A resource that the exit releases leads back too, but only together with a job.
+                yield from (
+                    u.name for u in self._takers[place] if len(self.arcs[u.name].inputs) == 1
+                )
+
+        return self.first in find_reachable(self.list_exits(), follow)
+
+    # --- 2. which token leaves --------------------------------------------------------------------
+
+    def needs_ranks(self, t: Transition) -> bool:
+        """Return whether only the simulator knows which of its jobs a transition has finished.
+
+        Otherwise it has one server, or its clocks are memoryless and any of them may be the first.
+        """
+        if not has_several_servers(t) or self.places.isdisjoint(self.arcs[t.name].inputs):
+            return False
+        assert isinstance(t, Timed)
+        return is_ageing(t) or clocked_input(t) in self._clocked
+
+    def leaves_clocks(self, t: Transition, place: str) -> bool:
+        """Return whether a token that `t` takes from a place may have a clock that has not expired.
+
+        Such a clock continues if a token enters the place in the same instant.
+        """
+        if place in self._clocked:
+            return True
+        return any(u is not t and self.needs_ranks(u) for u in self._takers[place])
+
+    def is_undisturbed(self, t: Transition) -> bool:
+        """Return whether each of several servers keeps one job from start to end.
+
+        The k-th job that enters its place then gets the k-th clock.
+        """
+        taken = [count for place, count in self.arcs[t.name].inputs.items() if place in self.places]
+        if taken != [ONE] or not has_several_servers(t):
+            return False
+        assert isinstance(t, Timed)
+        is_reset = any(t.name in u.resets for u in self.net.transitions)
+        return is_persistent(t, self.net) and not is_reset
+
+    def check_order(self) -> None:
+        """Raise UnsupportedError if the net does not say which job some firing takes."""
+        for place in self.list_places():
+            for t in self._takers[place.name]:
+                if place.name in self.arcs[t.name].inputs and not clocked_input(t):
+                    self._check_choice(place, t)
+                if self.needs_ranks(t):
+                    self._check_stopped_clocks(t)
+
+    def _check_choice(self, place: Place, t: Transition) -> None:
+        """Check a transition whose clocks, if it has any, do not belong to single tokens."""
+        name = place.name
+        arcs = self.arcs[t.name]
+        if place.order is Order.FIFO or name in arcs.flushed or arcs.inputs[name] == Tokens(name):
+            return
+        advice = f"add `order fifo` to {name} if the oldest job is meant"
+        has_other_exits = len(self._takers[name]) > 1
+        if place.order is Order.RANDOM:
+            if not isinstance(t, Timed):
+                return
+            reason = f"{t.name} takes a random job of {name} only when its delay has ended"
+            advice = (
+                "let an immediate transition move the job to another place when its service starts"
+            )
+        elif has_other_exits and _reads_count(t, name):
+            reason = (
+                f"{t.name} depends on the tokens in {name}, but does not say which job it takes"
+            )
+            advice = f"drop jobs before they enter {name}, give waiting jobs their own place, or {advice}"
+        elif isinstance(t, Timed) and t.servers == 1 and name in places_of(t.speed):
+            reason = (
+                f"the rate of {t.name} depends on the tokens in {name}, which may mean one server "
+                "that changes its speed, or several servers"
+            )
+            advice = (
+                f"write `servers N` or `servers inf` for several, or add `order fifo` to {name}"
+            )
+        elif has_other_exits and name in arcs.outputs and len(t.arcs) > 2:
+            reason = f"{t.name} takes a job of {name} and puts it back, at the front or at the end"
+            advice = (
+                f"write ?{name} if the job keeps its turn, or add `order fifo` to {name} if not"
+            )
+        else:
+            return
+        if may_leave_tokens(self.net, t, name):
+            raise UnsupportedError(reason, advice)
+
+    def _check_stopped_clocks(self, t: Transition) -> None:
+        """Check that the simulator never stops or resumes one of several clocks at random."""
+        assert isinstance(t, Timed)
+        if not is_ageing(t):
+            return
+        for place in (p for p in self.net.places if p.name in self.arcs[t.name].inputs):
+            for other in self._takers[place.name]:
+                if other is t or (clocked_input(t) and clocked_input(other)):
+                    continue
+                if clocked_input(t) and place.order is Order.FIFO:
+                    continue
+                is_random = (
+                    chooses_tokens(self.net, other, place.name) or t.memory is not Memory.RESTART
+                )
+                if not (is_random and may_leave_tokens(self.net, t, place.name)):
+                    continue
+                advice = "give waiting jobs their own place, and each server its own transition"
+                if clocked_input(t):
+                    advice = f"add `order fifo` to {place.name}, so that the oldest job is taken"
+                raise UnsupportedError(
+                    f"when {other.name} takes a token of {place.name}, a random clock of {t.name} "
+                    "stops, so it is not known which job has lost its clock",
+                    advice,
+                )
+
+
+def _reads_count(t: Transition, place: str) -> bool:
+    """Return whether a transition's condition, weight or rate depends on the tokens in a place."""
+    if any(a.place == place and a.kind in (ArcKind.TEST, ArcKind.INHIBITOR) for a in t.arcs):
+        return True
+    expressions = [
+        ONE if t.guard is None else t.guard,
+        t.weight,
+        t.speed if isinstance(t, Timed) else ONE,
+    ]
+    return any(place in places_of(expression) for expression in expressions)
+
+
+@cached_by_net
+def _get_routes(net: Net) -> Callable[[str, str], JobRoute]:
+    return cache(partial(JobRoute, net))
+
+
+def find_job_route(net: Net, first: str, second: str) -> JobRoute:
+    """Return the route of the jobs that `first` starts and `second` ends."""
+    with budget.uncounted():  # Counted work must not depend on what is cached.
+        return _get_routes(net)(first, second)
