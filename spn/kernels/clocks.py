@@ -61,7 +61,7 @@ from spn.kernels.speed_groups import (
     member_heap,
     update_group_rates,
 )
-from spn.kernels.tokens import token_clock, token_row
+from spn.kernels.tokens import count_older, token_clock, token_row
 
 RESOLVABLE = declare(double, 2.0**-72)
 TIE_TOLERANCE = declare(double, 2.0**-42)
@@ -410,16 +410,12 @@ def expire_clock(sim: pointer[Simulation], t: Index) -> void:
 @exceptval(check=False)
 def rank_expired_clock(sim: pointer[Simulation], t: Index) -> int64_t:
     """Count the tokens that are older than that of the expired clock, or else the older clocks."""
+    token_place = sim.net.transitions[t].token_place
+    if token_place >= 0:
+        return count_older(sim, sim.token_lists + token_place, sim.expired_token)
     rank: int64_t = 0
-    if sim.net.transitions[t].token_place >= 0:
-        tokens = sim.token_lists + sim.net.transitions[t].token_place
-        token = token_row(sim, tokens, sim.expired_token).older
-        while token != 0:
-            token = token_row(sim, tokens, token).older
-            rank += 1
-    else:
-        for other in range(count_running(sim, t)):
-            rank += clocks_of(sim, t).running[other].number < sim.expired.clock
+    for other in range(count_running(sim, t)):
+        rank += clocks_of(sim, t).running[other].number < sim.expired.clock
     return rank
 
 

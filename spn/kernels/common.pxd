@@ -58,6 +58,7 @@ cpdef enum Status:
     ABSORBED
     CROSSED
     TOO_MANY_CLOCKS
+    TOO_MANY_TOKENS
     # exploration
     STATES_FULL
     ARCS_FULL

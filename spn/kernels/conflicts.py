@@ -22,14 +22,15 @@ from cython import (
     void,
 )
 from cython.cimports.libc.math import INFINITY
-from cython.cimports.libc.stdint import int8_t, uint64_t
-from cython.cimports.spn.kernels.common import Index
+from cython.cimports.libc.stdint import int8_t, int64_t, uint64_t
+from cython.cimports.spn.kernels.common import UNLIMITED, Index
 from cython.cimports.spn.kernels.state import TIED, RankSet, Simulation, Stream
 from cython.cimports.spn.kernels.tables import Choice, Span, Transition
 
 from spn.kernels.firing import weigh_choices
 from spn.kernels.net import span_size
 from spn.kernels.sampling import random_index, random_uniform
+from spn.kernels.tokens import first_entry
 
 DE_BRUIJN = declare(uint64_t, 0x03F79D71B4CB0A89)
 BIT_POSITIONS = declare(int8_t[64])
@@ -152,7 +153,8 @@ def resolve_conflict(sim: pointer[Simulation], sets: p_int, n_sets: Index, ranke
     by_rank = sim.net.indices + ranked.begin
     rest: uint64_t = 0
     single_priority: bint = sim.net.transitions[by_rank[0]].priority_end == span_size(ranked)
-    if single_priority and n_sets == 1 and sim.streams == NULL:
+    by_arrival: bint = sim.net.size.queues > 0 and sets[0] != TIED
+    if single_priority and n_sets == 1 and sim.streams == NULL and not by_arrival:
         candidates = sim.sets + sets[0]
         if candidates.n_weighted + sim.state.n_undefined == 0:  # no need to find the first one
             k = random_index(address(sim.stream), candidates.size)
@@ -170,7 +172,7 @@ def resolve_conflict(sim: pointer[Simulation], sets: p_int, n_sets: Index, ranke
     uniform: bint = not (n_weighted and transition.priority_weighted) and not sim.state.n_undefined
     if count == 1 and (uniform or sets[0] == TIED):
         return first
-    if uniform:
+    if uniform and not by_arrival:
         k = random_index(choice_stream(sim, first), count)
         return by_rank[find_candidate(sim, sets, n_sets, k, address(rest))]
     list_candidates(sim, sets, n_sets, ranked, count)
@@ -179,7 +181,25 @@ def resolve_conflict(sim: pointer[Simulation], sets: p_int, n_sets: Index, ranke
             if sim.transitions[sim.choices[k].transition].undefined:
                 return -1
     count = weigh_choices(address(sim.context), sim.choices, count)
+    if by_arrival and count > 1:
+        count = keep_first_come(sim, sim.choices, count)
     return -1 if count < 0 else choose_by_weight(sim, sim.choices, count)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def keep_first_come(sim: pointer[Simulation], choices: pointer[Choice], count: Index) -> Index:
+    """Drop the choices that must wait for an older token in a queue, and count the others."""
+    first: int64_t = UNLIMITED
+    for i in range(count):
+        first = min(first, first_entry(sim, sim.net.transitions + choices[i].transition))
+    kept: Index = 0
+    for i in range(count):
+        if first_entry(sim, sim.net.transitions + choices[i].transition) in (first, UNLIMITED):
+            choices[kept] = choices[i]
+            kept += 1
+    return kept
 
 
 @cfunc

@@ -81,7 +81,7 @@ def initialise(sim: pointer[Simulation]) -> void:
     """Evaluate all gates and queue all transitions and time averages for their first update."""
     sim.state.initialised = True
     for k in range(sim.net.size.token_places):
-        match_tokens(sim, k)
+        match_tokens(sim, k, sim.context.marking[sim.net.token_places[k].place])
     for gate in range(sim.net.size.gates):
         update_gate(sim, gate)
     for t in range(sim.net.size.transitions):

@@ -44,6 +44,7 @@ cdef struct Clock:
 cdef struct Token:  # row i of a token place, followed by a TokenClock for each per-token transition
     int listed  # the token at position i
     int position, older, newer  # of token i
+    int64_t entered  # Progress.token_moves when token i arrived
 
 cdef struct TokenClock:
     int slot  # 1 + the slot of the token's running clock, or 0
@@ -124,6 +125,7 @@ cdef struct Progress:
     Instant now
     int64_t firings
     int64_t firings_at_instant
+    int64_t token_moves  # firings with an arc to or from a token place
     bint initialised
     bint started  # the first tangible marking was reached
     bint settled  # the marking is tangible and nothing is stale
@@ -178,7 +180,7 @@ cdef struct Simulation:
     Context context
     Progress state
     Status status
-    Index culprit  # transition that caused an error
+    Index culprit  # transition that caused an error, or the place with TOO_MANY_TOKENS
     int64_t requested_clocks
 
     TransitionState* transitions

@@ -121,10 +121,12 @@ cdef struct Transition:
     int token_place  # whose tokens own its clocks
     int token_column  # position in TokenPlace.per_token
     Span moved_tokens  # token places
+    Span queues  # the token places whose oldest token decides whether it is its turn
 
 cdef struct TokenPlace:  # a place whose tokens are told apart
     int place
     bint fifo
+    bint keeps_clocks  # a token that returns in the same instant is the one that left
     Span per_token  # transitions
 
 cdef struct SharedPlace:  # a place with too many dependents to copy them into each transition
@@ -159,7 +161,7 @@ cdef struct Reward:
 
 cdef struct NetSize:
     int places, transitions, conditions, programs, leaves, rewards, links, groups, components
-    int shared_places, watchers, gates, joints, columns, token_places
+    int shared_places, watchers, gates, joints, columns, token_places, queues
     int stack  # values that any program needs
     int arcs  # of any one transition
 

@@ -8,10 +8,11 @@ ring in order of arrival, which number 0 closes.
 from cython import NULL, address, bint, cast, cfunc, exceptval, inline, nogil, pointer, sizeof, void
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy, memset
-from cython.cimports.spn.kernels.common import Index, Status
+from cython.cimports.spn.kernels.common import UNLIMITED, Index, Status
 from cython.cimports.spn.kernels.state import Simulation, Token, TokenClock, TokenList
-from cython.cimports.spn.kernels.tables import Transition
+from cython.cimports.spn.kernels.tables import ArcType, Transition
 
+from spn.kernels.firing import read_multiplicities
 from spn.kernels.memory import resize_buffer
 from spn.kernels.net import span_size
 from spn.kernels.sampling import random_index
@@ -42,30 +43,90 @@ def token_clock(sim: pointer[Simulation], t: Index, token: Index) -> pointer[Tok
 @exceptval(check=False)
 def follow_tokens(sim: pointer[Simulation], transition: pointer[Transition]) -> void:
     """Remove and add the individual tokens that a firing has moved."""
-    if transition.token_place >= 0 and sim.clock_rates == NULL:
-        remove_token(sim, sim.token_lists + transition.token_place, sim.expired_token)
+    sim.state.token_moves += 1
+    if transition.token_place >= 0:
+        tokens = sim.token_lists + transition.token_place
+        # The direct method has no clocks. Those of all tokens are equally likely to expire first.
+        token = sim.expired_token if sim.clock_rates == NULL else choose_token(sim, tokens)
+        remove_token(sim, tokens, token)
     for k in sim.net.indices[transition.moved_tokens.begin : transition.moved_tokens.end]:
-        match_tokens(sim, k)
+        place = sim.net.token_places + k
+        count: int64_t = sim.context.marking[place.place]
+        if transition.variable_effect and not place.keeps_clocks:  # removals come first
+            match_tokens(sim, k, count - count_moved(sim, transition, ArcType.OUTPUT, place.place))
+        match_tokens(sim, k, count)
 
 
 @cfunc
 @nogil
 @exceptval(check=False)
-def match_tokens(sim: pointer[Simulation], k: Index) -> void:
-    """Remove or add tokens until token place ``k`` has as many as the marking says."""
+def count_moved(
+    sim: pointer[Simulation], transition: pointer[Transition], arc_type: Index, place: Index
+) -> int64_t:
+    """Return the multiplicity of an arc as :func:`read_multiplicities` has last found it."""
+    arcs = sim.net.arcs + transition.arcs.begin
+    for i in range(span_size(transition.arcs)):
+        if arcs[i].type == arc_type and arcs[i].place == place:
+            return sim.context.multiplicities[i]
+    return 0
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def first_entry(sim: pointer[Simulation], transition: pointer[Transition]) -> int64_t:
+    """Return when the oldest token arrived that an enabled transition takes from a queue.
+
+    The result is UNLIMITED if it takes none.
+    """
+    first: int64_t = UNLIMITED
+    for k in sim.net.indices[transition.queues.begin : transition.queues.end]:
+        if transition.variable_enabling:  # an arc of multiplicity 0 is absent
+            read_multiplicities(address(sim.context), transition)
+            if count_moved(sim, transition, ArcType.INPUT, sim.net.token_places[k].place) <= 0:
+                continue
+        tokens = sim.token_lists + k
+        first = min(first, token_row(sim, tokens, token_row(sim, tokens, 0).newer).entered)
+    return first
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def choose_token(sim: pointer[Simulation], tokens: pointer[TokenList]) -> Index:
+    """Return a random token of a place."""
+    return token_row(sim, tokens, 1 + random_index(address(sim.stream), tokens.n_present)).listed
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def count_older(sim: pointer[Simulation], tokens: pointer[TokenList], token: Index) -> Index:
+    """Count the tokens that are ahead of one in its place."""
+    count: Index = 0
+    while token_row(sim, tokens, token).older != 0:
+        token = token_row(sim, tokens, token).older
+        count += 1
+    return count
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def match_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> void:
+    """Remove or add tokens until token place ``k`` has ``count``."""
     place = sim.net.token_places + k
     tokens = sim.token_lists + k
-    count: int64_t = sim.context.marking[place.place]
     if count >= tokens.n_rows and not reserve_tokens(sim, k, count):
         return
     while tokens.n_present > count:
         if place.fifo:
             remove_token(sim, tokens, token_row(sim, tokens, 0).newer)
         else:
-            position: Index = 1 + random_index(address(sim.stream), tokens.n_present)
-            remove_token(sim, tokens, token_row(sim, tokens, position).listed)
+            remove_token(sim, tokens, choose_token(sim, tokens))
     while tokens.n_present < count:
-        add_token(sim, tokens)
+        add_token(sim, tokens, place.keeps_clocks)
 
 
 @cfunc
@@ -87,17 +148,18 @@ def remove_token(sim: pointer[Simulation], tokens: pointer[TokenList], token: In
 @cfunc
 @nogil
 @exceptval(check=False)
-def add_token(sim: pointer[Simulation], tokens: pointer[TokenList]) -> void:
-    """Put the latest departed token back between its old neighbours, or else append a new one."""
+def add_token(sim: pointer[Simulation], tokens: pointer[TokenList], keeps_clocks: bint) -> void:
+    """Append a token, or with ``keeps_clocks`` put the latest departed one back where it was."""
     tokens.n_present += 1
     token = token_row(sim, tokens, tokens.n_present).listed
     row = token_row(sim, tokens, token)
     row.position = tokens.n_present
-    if tokens.n_departed > 0:
-        tokens.n_departed -= 1
-    else:
+    if tokens.n_departed == 0 or not keeps_clocks:
         row.older = token_row(sim, tokens, 0).older
         row.newer = 0
+        row.entered = sim.state.token_moves
+    if tokens.n_departed > 0:
+        tokens.n_departed -= 1
     token_row(sim, tokens, row.older).newer = token
     token_row(sim, tokens, row.newer).older = token
 
@@ -110,8 +172,8 @@ def reserve_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> bint:
     tokens = sim.token_lists + k
     per_token = sim.net.token_places[k].per_token
     if count > sim.max_clocks:
-        sim.status = Status.TOO_MANY_CLOCKS
-        sim.culprit = sim.net.indices[per_token.begin]
+        sim.status = Status.TOO_MANY_TOKENS
+        sim.culprit = sim.net.token_places[k].place
         sim.requested_clocks = count
         return False
     offset = sim.pool.size

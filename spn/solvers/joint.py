@@ -1,20 +1,21 @@
-"""Detection of dependent clocks, which only simulation supports."""
+"""Detection of dependent clocks and shared queues, which only simulation supports."""
 
 from __future__ import annotations
 
 from itertools import islice
 
 from spn.core.errors import MAX_REASONS, Diagnostic
+from spn.core.formatting import join_names
 from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import Net
-from spn.structural.token_identity import find_distinct_tokens
+from spn.core.net.model import Net, place_index
+from spn.structural.token_identity import find_distinct_tokens, find_shared_queue
 
 CODE = "E0684"
 
 
 def check_independence(model: Model) -> list[Diagnostic]:
-    """Return a diagnostic for clocks that belong to distinct tokens or have correlated work.
+    """Return a diagnostic for a shared queue, clocks of distinct tokens, or correlated work.
 
     If only one column of a row is used, each sample comes from a new row. The samples are then
     independent, and every method may use the marginal distribution.
@@ -26,6 +27,11 @@ def check_independence(model: Model) -> list[Diagnostic]:
         )
         help = "simulate, or solve the net with one token if the tokens are independent"
         return [Diagnostic(code="E0685", message=message, span=clocked.place.span, help=help)]
+    if places := find_shared_queue(model.net):
+        message = f"{join_names(places)} form one queue: its order requires simulation"
+        help = "simulate, or remove `order fifo` to let the weights choose whose turn it is"
+        span = model.net.places[place_index(model.net)[places[0]]].span
+        return [Diagnostic(code="E0641", message=message, span=span, help=help)]
     return check_correlation(model.net)
 
 

@@ -7,7 +7,17 @@ from itertools import product
 
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
-from spn.core.net.model import INPUT, OUTPUT, ArcKind, Net, Transition, immediate_transitions
+from spn.core.net.enabling import enabling_condition
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Net,
+    Transition,
+    cached_by_net,
+    immediate_transitions,
+)
+from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.incidence import constant
@@ -20,6 +30,25 @@ def find_distinct_tokens(net: Net) -> ClockedPlace | None:
     Methods whose states do not say which token has which clock must decline such a net.
     """
     return next((p for p in find_identity_places(net) if _may_exceed(net, p.place.name, 1)), None)
+
+
+@cached_by_net
+def find_shared_queue(net: Net) -> tuple[str, ...]:
+    """Return some places whose order of arrival may decide which transition fires, or ().
+
+    Methods whose states are markings must decline such a net. Transitions that are never enabled
+    together, as with a priority that is written as an inhibitor arc, do not count.
+    """
+    for t, u in list_queue_rivals(net):
+        if _may_meet(net, t, u):
+            return tuple(
+                dict.fromkeys(find_fifo_inputs(net)[t.name] + find_fifo_inputs(net)[u.name])
+            )
+    return ()
+
+
+def _may_meet(net: Net, t: Transition, u: Transition) -> bool:
+    return prove(net, ~(enabling_condition(t, net) & enabling_condition(u, net))) is None
 
 
 def check_token_order(net: Net) -> Iterator[Diagnostic]:

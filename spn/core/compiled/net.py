@@ -10,7 +10,13 @@ from spn.core.compiled.tables import Tables
 from spn.core.immutable import immutable
 from spn.core.measure import LinkRate, Reward, StampReward
 from spn.core.net.model import Net
-from spn.core.net.token_clocks import find_clocked_places, find_identity_places
+from spn.core.net.queues import find_fifo_inputs, has_shared_queue
+from spn.core.net.token_clocks import (
+    ClockedPlace,
+    find_clocked_places,
+    find_identity_places,
+    find_queue_places,
+)
 from spn.kernels import NetTables
 
 
@@ -40,12 +46,22 @@ class CompiledNet:
         return sum(place.initial for place in self.net.places)
 
     @cached_property
-    def tables(self) -> NetTables:
-        """The net in C memory."""
+    def token_places(self) -> list[ClockedPlace]:
+        """The places whose tokens a simulation tells apart."""
         # If an exponential step races a deadline, the marking does not depend on whose deadline
         # stops. But an observer would see steps that outlive their deadlines.
         find_places = find_clocked_places if self.has_stamps else find_identity_places
-        tables = Tables(self.net, self.rewards, self.groups, self.clockwork, find_places(self.net))
+        places = {p.place.name: p for p in find_places(self.net)}
+        # An observer also sees the order of firings that do not compete, as where two queues merge.
+        is_order_seen = self.has_stamps and len(set(find_fifo_inputs(self.net).values())) > 1
+        if is_order_seen or has_shared_queue(self.net):
+            places |= {p.place.name: p for p in find_queue_places(self.net)}
+        return list(places.values())
+
+    @cached_property
+    def tables(self) -> NetTables:
+        """The net in C memory."""
+        tables = Tables(self.net, self.rewards, self.groups, self.clockwork, self.token_places)
         return NetTables(tables)
 
 

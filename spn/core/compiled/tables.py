@@ -33,6 +33,8 @@ from spn.core.expr.nodes import ONE, Exact, Node, constant
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import (
     INFINITE,
+    INPUT,
+    OUTPUT,
     Memory,
     Net,
     Order,
@@ -41,6 +43,7 @@ from spn.core.net.model import (
     place_index,
     transition_index,
 )
+from spn.core.net.queues import find_fifo_inputs
 from spn.core.net.token_clocks import ClockedPlace
 from spn.kernels import ArcType, Op, RewardType, Sampler
 
@@ -59,7 +62,7 @@ DEFAULTS: Record = {
     **dict.fromkeys(
         ("single_clock", "keeps_work", "repeats_work", "can_tie", "factor", "latency"), 0
     ),
-    **dict.fromkeys(("leaves", "arcs", "changes", "impulses", "moved_tokens"), EMPTY),
+    **dict.fromkeys(("leaves", "arcs", "changes", "impulses", "moved_tokens", "queues"), EMPTY),
     "servers": 1,
     "scale": UNIT,
     "speed": UNIT,
@@ -123,6 +126,7 @@ class Tables:
             constant_conditions(t, changes, self._capacities)
             for t, changes in zip(net.transitions, self._changes, strict=True)
         ]
+        self._queues = {p.place.name: k for k, p in enumerate(token_places) if p.is_queue}
         # By place: (field of Dependents, index).
         self._readers: dict[str, list[tuple[str, int]]] = defaultdict(list)
 
@@ -147,6 +151,7 @@ class Tables:
             "shared_places": len(shared),
             "watchers": watchers,
             "token_places": len(self.token_places),
+            "queues": len(self._queues),
             "joints": len(clockwork.joint),
             "columns": len(self._columns),
             "stack": max(self._programs.depths, default=0),
@@ -179,6 +184,12 @@ class Tables:
             "weight": weight,
             "weighted": weight is not UNIT and weight != UNIT,
         }
+        if self._queues:
+            inputs = find_fifo_inputs(self._net).get(t.name, ())
+            record["queues"] = _append(self.indices, map(self._queues.get, inputs))
+            # A token that is put back joins the end of its queue, which a net change cannot say.
+            taken = self._queues.keys() & {a.place for a in t.arcs if a.kind is INPUT}
+            record["variable_effect"] |= any(a.kind is OUTPUT and a.place in taken for a in t.arcs)
         if record["variable_enabling"] or record["variable_effect"]:
             record["arcs"] = _append(self.arcs, self._merge_arcs(t))
         if not record["variable_effect"]:
@@ -429,6 +440,7 @@ class Tables:
                 {
                     "place": self._places[clocked.place.name],
                     "fifo": clocked.place.order is Order.FIFO,
+                    "keeps_clocks": bool(clocked.ageing),
                     "per_token": _append(self.indices, per_token),
                 }
             )

@@ -1,4 +1,4 @@
-"""The places whose tokens have clocks of their own.
+"""The places whose tokens have clocks of their own, or keep their position in a shared queue.
 
 A *per-token* transition has ``servers inf`` and one input arc, which takes one token. Each of its
 clocks belongs to one token of that place; see docs/theory/semantics.md.
@@ -28,6 +28,7 @@ from spn.core.net.model import (
     immediate_transitions,
     place_index,
 )
+from spn.core.net.queues import find_fifo_inputs
 
 
 @immutable()
@@ -39,15 +40,18 @@ class ClockedPlace:
     per_token : tuple of Timed
         Its per-token transitions, in the order of the net.
     ageing : tuple of Timed
-        Those among them whose clocks are not memoryless. There is at least one.
+        Those among them whose clocks are not memoryless. Only a queue may have none.
     choosers : tuple of Transition
         The other transitions that remove some of its tokens and may leave others.
+    is_queue : bool
+        Whether the age of its oldest token decides between immediate transitions.
     """
 
     place: Place
     per_token: tuple[Timed, ...]
     ageing: tuple[Timed, ...]
     choosers: tuple[Transition, ...]
+    is_queue: bool = False
 
     def needs_identity(self, net: Net) -> bool:
         """Return whether stopping a random clock in the next tangible marking could be wrong.
@@ -73,10 +77,7 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
 
     :mod:`spn.structural.token_identity` tries harder to prove that they never hold two tokens.
     """
-    per_token: dict[str, list[Timed]] = defaultdict(list)
-    for t in net.transitions:
-        if isinstance(t, Timed) and (name := clocked_input(t)):
-            per_token[name].append(t)
+    per_token = _group_per_token(net)
     if not per_token:
         return ()
     neighbours: dict[tuple[ArcKind, str], list[Transition]] = defaultdict(list)
@@ -100,6 +101,25 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
 def find_identity_places(net: Net) -> list[ClockedPlace]:
     """Return the places whose tokens must be told apart."""
     return [p for p in find_clocked_places(net) if p.needs_identity(net)]
+
+
+def find_queue_places(net: Net) -> list[ClockedPlace]:
+    """Return the fifo places from which immediate transitions take; see :mod:`.queues`."""
+    names = {place for places in find_fifo_inputs(net).values() for place in places}
+    per_token = _group_per_token(net)
+    queues = []
+    for place in (p for p in net.places if p.name in names):
+        own = tuple(per_token[place.name])
+        queues.append(ClockedPlace(place, own, tuple(filter(is_ageing, own)), (), is_queue=True))
+    return queues
+
+
+def _group_per_token(net: Net) -> dict[str, list[Timed]]:
+    per_token: dict[str, list[Timed]] = defaultdict(list)
+    for t in net.transitions:
+        if isinstance(t, Timed) and (name := clocked_input(t)):
+            per_token[name].append(t)
+    return per_token
 
 
 def clocked_input(t: Transition) -> str:

@@ -16,7 +16,7 @@ from spn.core.net.model import Marking
 from spn.core.net.zero_time import zero_time_loop
 from spn.kernels import Status
 from spn.simulation.engines.errors import explain
-from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
+from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
 from spn.simulation.engines.protocol import FIRING, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.stamps import GradientObserver, StampRewards
@@ -132,6 +132,8 @@ class CompiledTrajectory:
             raise MemoryError("the state of the simulation does not fit into memory")
         if status == Status.TOO_MANY_CLOCKS:
             raise too_many_clocks_error(net.transitions[culprit], clocks)
+        if status == Status.TOO_MANY_TOKENS:
+            raise too_many_tokens_error(net.places[culprit], clocks)
         if status == Status.ZERO_TIME_LOOP:  # continue briefly to see which transitions take part
             before = self.counters()[Counter.FIRINGS]
             self.kernel.limit_firings_at_instant(self._limit + LOOP_FIRINGS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 
 from spn.core.errors import AnalysisError, SpnError, make_error
-from spn.core.net.model import Transition
+from spn.core.net.model import Place, Transition
 from spn.statespace.space import SHARE_OF_MEMORY, available_memory
 
 # for all parallel trajectories, including copies during growth
@@ -28,3 +28,10 @@ def too_many_clocks_error(t: Transition, clocks: int) -> SpnError:
         span=t.span,
         help="give it fewer servers, or count tokens in larger units",
     )
+
+
+def too_many_tokens_error(place: Place, tokens: int) -> SpnError:
+    """Create the error for a place whose tokens must be told apart and do not fit in memory."""
+    message = f"the {tokens:,} single tokens of {place.name} do not fit into memory"
+    help = "check whether the place is overloaded, or count tokens in larger units"
+    return make_error(AnalysisError, "E0707", message, span=place.span, help=help)

@@ -39,7 +39,7 @@ from spn.core.expr.nodes import constant
 from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Order, Timed, initial_marking, transition_index
-from spn.core.net.token_clocks import find_identity_places
+from spn.core.net.queues import find_fifo_inputs
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import (
@@ -53,7 +53,7 @@ from spn.simulation.engines.instants import (
     keep_resolvable,
     snap,
 )
-from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
+from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
 from spn.simulation.engines.protocol import FIRING, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
@@ -95,24 +95,39 @@ class SuspendedClock:
 class TokenList:
     """The individual tokens of a place, numbered from 1 in order of arrival.
 
-    ``departed`` holds those that have left since the last tangible marking.
+    ``departed`` holds those that have left since the last tangible marking. ``entries`` lists
+    them and the present ones, the oldest first, each with the number of the firing that brought it.
     """
 
     place: int
     fifo: bool
-    first_transition: int
+    keeps_clocks: bool
     arrivals: int = 0
     present: list[int] = field(default_factory=list)
     departed: list[int] = field(default_factory=list)
+    entries: list[tuple[int, int]] = field(default_factory=list)
 
     def remove(self, token: int) -> None:
         """Let a token depart."""
         self.departed.append(_take(self.present, self.present.index(token)))
 
-    def add(self) -> None:
-        """Bring back the token that departed last, or else add a new one."""
+    def add(self, firing: int) -> None:
+        """Append a token, or with ``keeps_clocks`` put the latest departed one back where it was."""
         self.arrivals += 1
-        self.present.append(self.departed.pop() if self.departed else self.arrivals)
+        token = self.departed.pop() if self.departed else self.arrivals
+        self.present.append(token)
+        if token == self.arrivals or not self.keeps_clocks:
+            self.entries = [entry for entry in self.entries if entry[0] != token]
+            self.entries.append((token, firing))
+
+    def find_oldest(self) -> tuple[int, int]:
+        """Return the entry of the oldest token that is present."""
+        return next(entry for entry in self.entries if entry[0] not in self.departed)
+
+    def forget_departed(self) -> None:
+        """End the instant in which departed tokens can come back."""
+        self.entries = [entry for entry in self.entries if entry[0] not in self.departed]
+        self.departed.clear()
 
 
 @dataclass(slots=True)
@@ -201,13 +216,14 @@ class Trajectory:
             if isinstance(t, Timed)
         }
         self.token_lists: list[TokenList] = []
-        for k, clocked in enumerate(find_identity_places(compiled.net)):
-            per_token = [transition_index(compiled.net)[t.name] for t in clocked.per_token]
+        self.token_moves = 0  # Unlike `firings`, this includes those in the initial marking.
+        self.has_queues = any(clocked.is_queue for clocked in compiled.token_places)
+        for k, clocked in enumerate(compiled.token_places):
             place = self.rules.places[clocked.place.name]
             fifo = clocked.place.order is Order.FIFO
-            self.token_lists.append(TokenList(place, fifo, per_token[0]))
-            for index in per_token:
-                self.stations[index].token_list = k
+            self.token_lists.append(TokenList(place, fifo, bool(clocked.ageing)))
+            for t in clocked.per_token:
+                self.stations[transition_index(compiled.net)[t.name]].token_list = k
         component = {g: k for k, x in enumerate(components(compiled.groups)) for g in x}
         self.speed_groups = [
             SpeedGroupState(members=g.members, component=component[i], transfer=bool(g.links))
@@ -290,6 +306,7 @@ class Trajectory:
             "running": [[astuple(c) for c in s.running] for s in self.stations.values()],
             "suspended": [[astuple(c) for c in s.suspended] for s in self.stations.values()],
             "held": [[(k, astuple(c)) for k, c in s.held.items()] for s in self.stations.values()],
+            "token_moves": self.token_moves,
             "tokens": [astuple(tokens) for tokens in self.token_lists],
             "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.speed_groups],
             "rows": [(row.level, row.value, list(row.given)) for row in self.current.values()],
@@ -314,6 +331,7 @@ class Trajectory:
             s.running = [_load_clock(RunningClock, c) for c in rest["running"][i]]
             s.suspended = [_load_clock(SuspendedClock, c) for c in rest["suspended"][i]]
             s.held = {token: _load_clock(SuspendedClock, c) for token, c in rest["held"][i]}
+        self.token_moves = rest["token_moves"]
         self.token_lists = [TokenList(*fields) for fields in deepcopy(rest["tokens"])]
         for speed_group, saved in zip(self.speed_groups, rest["paces"], strict=True):
             for name in PROGRESS:
@@ -361,7 +379,7 @@ class Trajectory:
     def _start(self) -> None:
         self._started = True
         self._limit = zero_time_limit(self.rules.net, sum(self.marking))
-        self._match_tokens()
+        self._match_tokens({})
         self._settle(set(), counted=False)
 
     def _hold(self, horizon: float) -> None:
@@ -478,7 +496,7 @@ class Trajectory:
             self._rank = sum(clock.number < self.expired.number for clock in s.running)
         else:
             tokens = self.token_lists[s.token_list]
-            self._rank = sum(token < self.expired.token for token in tokens.present)
+            self._rank = [token for token, _ in tokens.entries].index(self.expired.token)
             tokens.remove(self.expired.token)
         self._fire(t)
 
@@ -504,7 +522,9 @@ class Trajectory:
         before = self.marking
         self.marking = semantics.fire(self.rules, t, before)
         check_token_counts(self.compiled.net, self.marking)
-        self._match_tokens()
+        if self.token_lists:
+            self.token_moves += 1
+            self._match_tokens(semantics.token_flow(self.rules, t, before)[1])
         names = self.rules.transitions[t].transition.resets
         reset.update(
             i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names
@@ -520,27 +540,40 @@ class Trajectory:
             if self.on_firing is not None:
                 self.on_firing(t, self.marking, self.time)
 
-    def _match_tokens(self) -> None:
+    def _match_tokens(self, produced: dict[int, int]) -> None:
         """Remove or add individual tokens until there are as many as the marking says."""
         for tokens in self.token_lists:
             count = self.marking[tokens.place]
             if count > max_clocks():
-                raise too_many_clocks_error(
-                    self.stations[tokens.first_transition].transition, count
-                )
-            while len(tokens.present) > count:
+                raise too_many_tokens_error(self.compiled.net.places[tokens.place], count)
+            staying = count if tokens.keeps_clocks else count - produced.get(tokens.place, 0)
+            while len(tokens.present) > staying:
                 if tokens.fifo:
-                    tokens.remove(min(tokens.present))
+                    tokens.remove(tokens.find_oldest()[0])
                 else:
                     tokens.remove(tokens.present[self._pick(len(tokens.present))])
             while len(tokens.present) < count:
-                tokens.add()
+                tokens.add(self.token_moves)
 
     def _settle(self, reset: set[int], *, counted: bool) -> None:
         """Fire immediate transitions until the marking is tangible, then update the clocks."""
         while choices := self._immediates():
+            if self.has_queues:
+                choices = self._keep_first_come(choices)
             self._fire_one(self._choose(choices), reset, counted=counted)
         self._align(reset)
+
+    def _keep_first_come(self, choices: list[tuple[int, float]]) -> list[tuple[int, float]]:
+        """Drop the choices that must wait for an older token in a place with ``order fifo``."""
+        entries = {}
+        for t, _ in choices:
+            taken, _ = semantics.token_flow(self.rules, t, self.marking)
+            names = find_fifo_inputs(self.rules.net).get(self.rules.net.transitions[t].name, ())
+            places = taken.keys() & {self.rules.places[name] for name in names}
+            if queues := [tokens for tokens in self.token_lists if tokens.place in places]:
+                entries[t] = min(tokens.find_oldest()[1] for tokens in queues)
+        first = min(entries.values(), default=0)
+        return [(t, weight) for t, weight in choices if entries.get(t, first) == first]
 
     def _align(self, reset: set[int]) -> None:
         """Reset, stop and start clocks to match a new tangible marking."""
@@ -558,7 +591,7 @@ class Trajectory:
             while len(s.running) < needed[t]:
                 self._start_one(s)
         for tokens in self.token_lists:
-            tokens.departed.clear()
+            tokens.forget_departed()
         self._update_rates()
         self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
 

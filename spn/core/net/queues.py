@@ -1,0 +1,108 @@
+"""Places with ``order fifo`` that form one queue.
+
+Among enabled immediate transitions that take from such places, only those whose oldest token came
+first may fire; see docs/theory/semantics.md. A marking does not say which token that is, so the
+rule needs a simulation. It is applied only to nets in which it can change the course of a run.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import chain
+
+from spn.core.expr.nodes import places_of
+from spn.core.net.components import list_expressions
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    NEEDS,
+    OUTPUT,
+    Immediate,
+    Net,
+    Order,
+    cached_by_net,
+    immediate_transitions,
+    place_index,
+)
+
+Change = tuple[str, bool]  # a place, and whether it gains tokens
+
+
+@cached_by_net
+def find_fifo_inputs(net: Net) -> dict[str, tuple[str, ...]]:
+    """Return the places with ``order fifo`` from which immediate transitions take, by transition."""
+    fifo = {p.name for p in net.places if p.order is Order.FIFO}
+    inputs = {}
+    for t in immediate_transitions(net):
+        if places := {a.place for a in t.arcs if a.kind is INPUT and a.place in fifo}:
+            inputs[t.name] = tuple(sorted(places))
+    return inputs
+
+
+@cached_by_net
+def has_shared_queue(net: Net) -> bool:
+    """Return whether the order of arrival may decide between two immediate transitions."""
+    return any(list_queue_rivals(net))
+
+
+def list_queue_rivals(net: Net) -> Iterator[tuple[Immediate, Immediate]]:
+    """Yield the pairs of competing transitions that take from different fifo places."""
+    inputs = find_fifo_inputs(net)
+    if len(set(inputs.values())) > 1:
+        takers = [t for t in immediate_transitions(net) if t.name in inputs]
+        yield from ((t, u) for t, u in list_rivals(net, takers) if inputs[t.name] != inputs[u.name])
+
+
+def list_rivals(net: Net, among: Sequence[Immediate]) -> Iterator[tuple[Immediate, Immediate]]:
+    """Yield the pairs of transitions of equal priority for which it may matter who fires first.
+
+    That is so if one can disable the other, for example by taking the only server. It is also so
+    if that happens between the transitions that they enable in the same instant.
+    """
+    harmed: dict[Change, list[Immediate]] = defaultdict(list)
+    helped: dict[Change, list[Immediate]] = defaultdict(list)
+    for t in immediate_transitions(net):
+        for place, gains in _list_disabling_changes(net, t):
+            harmed[place, gains].append(t)
+            helped[place, not gains].append(t)
+    sources: dict[str, list[Immediate]] = defaultdict(list)  # whose cascades have a transition
+    threats: dict[str, list[Immediate]] = defaultdict(list)  # whose cascades can disable it
+    for t in among:
+        cascade = _find_cascade(t, helped)
+        victims = {
+            v.name for u in cascade for c in _list_changes(u) for v in harmed[c] if v is not u
+        }
+        earlier = chain(*(threats[u.name] for u in cascade), *(sources[name] for name in victims))
+        rivals = {u.name: u for u in earlier if u.priority == t.priority}
+        yield from ((rivals[name], t) for name in sorted(rivals))
+        for u in cascade:
+            sources[u.name].append(t)
+        for name in victims:
+            threats[name].append(t)
+
+
+def _find_cascade(t: Immediate, helped: dict[Change, list[Immediate]]) -> list[Immediate]:
+    """Return `t` and the transitions that it may cause to fire before a rival has its turn."""
+    cascade = [t]
+    names = {t.name}
+    for member in cascade:  # grows during the loop
+        for u in chain(*(helped[change] for change in _list_changes(member))):
+            if u.name not in names and u.priority >= t.priority:
+                names.add(u.name)
+                cascade.append(u)
+    return cascade
+
+
+def _list_changes(t: Immediate) -> set[Change]:
+    return {(a.place, a.kind is OUTPUT) for a in t.arcs if a.kind in (INPUT, OUTPUT, FLUSH)}
+
+
+def _list_disabling_changes(net: Net, t: Immediate) -> set[Change]:
+    """Return the changes that can disable a transition, or alter its weight or its effect."""
+    read = {a.place for a in t.arcs if a.kind is FLUSH}.union(*map(places_of, list_expressions(t)))
+    changes = {(place, gains) for place in read for gains in (True, False)}
+    for a in t.arcs:
+        if a.kind is not OUTPUT or net.places[place_index(net)[a.place]].capacity:
+            changes.add((a.place, a.kind not in NEEDS))
+    return changes
