@@ -322,12 +322,14 @@ class AnalysisCommand(ModelCommand):
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
         from spn.core.training import describe_layers
         from spn.structural.gradient_flow import describe_missing_roles
+        from spn.structural.token_delay import describe_job_routes
 
         yield from describe_layers({model.name: model})
         yield from (f"Fitted {fit}." for fit in model.fits)
         yield from describe_missing_roles(model)
         if self.verbose:
             yield from repr(model).splitlines()[:2]
+            yield from describe_job_routes(model)
 
     def check_formats(self, *, plottable: bool) -> None:
         """Reject output files of an unsupported format."""

@@ -362,7 +362,10 @@ class JobObserver(Observer):
             append_token(address(self.taken), common, 0)
             for arc in rule.inputs:
                 for _ in range(self.count_tokens(arc, ArcType.INPUT, firing)):
-                    self.take_token(arc, self.find_token(arc, common, 1))
+                    position = self.find_token(arc, common, 1)
+                    if arc.leaves_clocks and position > 0:  # The run has stopped the oldest clock.
+                        raise MixedJobsError(firing.transition)
+                    self.take_token(arc, position)
             self.discard_taken(1)
             return
         # A batch may be one token in one place, and several tokens in another.
@@ -384,7 +387,7 @@ class JobObserver(Observer):
         A job is ready once its last part has arrived.
         """
         arc: JobArc
-        shortest: JobArc = None
+        shortest: JobArc | None = None
         for arc in rule.inputs:
             is_shorter: bint = shortest is None or arc.place.queue.size < shortest.place.queue.size
             if is_shorter and self.count_tokens(arc, ArcType.INPUT, firing) == 1:
@@ -394,7 +397,7 @@ class JobObserver(Observer):
         candidates = get_tokens(address(shortest.place.queue))
         if shortest.place.queue.size == 1:  # This is usual, since an immediate join never waits.
             return candidates.job if self.find_ready_time(rule, candidates.job, firing) >= 0 else 0
-        ready = []
+        ready: list[Any] = []
         latest: int64_t = 0
         for token in candidates[: shortest.place.queue.size]:
             if len(ready) > rank and token.entered >= latest and not shortest.is_random:

@@ -28,11 +28,11 @@ from spn.core.expr.nodes import ONE, Tokens, places_of
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transition, cached_by_net
 from spn.core.net.phase_expansion import is_persistent
-from spn.core.net.token_clocks import chooses_tokens, clocked_input, find_clocked_places, is_ageing
+from spn.core.net.token_clocks import chooses_tokens, clocked_input, is_ageing
 from spn.structural.gradient_flow import _collect_arcs as collect_arcs
 from spn.structural.gradients import find_reachable
 from spn.structural.token_identity import may_leave_tokens
-from spn.structural.token_path import NoTokenPathError, find_token_path, has_several_servers
+from spn.structural.token_path import NoTokenPathError, find_token_path
 
 
 class JobRoute:
@@ -44,6 +44,8 @@ class JobRoute:
     ----------
     arcs : dict of str to Arcs
         The arcs of each transition.
+    takers : dict of str to list of Transition
+        The transitions that remove tokens from each place.
     places : set of str
         The job places; empty if no token goes from `first` to `second`.
     """
@@ -53,14 +55,13 @@ class JobRoute:
         self.first = first
         self.second = second
         self.arcs = {t.name: collect_arcs(t) for t in net.transitions}
-        self._takers: dict[str, list[Transition]] = defaultdict(list)
+        self.takers: dict[str, list[Transition]] = defaultdict(list)
         self._givers: dict[str, list[str]] = defaultdict(list)
         for t in net.transitions:
             for place in self._list_taken(t.name):
-                self._takers[place].append(t)
+                self.takers[place].append(t)
             for place in self.arcs[t.name].outputs:
                 self._givers[place].append(t.name)
-        self._clocked = {clocked.place.name for clocked in find_clocked_places(net)}
         self.places = self._find_places() if first != second else set()
 
     # --- 1. job places ----------------------------------------------------------------------------
@@ -86,7 +87,7 @@ class JobRoute:
         """Return those of some places that jobs can reach without entering any other."""
 
         def follow(place: str) -> Iterator[str]:
-            for t in self._takers[place]:
+            for t in self.takers[place]:
                 if self._passes_jobs(t.name):
                     yield from places.intersection(self.arcs[t.name].outputs)
 
@@ -105,7 +106,7 @@ class JobRoute:
 
     def _find_partners(self, place: str, places: set[str]) -> set[str]:
         partners: set[str] = set()
-        for t in self._takers[place]:
+        for t in self.takers[place]:
             if t.name != self.first and place in self.arcs[t.name].inputs:
                 partners |= places.intersection(self.arcs[t.name].inputs)
         return partners - {place}
@@ -136,11 +137,11 @@ class JobRoute:
         ]
         if not candidates:
             return set()
-        return {max(candidates, key=lambda p: len(self._takers[p]) + len(self._givers[p]))}
+        return {max(candidates, key=lambda p: len(self.takers[p]) + len(self._givers[p]))}
 
     def _never_moves_alone(self, place: str, places: set[str]) -> bool:
         """Return whether each firing that moves a token of a place on also takes a partner's."""
-        for t in self._takers[place]:
+        for t in self.takers[place]:
             arcs = self.arcs[t.name]
             leads_on = t.name == self.second or not places.isdisjoint(arcs.outputs)
             has_partner = len(places.intersection(arcs.inputs) - {place}) > 0
@@ -183,51 +184,31 @@ class JobRoute:
             for place in self.arcs[t].outputs:
                 # A resource that the exit releases leads back too, but only together with a job.
                 yield from (
-                    u.name for u in self._takers[place] if len(self.arcs[u.name].inputs) == 1
+                    u.name for u in self.takers[place] if len(self.arcs[u.name].inputs) == 1
                 )
 
         return self.first in find_reachable(self.list_exits(), follow)
 
     # --- 2. which token leaves --------------------------------------------------------------------
 
-    def needs_ranks(self, t: Transition) -> bool:
-        """Return whether only the simulator knows which of its jobs a transition has finished.
-
-        Otherwise it has one server, or its clocks are memoryless and any of them may be the first.
-        """
-        if not has_several_servers(t) or self.places.isdisjoint(self.arcs[t.name].inputs):
-            return False
-        assert isinstance(t, Timed)
-        return is_ageing(t) or clocked_input(t) in self._clocked
-
-    def leaves_clocks(self, t: Transition, place: str) -> bool:
-        """Return whether a token that `t` takes from a place may have a clock that has not expired.
-
-        Such a clock continues if a token enters the place in the same instant.
-        """
-        if place in self._clocked:
-            return True
-        return any(u is not t and self.needs_ranks(u) for u in self._takers[place])
-
-    def is_undisturbed(self, t: Transition) -> bool:
+    def is_undisturbed(self, t: Timed) -> bool:
         """Return whether each of several servers keeps one job from start to end.
 
         The k-th job that enters its place then gets the k-th clock.
         """
         taken = [count for place, count in self.arcs[t.name].inputs.items() if place in self.places]
-        if taken != [ONE] or not has_several_servers(t):
-            return False
-        assert isinstance(t, Timed)
         is_reset = any(t.name in u.resets for u in self.net.transitions)
-        return is_persistent(t, self.net) and not is_reset
+        return taken == [ONE] and is_persistent(t, self.net) and not is_reset
 
     def check_order(self) -> None:
         """Raise UnsupportedError if the net does not say which job some firing takes."""
         for place in self.list_places():
-            for t in self._takers[place.name]:
-                if place.name in self.arcs[t.name].inputs and not clocked_input(t):
+            for t in self.takers[place.name]:
+                if place.name not in self.arcs[t.name].inputs:
+                    continue
+                if not clocked_input(t):
                     self._check_choice(place, t)
-                if self.needs_ranks(t):
+                if isinstance(t, Timed) and t.servers != 1 and is_ageing(t):
                     self._check_stopped_clocks(t)
 
     def _check_choice(self, place: Place, t: Transition) -> None:
@@ -237,7 +218,7 @@ class JobRoute:
         if place.order is Order.FIFO or name in arcs.flushed or arcs.inputs[name] == Tokens(name):
             return
         advice = f"add `order fifo` to {name} if the oldest job is meant"
-        has_other_exits = len(self._takers[name]) > 1
+        has_other_exits = len(self.takers[name]) > 1
         if place.order is Order.RANDOM:
             if not isinstance(t, Timed):
                 return
@@ -268,13 +249,10 @@ class JobRoute:
         if may_leave_tokens(self.net, t, name):
             raise UnsupportedError(reason, advice)
 
-    def _check_stopped_clocks(self, t: Transition) -> None:
+    def _check_stopped_clocks(self, t: Timed) -> None:
         """Check that the simulator never stops or resumes one of several clocks at random."""
-        assert isinstance(t, Timed)
-        if not is_ageing(t):
-            return
         for place in (p for p in self.net.places if p.name in self.arcs[t.name].inputs):
-            for other in self._takers[place.name]:
+            for other in self.takers[place.name]:
                 if other is t or (clocked_input(t) and clocked_input(other)):
                     continue
                 if clocked_input(t) and place.order is Order.FIFO:

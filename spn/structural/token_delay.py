@@ -8,6 +8,7 @@ from dataclasses import replace
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
 from spn.core.expr.symbols import UnsupportedError
+from spn.core.formatting import join_names
 from spn.core.measure import Average, Delay, Throughput, atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
@@ -59,6 +60,17 @@ def list_delays(model: Model) -> list[Delay]:
     """Return the distinct token delays in the measures of a model."""
     terms = (atom for m in model.measures for atom in atoms(m.body))
     return list(dict.fromkeys(atom for atom in terms if isinstance(atom, Delay)))
+
+
+def describe_job_routes(model: Model) -> Iterator[str]:
+    """Yield a sentence on the places that were taken to hold jobs, for each delay of a model."""
+    for delay in {(d.first, d.second): d for d in list_delays(model)}.values():
+        route = find_job_route(model.net, delay.first, delay.second)
+        if places := [place.name for place in route.list_places()]:
+            text = f"From {delay.first} to {delay.second}, jobs pass through {join_names(places)}"
+            if exits := route.list_exits():
+                text += f", or leave by {join_names(exits)}"
+            yield f"{text}."
 
 
 def _find_path(net: Net, delay: Delay) -> TokenPath | None:

@@ -189,11 +189,6 @@ def _minimal_sets(sets: list[Places]) -> list[Places]:
 # --- order ----------------------------------------------------------------------------------------
 
 
-def has_several_servers(t: Transition) -> bool:
-    """Return whether a transition can work on several tokens at once."""
-    return isinstance(t, Timed) and t.servers != 1
-
-
 def _may_mix_jobs(net: Net, branches: list[Places]) -> bool:
     """Return whether a join may take parts of different jobs, because some overtake others.
 
@@ -220,6 +215,8 @@ def _is_chain(net: Net, places: Places) -> bool:
         consumers = [t for t in net.transitions if place.name in _places(t, *TAKING)]
         if len(producers) > 1 or len(consumers) > 1 or place.order is Order.RANDOM:
             return False
-        if any(has_several_servers(t) or len(_places(t, *TAKING) & places) > 1 for t in consumers):
-            return False
+        for t in consumers:
+            has_several_servers = isinstance(t, Timed) and t.servers != 1
+            if has_several_servers or len(_places(t, *TAKING) & places) > 1:
+                return False
     return True

@@ -15,14 +15,14 @@ NET = """units none  param rate : number = 1  place a = 1, b, c
     timed pass : b -> c ~ exp(rate = 1)  timed finish : c -> a ~ exp(rate = 1)
     measure idle = P(#a == 1)
 """
-WITH_DELAY = NET + "measure delay = E(time from start to finish)\n"
+WITH_DELAY = NET + "measure delay = E(time from finish to finish)\n"
 
 
 @pytest.mark.parametrize(
     ("method", "query", "code", "options"),
     [
-        ("auto", "E(time from start to finish)", "E0621", {"precise_for": ["bad"]}),
-        ("ctmc", "E(time from start to finish)", "E0621", {}),
+        ("auto", "E(time from finish to finish)", "E0621", {"precise_for": ["bad"]}),
+        ("ctmc", "E(time from finish to finish)", "E0621", {}),
         ("mrp", "P(#c > 0 before #b > 1)", "E0623", {}),
         ("product-form", "P(#c > 0) at 1", "E0655", {}),
         ("simulate", "throughput(start) at 1", "E0625", {"seed": 1}),

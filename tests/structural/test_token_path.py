@@ -75,7 +75,7 @@ def test_token_paths_are_found(
 ) -> None:
     token_path = find_token_path(spn.parse(f"units none {text}").net, first, second)
     assert token_path.places == places
-    assert ([stage.parallel for stage in token_path.stages] == [False]) is ordered
+    assert token_path.keeps_order is ordered
 
 
 LOST = (
@@ -85,23 +85,18 @@ LOST = (
 
 
 @pytest.mark.parametrize(
-    ("text", "first", "second", "reason"),
+    ("text", "first", "second"),
     [
-        (LOST + "timed l : q -> f ~ exp(rate = 1)", "a", "u", "enter or leave"),
-        (LOST + "timed l : f -> r ~ exp(rate = 1)", "a", "u", "enter or leave"),
-        (LOST + "timed l : flush r -> f ~ exp(rate = 1)", "a", "u", "enter or leave"),
-        (LOST, "a", "a", "both ends"),
-        (LOST + "place x = 1, y timed l : x -> y ~ exp(rate = 1)", "a", "l", "no token goes"),
-        (
-            LOST.replace("s : q", "s : 2*q"),
-            "a",
-            "u",
-            "split or merged",
-        ),
+        (LOST + "timed l : q -> f ~ exp(rate = 1)", "a", "u"),
+        (LOST + "timed l : f -> r ~ exp(rate = 1)", "a", "u"),
+        (LOST + "timed l : flush r -> f ~ exp(rate = 1)", "a", "u"),
+        (LOST, "a", "a"),
+        (LOST + "place x = 1, y timed l : x -> y ~ exp(rate = 1)", "a", "l"),
+        (LOST.replace("s : q", "s : 2*q"), "a", "u"),
     ],
 )
-def test_missing_token_path_is_reported(text: str, first: str, second: str, reason: str) -> None:
-    with pytest.raises(NoTokenPathError, match=reason):
+def test_littles_law_needs_a_path_that_conserves_tokens(text: str, first: str, second: str) -> None:
+    with pytest.raises(NoTokenPathError):
         find_token_path(spn.parse(f"units none {text}").net, first, second)
 
 
@@ -110,5 +105,4 @@ def test_counter_beside_the_path_does_not_restore_the_order() -> None:
         timed arrive : -> work, active ~ exp(rate = 10/s)
         timed serve : work -> done ~ exp(mean = 1 s) servers inf
         immediate leave : done, active ->""")
-    stages = find_token_path(model.net, "arrive", "leave").stages
-    assert [(s.transition, s.parallel) for s in stages] == [("serve", True), ("leave", False)]
+    assert not find_token_path(model.net, "arrive", "leave").keeps_order

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -11,13 +11,26 @@ from spn import kernels
 from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import seeds_of
-from spn.core.expr.nodes import Node, constant
+from spn.core.expr.nodes import ONE, Node, constant
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.net.model import Order, Timed, Transition, place_index, transition_index
+from spn.core.net.token_clocks import clocked_input, is_ageing
+from spn.kernels import Pick
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine
 from spn.structural.job_route import JobRoute
-from spn.structural.token_path import has_several_servers
+
+
+def needs_clocks(route: JobRoute, compiled: CompiledNet, t: Transition) -> bool:
+    """Return whether only the simulator's clocks can tell which job a transition has finished.
+
+    Otherwise it has one server, or its clocks are memoryless and any of them may be the first.
+    """
+    if not isinstance(t, Timed) or t.servers == 1:
+        return False
+    has_own_tokens = any(clocked_input(t) == p.place.name for p in compiled.token_places)
+    takes_jobs = not route.places.isdisjoint(route.arcs[t.name].inputs)
+    return takes_jobs and (has_own_tokens or is_ageing(t))
 
 
 class JobTracker:
@@ -30,60 +43,76 @@ class JobTracker:
         self, route: JobRoute, compiled: CompiledNet, engine: Engine, rng: np.random.Generator
     ) -> None:
         self._route = route
+        self._compiled = compiled
         net = route.net
         engine.run(0, np.inf)  # The log leaves out the firings that resolve the initial marking.
         engine.take_log()
-        indices = map(place_index(net).__getitem__, route.places)
-        places = {net.places[k].name: kernels.JobPlace(k) for k in indices}
-        rules = [self._create_rule(t, places) for t in net.transitions]
+        self._places = {
+            p.name: kernels.JobPlace(place_index(net)[p.name]) for p in route.list_places()
+        }
+        takers = {t.name: t for place in route.places for t in route.takers[place]}
+        self._picks = {name: self._choose_pick(t) for name, t in takers.items()}
+        rules = [self._create_rule(t) for t in net.transitions]
         self._kernel = kernels.JobObserver(
-            compiled.tables, engine.marking, list(places.values()), rules, seeds_of(rng)
+            compiled.tables, engine.marking, self._places.values(), rules, seeds_of(rng)
         )
-        self._take_log = lambda: engine.take_log().tobytes()
+        self._take_log: Callable[[], bytes] = lambda: engine.take_log().tobytes()
         if isinstance(engine, CompiledTrajectory):  # The reference engine ranks all clocks.
             self._take_log = engine.kernel.take_log
-            ranked = (t for t in net.transitions if self._identify_job(t) == kernels.Pick.RANK)
-            engine.kernel.rank_clocks(transition_index(net)[t.name] for t in ranked)
+            ranked = (name for name, pick in self._picks.items() if pick == Pick.RANK)
+            engine.kernel.rank_clocks(transition_index(net)[name] for name in ranked)
 
-    def _identify_job(self, t: Transition) -> int:
+    def _choose_pick(self, t: Transition) -> int:
         """Return how the kernel finds the job whose clock has expired."""
-        route = self._route
-        if not has_several_servers(t):
-            return kernels.Pick.OLDEST
-        if route.is_undisturbed(t):
-            return kernels.Pick.NUMBER if route.needs_ranks(t) else kernels.Pick.UNORDERED
-        return kernels.Pick.RANK if route.needs_ranks(t) else kernels.Pick.AT_RANDOM
+        if not isinstance(t, Timed) or t.servers == 1:
+            pick: int = Pick.OLDEST
+        elif needs_clocks(self._route, self._compiled, t):
+            pick = Pick.NUMBER if self._route.is_undisturbed(t) else Pick.RANK
+        else:
+            pick = Pick.UNORDERED if self._route.is_undisturbed(t) else Pick.AT_RANDOM
+        return pick
 
-    def _create_rule(self, t: Transition, places: Mapping[str, Any]) -> Any:
-        route = self._route
-        arcs = route.arcs[t.name]
-        inputs = []
-        for name, count in arcs.inputs.items():
-            # `q, flush q` takes all tokens, of which there must be one.
-            if name in places and name not in arcs.flushed:
-                order = route.net.places[place_index(route.net)[name]].order
-                is_random = order is Order.RANDOM and not isinstance(t, Timed)
-                leaves_clocks = route.leaves_clocks(t, name)
-                inputs.append(
-                    kernels.JobArc(places[name], _encode(count), is_random, leaves_clocks)
-                )
-        flushes = [
-            kernels.JobArc(places[name], 0, leaves_clocks=route.leaves_clocks(t, name))
-            for name in arcs.flushed
-            if name in places
+    def _create_rule(self, t: Transition) -> Any:
+        arcs = self._route.arcs[t.name]
+        # `q, flush q` takes all tokens, of which there must be one.
+        taken = {place: count for place, count in arcs.inputs.items() if place not in arcs.flushed}
+        kinds = taken, dict.fromkeys(arcs.flushed, ONE), arcs.outputs
+        job_arcs = [
+            [
+                self._create_arc(t, place, count)
+                for place, count in kind.items()
+                if place in self._places
+            ]
+            for kind in kinds
         ]
-        outputs = [
-            kernels.JobArc(places[name], _encode(count))
-            for name, count in arcs.outputs.items()
-            if name in places
-        ]
-        if not (inputs or flushes or outputs):
+        if not any(job_arcs):
             return None
+        pick = self._picks.get(t.name, Pick.OLDEST)
         return kernels.JobRule(
-            (inputs, flushes, outputs),
-            is_first=t.name == route.first,
-            is_last=t.name == route.second,
-            pick=self._identify_job(t),
+            job_arcs, t.name == self._route.first, t.name == self._route.second, pick
+        )
+
+    def _create_arc(self, t: Transition, place: str, multiplicity: Node) -> Any:
+        net = self._route.net
+        count = constant(multiplicity)
+        has_random_order = net.places[place_index(net)[place]].order is Order.RANDOM
+        return kernels.JobArc(
+            self._places[place],
+            -1 if count is None else int(count),
+            is_random=has_random_order and not isinstance(t, Timed),
+            leaves_clocks=self._leaves_clocks(t, place),
+        )
+
+    def _leaves_clocks(self, t: Transition, place: str) -> bool:
+        """Return whether a token that `t` takes from a place may have a clock that has not expired.
+
+        Such a clock continues if a token enters the place in the same instant.
+        """
+        for clocked in self._compiled.token_places:
+            if clocked.place.name == place:
+                return bool(clocked.ageing)
+        return any(
+            u is not t and self._picks[u.name] == Pick.RANK for u in self._route.takers[place]
         )
 
     def read_delays(self) -> Floats:
@@ -111,9 +140,3 @@ class JobTracker:
     def count_jobs(self) -> tuple[int, int]:
         """Return the numbers of jobs that have finished, and that have left by another exit."""
         return self._kernel.count_jobs()
-
-
-def _encode(multiplicity: Node) -> int:
-    """Return a constant multiplicity, or -1 if it depends on the marking."""
-    count = constant(multiplicity)
-    return -1 if count is None else int(count)

@@ -29,7 +29,7 @@ from spn.core.model import Model
 from spn.core.note import Note, NoteKind
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
-from spn.simulation.engines.jobs import JobTracker
+from spn.simulation.engines.jobs import JobTracker, needs_clocks
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import Estimates, Estimation
 from spn.simulation.estimators.batch_means import (
@@ -209,8 +209,10 @@ class TokenDelayEstimation(Estimation):
             self.control,
             engine,
         )
-        if any(map(self.route.needs_ranks, self.model.net.transitions)):
-            simulator.compiled = replace(simulator.compiled, has_stamps=True)
+        compiled = simulator.compiled = replace(simulator.compiled, has_stamps=True)
+        if any(needs_clocks(self.route, compiled, t) for t in self.model.net.transitions):
+            simulator.clock_rates = None  # the direct method has no clocks to follow
+            simulator.method = "event queue (jobs are followed through several servers)"
         return simulator
 
     def _batch_totals(self, times: Floats) -> Floats:

@@ -32,17 +32,3 @@ MM2 = (1 - ERLANG_C) * math.exp(-2) + ERLANG_C * (2 * math.exp(-1) - math.exp(-2
 def test_tokens_leave_when_their_own_clock_expires(net, expected):
     result = spn.solve(spn.parse(ARRIVALS + net), seed=1, confidence=1 - 1e-6, precision=0.04)
     assert abs(result["x"] - expected) < result.measures["x"].half_width < 0.04
-
-
-@pytest.mark.parametrize(
-    "net",
-    [
-        "place q order random  timed leave : q -> ~ exp(rate = 2)  servers 1",
-        "place q  timed leave : q -> ~ det(1)  servers 2  timed fail : -> ~ det(9)  resets leave",
-        """place q, a, b, c, d  immediate fork : q -> a, b  immediate leave : c, d ->
-        timed u : a -> c ~ exp(rate = 1)  servers inf  timed v : b -> d ~ det(0.5)  servers 1""",
-    ],
-)
-def test_tokens_that_cannot_be_followed_are_reported(net):
-    with pytest.raises(spn.SpnError, match="E0626"):
-        spn.solve(spn.parse(ARRIVALS + net))
