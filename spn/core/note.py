@@ -6,6 +6,7 @@ fields, and never their `message`, so that rewording a message cannot change any
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace
 from enum import StrEnum, auto
@@ -68,6 +69,9 @@ class Note:
         The code of a warning or an error, such as ``W0403``.
     effect : float or None
         In a prediction, the fraction of the step time that is at stake, if that is known.
+    shares : tuple of float
+        For ``OTHER_EXITS``, the fraction of the jobs that reach the end, for each point of a table.
+        Their range replaces ``{shares}`` in the message.
     scope : str
         In a table, the points that it concerns; empty if it concerns all of them.
 
@@ -84,6 +88,7 @@ class Note:
     subjects: tuple[str, ...] = ()
     code: str = ""
     effect: float | None = None
+    shares: tuple[float, ...] = ()
     scope: str = ""
 
     @classmethod
@@ -98,7 +103,11 @@ class Note:
         return self._format_message()
 
     def _format_message(self) -> str:
-        return f"{self.message} ({self.scope})" if self.scope else self.message
+        text = self.message
+        if self.shares:
+            ends = dict.fromkeys(map(_format_share, (min(self.shares), max(self.shares))))
+            text = text.replace("{shares}", f"{' to '.join(ends)} %")
+        return f"{text} ({self.scope})" if self.scope else text
 
     def headline(self) -> str:
         """Format the note as commands print it, after a label such as ``note:``."""
@@ -121,15 +130,29 @@ class Note:
             "measures": list(self.measures),
             "subjects": list(self.subjects),
             "effect": self.effect,
+            "shares": list(self.shares),
         }
 
 
+def _format_share(share: float) -> str:
+    """Format a fraction between 0 and 1 in percent, with two digits of it and of the rest."""
+    decimals = -1 - math.floor(math.log10(min(share, 1 - share)))
+    return f"{100 * share:.{decimals}f}"
+
+
 def merge_notes(notes: Iterable[Note]) -> tuple[Note, ...]:
-    """Combine notes that differ only in their measures, as those of two runs of one net do."""
-    measures: dict[Note, dict[str, None]] = {}
+    """Combine notes that differ only in measures and shares, as those of two runs of one net do."""
+    groups: dict[Note, list[Note]] = {}
     for note in notes:
-        measures.setdefault(replace(note, measures=()), {}).update(dict.fromkeys(note.measures))
-    return tuple(replace(note, measures=tuple(names)) for note, names in measures.items())
+        groups.setdefault(replace(note, measures=(), shares=()), []).append(note)
+    return tuple(
+        replace(
+            note,
+            measures=tuple(dict.fromkeys(name for other in group for name in other.measures)),
+            shares=tuple(dict.fromkeys(share for other in group for share in other.shares)),
+        )
+        for note, group in groups.items()
+    )
 
 
 def separate_point_notes(notes: Iterable[Note], points: Set[str]) -> tuple[list[Note], list[Note]]:

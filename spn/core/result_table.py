@@ -314,7 +314,9 @@ class ResultTable(Tabular):
         for row in self.rows:
             for identity, found in _identify_notes(row):
                 note = examples.setdefault(identity, found)
-                occurrences.setdefault(replace(note, measures=()), []).append((row, note))
+                occurrences.setdefault(replace(note, measures=(), shares=()), []).append(
+                    (row, note)
+                )
         for pairs in occurrences.values():
             rows, notes = zip(*pairs, strict=True)
             (note,) = merge_notes(notes)

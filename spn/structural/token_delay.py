@@ -15,6 +15,8 @@ from spn.core.net.model import Net
 from spn.structural.job_route import find_job_route
 from spn.structural.token_path import NoTokenPathError, TokenPath, find_token_path
 
+UNDEFINED_DELAY = ("E0621", "E0626")  # the codes of delays that the net does not determine
+
 
 def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each token delay that no method, or no ``exact`` one, can compute."""

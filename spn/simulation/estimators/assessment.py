@@ -15,6 +15,7 @@ from dataclasses import replace
 from spn.core.expr.deficit import deficit
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node
+from spn.core.formatting import estimate
 from spn.core.measure import (
     Average,
     Delay,
@@ -236,7 +237,9 @@ class Assessment:
             return "never seen to vary"
         if isinstance(interval, QuantileInterval) and interval.half_width > 0:
             unit = self._units[name]
-            return f"from {interval.low / unit:.6g} to {interval.high / unit:.6g}"
+            width = interval.half_width / unit
+            low, high = (estimate(end / unit, width)[0] for end in (interval.low, interval.high))
+            return f"from {low} to {high}"
         absolute = self.options.absolute
         misses_absolute = absolute is None or interval.half_width > absolute
         misses_relative = interval.half_width > (self.options.precision or 0.0) * abs(

@@ -246,11 +246,19 @@ class TokenDelayEstimation(Estimation):
     def _notes(self, sample: Outcome) -> Iterator[Note]:
         yield from super()._notes(sample)
         finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
-        if lost:
-            names = tuple(m.name for m in self.model.measures)
-            exits = tuple(self.route.list_exits())
-            message = _describe_share(self.route, finished / (finished + lost))
-            yield Note(message, NoteKind.OTHER_EXITS, names, exits)
+        if not (finished and lost):
+            return
+        route = self.route
+        exits = tuple(route.list_exits())
+        message = (
+            f"the time from {route.first} to {route.second} is that of the {{shares}} of the jobs "
+            f"that reach {route.second}; the others leave by {join_names(exits)}"
+        )
+        if route.may_return():
+            message += f", and count as new jobs if they return to {route.first}"
+        names = tuple(m.name for m in self.model.measures)
+        share = float(finished / (finished + lost))
+        yield Note(message, NoteKind.OTHER_EXITS, names, exits, shares=(share,))
 
     def _list_quantiles(self) -> Iterator[tuple[Measure, float]]:
         """Yield the measures that depend on a quantile, each with its level."""
@@ -316,19 +324,6 @@ class TokenDelayEstimation(Estimation):
         return unobserved_probability_bound(
             self.options.confidence, sample.batches * sample.streams
         )
-
-
-def _describe_share(route: JobRoute, share: float) -> str:
-    """Say which share of the jobs reaches the end, with two digits of that share and of the rest."""
-    decimals = max(0, -math.floor(math.log10(min(share, 1 - share))) - 1)
-    text = (
-        f"the time from {route.first} to {route.second} is that of the {100 * share:.{decimals}f} % "
-        f"of the jobs that reach {route.second}; the others leave by "
-        f"{join_names(route.list_exits())}"
-    )
-    if route.may_return():
-        text += f", and count as new jobs if they return to {route.first}"
-    return text
 
 
 def _empirical_quantile(ordered: Floats, level: float) -> float:

@@ -76,7 +76,7 @@ from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model
-from spn.structural.token_delay import expand_mean_delays
+from spn.structural.token_delay import UNDEFINED_DELAY, expand_mean_delays
 
 # The sizes and shares below are judgements. With larger limits, more time is lost on attempts that
 # end in a simulation anyway. With smaller ones, nets that could be solved quickly are simulated.
@@ -418,6 +418,8 @@ def _require_simulation(
         return
     if not chain_obstacles:
         raise NotApplicableError(*(reasons or unsupported))
+    if all(d.code in UNDEFINED_DELAY for d in unsupported):  # No method could answer this.
+        raise NotApplicableError(*unsupported)
     # An obstacle to both methods is the one that the user has to remove.
     causes = [(d.code, d.span) for d in unsupported]
     common = [d for d in chain_obstacles if (d.code, d.span) in causes]

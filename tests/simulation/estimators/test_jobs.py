@@ -165,7 +165,8 @@ def test_no_job_outlives_its_deadline(extra: str, engine: str) -> None:
 def test_the_result_names_the_share_of_the_jobs_and_their_exits() -> None:
     (note,) = measure_delay(read_net("deadline"), "ask to reply", precision=0.005).notes
     assert (note.kind, note.subjects) == (spn.NoteKind.OTHER_EXITS, ("timeout",))
-    assert "63 % of the jobs that reach reply" in note.message  # 1 - 1 / e
+    assert "63 % of the jobs that reach reply" in str(note)
+    assert note.shares == pytest.approx([1 - 1 / math.e], abs=0.005)
     assert "if they return to ask" in note.message
     assert not measure_delay(read_net("pallet"), "arrive to leave").notes
 
