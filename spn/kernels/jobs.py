@@ -433,12 +433,17 @@ class JobObserver(Observer):
         """
         wanted = JobToken(job, 0)
         tokens = get_tokens(address(arc.place.queue))
+        n_found: Index = 0
         for position in range(arc.place.queue.size):
-            is_same: bint = tokens[position].job == job
-            if not (is_same or self.get_job(job).is_measured):
-                measured = self.list_measured(tokens + position, 1)
-                is_same = measured == self.list_measured(address(wanted), 1)
-            if is_same:
+            if tokens[position].job == job:
+                n_found += 1
+                if n_found == count:
+                    return position
+        if self.get_job(job).is_measured:
+            return -1
+        measured = self.list_measured(address(wanted), 1)
+        for position in range(arc.place.queue.size):
+            if self.list_measured(tokens + position, 1) == measured:
                 count -= 1
                 if count == 0:
                     return position

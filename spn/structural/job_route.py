@@ -19,7 +19,7 @@ Where the net does not determine which job a firing takes, the measure is refuse
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial
 
@@ -83,16 +83,32 @@ class JobRoute:
     def _passes_jobs(self, t: str) -> bool:
         return t not in (self.first, self.second)
 
-    def _find_onward(self, places: set[str]) -> set[str]:
-        """Return those of some places that jobs can reach without entering any other."""
+    def _list_targets(self, t: str, place: str) -> Iterable[str]:
+        """Return the places to which a transition can pass the jobs of one of its inputs.
+
+        A ferry ``flush quay, docked -> #quay*deck, sailing`` moves its passengers only to the deck.
+        """
+        outputs = self.arcs[t].outputs
+        counted = [p for p, count in outputs.items() if place in places_of(count)]
+        return counted if counted and place in self.arcs[t].flushed else outputs
+
+    def _leads_on(self, t: str, places: set[str]) -> bool:
+        """Return whether a transition ends its jobs or passes them on, rather than being an exit."""
+        return t == self.second or (t != self.first and not places.isdisjoint(self.arcs[t].outputs))
+
+    def _find_onward(self, places: set[str], start: Iterable[str] = ()) -> set[str]:
+        """Return those of some places that jobs can reach without entering any other.
+
+        Jobs begin at `start`, or else in the outputs of the first transition.
+        """
 
         def follow(place: str) -> Iterator[str]:
             for t in self.takers[place]:
                 if self._passes_jobs(t.name):
-                    yield from places.intersection(self.arcs[t.name].outputs)
+                    yield from places.intersection(self._list_targets(t.name, place))
 
         budget.check()
-        return find_reachable(places.intersection(self.arcs[self.first].outputs), follow)
+        return find_reachable(places.intersection(start or self.arcs[self.first].outputs), follow)
 
     def _find_between(self, places: set[str]) -> set[str]:
         """Return those of some places that lie on a path to the end that uses no other."""
@@ -124,30 +140,39 @@ class JobRoute:
         """Return at most one place whose tokens only accompany jobs that are also elsewhere.
 
         Examples are a server that the first transition releases and the job needs again, a kanban
-        card that returns after a join, and a counter that several kinds of job share. Other jobs
-        take their tokens too, so of two candidates the one with more arcs is dropped.
+        card that returns after a join, and a counter that several kinds of job share. A resource
+        has more arcs than the queue that waits for it, which decides between two candidates.
         """
         candidates = [
-            place.name
-            for place in self.net.places
-            if place.name in places
-            and self._never_moves_alone(place.name, places)
-            and (place.initial or self._is_always_copied(place.name, places))
-            and self._find_partners(place.name, places) <= self._find_onward(places - {place.name})
+            p.name for p in self.net.places if p.name in places and self._accompanies(p, places)
         ]
         if not candidates:
             return set()
         return {max(candidates, key=lambda p: len(self.takers[p]) + len(self._givers[p]))}
 
-    def _never_moves_alone(self, place: str, places: set[str]) -> bool:
-        """Return whether each firing that moves a token of a place on also takes a partner's."""
-        for t in self.takers[place]:
-            arcs = self.arcs[t.name]
-            leads_on = t.name == self.second or not places.isdisjoint(arcs.outputs)
-            has_partner = len(places.intersection(arcs.inputs) - {place}) > 0
-            if leads_on and t.name != self.first and not has_partner:
-                return False
-        return bool(self._find_partners(place, places))
+    def _accompanies(self, place: Place, places: set[str]) -> bool:
+        """Return whether a place is used like a resource, and no job needs it to reach the end."""
+        name = place.name
+        others = places - {name}
+        alone = [t.name for t in self.takers[name] if others.isdisjoint(self.arcs[t.name].inputs)]
+        if len(alone) == len(self.takers[name]) or any(self._leads_on(t, places) for t in alone):
+            return False
+        if alone:  # Other jobs take its tokens too.
+            is_resource = bool(place.initial) or self._is_always_copied(name, places)
+        else:
+            outputs = [
+                p
+                for t in self.takers[name]
+                if self._passes_jobs(t.name)
+                for p in self.arcs[t.name].outputs
+            ]
+            is_resource = bool(place.initial and outputs) and name in self._find_onward(
+                places, outputs
+            )
+        if not is_resource:
+            return False
+        onward = self._find_onward(others)
+        return self._find_partners(name, places) <= onward == self._find_between(others)
 
     def _is_always_copied(self, place: str, places: set[str]) -> bool:
         """Return whether each firing that brings jobs to a place puts as many into another."""
@@ -169,13 +194,8 @@ class JobRoute:
 
     def list_exits(self) -> list[str]:
         """Return the transitions by which a job can leave before the end."""
-        return [
-            t
-            for t, arcs in self.arcs.items()
-            if t != self.second
-            and not self.places.isdisjoint(self._list_taken(t))
-            and (t == self.first or self.places.isdisjoint(arcs.outputs))
-        ]
+        takers = (t for t in self.arcs if not self.places.isdisjoint(self._list_taken(t)))
+        return [t for t in takers if not self._leads_on(t, self.places)]
 
     def may_return(self) -> bool:
         """Return whether a job that leaves by another exit can come back to the first transition."""
@@ -219,6 +239,8 @@ class JobRoute:
             return
         advice = f"add `order fifo` to {name} if the oldest job is meant"
         has_other_exits = len(self.takers[name]) > 1
+        # A batch that starts when enough jobs wait, or after a timeout, takes the oldest.
+        forms_batch = arcs.inputs[name] != ONE and self._leads_on(t.name, self.places)
         if place.order is Order.RANDOM:
             if not isinstance(t, Timed):
                 return
@@ -226,7 +248,7 @@ class JobRoute:
             advice = (
                 "let an immediate transition move the job to another place when its service starts"
             )
-        elif has_other_exits and _reads_count(t, name):
+        elif has_other_exits and _reads_count(t, name) and not forms_batch:
             reason = (
                 f"{t.name} depends on the tokens in {name}, but does not say which job it takes"
             )

@@ -83,6 +83,9 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
         raise NoTokenPathError
     finder = _Finder(net, first, second)
     candidates = _minimal_sets(finder.sets(batches=False) or finder.sets(batches=True))
+    if len({sum(finder.initial[p] for p in s) for s in candidates}) > 1:
+        # Beside a worker's own places, a way leads through a barrier and all other workers.
+        candidates = [s for s in candidates if _is_chain(net, s)]
     held = {sum(finder.initial[p] for p in s) for s in candidates}
     batches = {(finder.count_added(first, s), finder.count_removed(second, s)) for s in candidates}
     if len(held) != 1 or len(batches) != 1:

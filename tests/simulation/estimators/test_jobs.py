@@ -122,6 +122,14 @@ EXPONENTIAL = {
         timed work : left_busy -> left_done ~ exp(mean = 1 s) servers inf
         immediate combine : left_done, right_done -> done, left_card, right_card
         immediate leave : done ->  immediate scrap : done ->""",
+    "a ferry takes everyone": f"""place deck, docked = 1, sailing  {ARRIVE}
+        timed board : docked, flush door -> sailing, #door*deck ~ exp(mean = 1 s)
+        immediate leave : deck, sailing -> sailing
+        immediate dock : sailing, !deck -> docked""",
+    "full and partial batches": f"""place running  {ARRIVE}
+        immediate full : 50*door -> running
+        timed partial : min(#door, 50)*door -> running ~ exp(mean = 1 s) servers 1 when #door > 0
+        immediate leave : running ->""",
     "a join has several servers": f"""place left, right  {ARRIVE}
         immediate fork : door -> left, right
         timed leave : left, right -> ~ weibull(shape = 1, scale = 1 s) scaled 1 + 0 * #left servers inf
@@ -134,6 +142,22 @@ def test_ways_of_writing_an_exponential_delay(name: str) -> None:
     result = measure_delay(f"place door  {EXPONENTIAL[name]}", "arrive to leave")
     assert_close(result, "mean", 1)
     assert_close(result, "p90", LN10)
+
+
+@pytest.mark.heavy
+def test_the_wait_of_one_worker_at_a_barrier() -> None:
+    """One of two exponential workers is the last half of the time, and otherwise waits for 1 s."""
+    net = """place count, go
+        for i in 1..2 {
+          place working[i] = 1, done[i], waiting[i]
+          timed work[i] : working[i] -> done[i] ~ exp(mean = 1 s)
+          immediate enter[i] : done[i] -> waiting[i], count
+          immediate leave[i] : waiting[i], go -> working[i]
+        }
+        timed open : 2*count -> 2*go ~ det(1 s)"""
+    result = measure_delay(net, "work[1] to leave[1]")
+    assert_close(result, "mean", 1.5)
+    assert_close(result, "p90", 1 + math.log(5))
 
 
 def test_a_server_that_the_job_needs_again_is_no_job() -> None:
