@@ -62,5 +62,5 @@ def _restore_result(data: dict[str, Any]) -> Result:
 
 
 def _restore_note(data: dict[str, Any]) -> Note:
-    names = {key: tuple(data[key]) for key in ("measures", "subjects")}
+    names = {key: tuple(data[key]) for key in ("measures", "subjects", "shares")}
     return Note(**data | names | {"kind": NoteKind(data["kind"])})

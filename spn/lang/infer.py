@@ -370,8 +370,10 @@ class Inference:
         yield
         for name, (symbol, kind) in before.items():
             self.scope.values.pop(name, None)
+            self.types.pop(name, None)
             if symbol is not None:
                 self.scope.values[name] = symbol
+            if kind is not None:
                 self.types[name] = kind
 
     def check_index(self, node: ast.Expr) -> None:

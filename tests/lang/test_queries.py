@@ -221,3 +221,8 @@ def test_a_variant_is_the_model_with_other_values(tmp_path: Path) -> None:
 
 def test_a_net_built_by_hand_has_no_variants() -> None:
     assert Model(name="m", net=parse(NET).net).definition is None
+
+
+def test_a_measure_keeps_its_unit_if_a_library_has_an_index_of_its_name() -> None:
+    model = parse('import "sgd/async_ps.spn"  measure x = sojourn(waiting[1])')
+    assert {m.name: m.unit for m in model.measures}["x"] == "s"
