@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from typer import Argument, BadParameter
 
 from spn.cli.codes import Code
-from spn.cli.command import Json, Lossy, ModelCommand, option
+from spn.cli.command import Json, Lossy, ModelCommand, Verbose, option
 from spn.cli.inputs import format_path, model_files, usage_error
 from spn.cli.terminal import echo, print_diagnostics, print_json
 from spn.core.errors import DataError, Diagnostic, ModelError, closest_match, make_error
@@ -29,6 +30,7 @@ class Check(ModelCommand):
 
     Examples:
       spn check models
+      spn check queue.spn -v
       spn check --explain E0108
     """
 
@@ -38,6 +40,7 @@ class Check(ModelCommand):
     explain: Annotated[str | None, option("Explain an error or warning code.", "CODE")] = None
     json: Json = False
     lossy: Lossy = False
+    verbose: Verbose = False
 
     def run(self) -> int:
         if self.explain:
@@ -62,6 +65,8 @@ class Check(ModelCommand):
         else:
             diagnostics = model.warnings
             size = f" ({_describe_size(model)})"
+            if self.verbose:
+                size += "".join(f"\n  {line}" for line in _describe_choices(model))
             places, transitions, _ = count_nodes(model.net)
             record |= {
                 "ok": True,
@@ -94,6 +99,15 @@ class Check(ModelCommand):
         else:
             echo(pages[code])
         return Code.OK
+
+
+def _describe_choices(model: Model) -> Iterator[str]:
+    from spn.structural.replicas.tokens import is_large
+    from spn.structural.token_identity import describe_choices
+
+    if model.net.folded and is_large(model.net):
+        return iter(["to see which transitions compete, use fewer replicas"])
+    return describe_choices(model.net.unfold())
 
 
 def _describe_size(model: Model) -> str:

@@ -15,11 +15,13 @@ from spn.core.source import Source
 from spn.io.definitions import ModelText
 from spn.io.files import Files
 from spn.io.formats import TARGETS, target_of
-from spn.io.formats.plain import ExportedModel, export_warning, omission_warnings
+from spn.io.formats.plain import ExportedModel, describe_loss, export_warning, omission_warnings
 from spn.io.loading import ModelSource, load_if_path
 from spn.io.sources import open_source
 from spn.lang.overrides import Setting
 from spn.lang.syntax.parse import parse as parse_text
+from spn.structural.replicas.lumping import drop_hidden_order
+from spn.structural.token_identity import find_shared_queue
 
 LANGUAGE = "spn"  # format key of the model language
 
@@ -81,6 +83,10 @@ def serialize_model(
             + f"formats for --format: {', '.join(formats)}",
         )
     exported = target.write(model)
+    if places := find_shared_queue(drop_hidden_order(model, model.net.folded).net):
+        ordered = [p for p in model.net.places if p.name in places]
+        losses = describe_loss(target.key, "common order of arrival", ordered)
+        exported = replace(exported, losses=(*exported.losses, *losses))
     if exported.losses and not lossy:
         raise ModelError(*exported.losses)
     omitted = (

@@ -9,6 +9,7 @@ from spn.core.formatting import join_names
 from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, place_index
+from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_identity import find_distinct_tokens, find_shared_queue
 
 CODE = "E0684"
@@ -27,7 +28,7 @@ def check_independence(model: Model) -> list[Diagnostic]:
         )
         help = "simulate, or solve the net with one token if the tokens are independent"
         return [Diagnostic(code="E0685", message=message, span=clocked.place.span, help=help)]
-    if places := find_shared_queue(model.net):
+    if places := find_shared_queue(drop_hidden_order(model, model.net.folded).net):
         message = f"{join_names(places)} form one queue: its order requires simulation"
         help = "simulate, or remove `order fifo` to let the weights choose whose turn it is"
         span = model.net.places[place_index(model.net)[places[0]]].span

@@ -23,6 +23,7 @@ from spn.statespace.graph import explore_graph
 from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed_net
 from spn.statespace.space import Graph, Limits
 from spn.statespace.unboundedness import path_to
+from spn.structural.token_identity import find_shared_queue
 
 LISTED = 20  # recurrent classes and dead markings that are named
 MAX_NAMES = 12  # longer lists of names are abbreviated
@@ -80,6 +81,8 @@ class States(Tabular):
     approximate : str
         Transitions whose delays may make some markings unreachable. If not empty, all other
         attributes describe the untimed net.
+    queue : tuple of str
+        Places whose common order of arrival is ignored, although it may exclude some firings.
     """
 
     name: str
@@ -99,6 +102,7 @@ class States(Tabular):
     most_tokens: int
     components: int
     approximate: str = ""
+    queue: tuple[str, ...] = ()
     net: Net = field(repr=False, compare=False)
     graph: Graph = field(repr=False, compare=False)
 
@@ -171,6 +175,7 @@ class States(Tabular):
             "most_tokens": self.most_tokens,
             "components": self.components,
             "approximate": self.approximate,
+            "queue": list(self.queue),
         }
 
 
@@ -222,6 +227,7 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
         ),
         components=components,
         approximate=time_limited(net, r, graph),
+        queue=find_shared_queue(net),
         net=net,
         graph=graph,
     )
@@ -347,6 +353,11 @@ def states_notes(summary: States, listed: int | None = None) -> list[str]:
         lines.append(
             f"because of the delays of {summary.approximate}, some of these markings and firings "
             "may be unreachable in the timed net"
+        )
+    if summary.queue:
+        lines.append(
+            f"the order of arrival in {format_names(summary.queue)} is ignored, so some of these "
+            "markings and firings may be unreachable"
         )
     if listed is not None and listed < len(summary):
         lines.append(f"{count(listed, 'marking')} of {len(summary):,} listed")

@@ -43,7 +43,11 @@ from spn.structural.marked_graph import (
     precedence_graph,
 )
 from spn.structural.restarts import check_restarted_races, check_restarted_steps
-from spn.structural.token_identity import check_inherited_clocks, check_token_order
+from spn.structural.token_identity import (
+    check_inherited_clocks,
+    check_shared_queues,
+    check_token_order,
+)
 
 MAX_STEPS = 20_000  # transitions examined per search
 
@@ -63,7 +67,7 @@ class SourceHints:
 
 
 def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
-    """Yield warnings W0301 to W0310, with source locations."""
+    """Yield the warnings about a net, with source locations."""
     yield from check_dead_nodes(net, hints)
     yield from _check_servers(net, hints)
     yield from list(_check_joint_rows(net)) or _check_overlapping_steps(net)
@@ -75,6 +79,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_tie_breakers(net)
     yield from check_token_order(net)
     yield from check_inherited_clocks(net)
+    yield from check_shared_queues(net)
     yield from check_restarted_steps(net)
     yield from check_restarted_races(net)
 

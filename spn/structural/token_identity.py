@@ -7,6 +7,7 @@ from itertools import product
 
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
+from spn.core.formatting import join_names
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
     INPUT,
@@ -17,7 +18,7 @@ from spn.core.net.model import (
     cached_by_net,
     immediate_transitions,
 )
-from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
+from spn.core.net.queues import find_fifo_inputs, list_queue_rivals, list_rivals
 from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.incidence import constant
@@ -68,6 +69,60 @@ def check_token_order(net: Net) -> Iterator[Diagnostic]:
                 "`order random` if a random one does",
                 severity=Severity.WARNING,
             )
+
+
+def check_shared_queues(net: Net) -> Iterator[Diagnostic]:
+    """Warn about weights that a queue overrides, and about a place that is missing from a queue."""
+    inputs = find_fifo_inputs(net)
+    if not inputs:
+        return
+    for t, u in list_queue_rivals(net):
+        if t.weight != u.weight and _may_meet(net, t, u):
+            yield Diagnostic(
+                code="W0320",
+                message=f"{t.name} and {u.name} fire in order of arrival, so their weights only "
+                "break ties",
+                span=u.span,
+                help="remove the weights, or remove `order fifo` if the weights should choose",
+                severity=Severity.WARNING,
+            )
+            break
+    for t, u in _list_conflicts(net):
+        if t.name in inputs and u.name not in inputs and t.weight == u.weight:
+            own = find_arc_places(u, INPUT) - find_arc_places(t, *ArcKind)
+            for place in (p for p in net.places if p.name in own and p.order is None):
+                if _may_exceed(net, place.name, 1) and _may_meet(net, t, u):
+                    yield Diagnostic(
+                        code="W0321",
+                        message=f"{inputs[t.name][0]} has `order fifo` and {place.name} has not, "
+                        f"so a coin toss chooses between {t.name} and {u.name}",
+                        span=place.span,
+                        help=f"add `order fifo` to {place.name} if both form one queue, or "
+                        "`order random` to keep the coin toss",
+                        severity=Severity.WARNING,
+                    )
+                    return
+
+
+def describe_choices(net: Net) -> Iterator[str]:
+    """Say which immediate transitions compete for a resource, and what decides between them."""
+    inputs = find_fifo_inputs(net)
+    at_random = (pair for pair in _list_conflicts(net) if any(t.name not in inputs for t in pair))
+    for pairs, rule in (
+        (list_queue_rivals(net), "in order of arrival (`order fifo`)"),
+        (at_random, "at random, by weight (for first come, first served, use `order fifo`)"),
+    ):
+        rivals = dict.fromkeys(t.name for pair in pairs for t in pair)
+        if rivals:
+            yield f"chosen {rule}: {join_names(rivals)}"
+
+
+def _list_conflicts(net: Net) -> Iterator[tuple[Transition, Transition]]:
+    """Yield the ordered pairs of immediate transitions that share some but not all inputs."""
+    for t, u in list_rivals(net, immediate_transitions(net)):
+        first, second = (find_arc_places(x, INPUT) for x in (t, u))
+        if first - second and second - first:
+            yield from ((t, u), (u, t))
 
 
 def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:

@@ -15,7 +15,16 @@ from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.model import Model
-from spn.core.net.model import Arc, ArcKind, Memory, Net, Timed, Transition, timed_transitions
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Memory,
+    Net,
+    Place,
+    Timed,
+    Transition,
+    timed_transitions,
+)
 from spn.core.source import Span
 from spn.structural.token_identity import find_distinct_tokens
 
@@ -178,14 +187,14 @@ def clock_losses(net: Net, to: str) -> list[Diagnostic]:
     return [d for feature, users in features.items() for d in describe_loss(to, feature, users)]
 
 
-def describe_loss(to: str, feature: str, transitions: Sequence[Transition]) -> list[Diagnostic]:
-    """Return the error for a feature that an export omits from these transitions, if any."""
-    if not transitions:
+def describe_loss(to: str, feature: str, nodes: Sequence[Transition | Place]) -> list[Diagnostic]:
+    """Return the error for a feature that an export omits from these nodes, if any."""
+    if not nodes:
         return []
-    others = f" and {len(transitions) - 3} more" if len(transitions) > 3 else ""
-    what = f"the {feature} of {', '.join(t.name for t in transitions[:3])}{others}"
+    others = f" and {len(nodes) - 3} more" if len(nodes) > 3 else ""
+    what = f"the {feature} of {', '.join(node.name for node in nodes[:3])}{others}"
     help = "the exported net can behave differently; use --lossy (lossy=True) to write it anyway"
-    return list(export_error(to, what, transitions[0].span, help).diagnostics)
+    return list(export_error(to, what, nodes[0].span, help).diagnostics)
 
 
 def export_error(to: str, what: str, span: Span | None, help: str = "") -> SpnError:

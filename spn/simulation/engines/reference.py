@@ -558,8 +558,6 @@ class Trajectory:
     def _settle(self, reset: set[int], *, counted: bool) -> None:
         """Fire immediate transitions until the marking is tangible, then update the clocks."""
         while choices := self._immediates():
-            if self.has_queues:
-                choices = self._keep_first_come(choices)
             self._fire_one(self._choose(choices), reset, counted=counted)
         self._align(reset)
 
@@ -620,7 +618,7 @@ class Trajectory:
                 (t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)
             ]
             self._choices[self.marking] = choices
-        return choices
+        return self._keep_first_come(choices) if self.has_queues else choices
 
     def _required_clocks(self) -> dict[int, int]:
         counts = self._clocks.get(self.marking)

@@ -22,6 +22,7 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Timed, initial_marking
+from spn.core.net.queues import has_shared_queue
 from spn.core.net.semantics import Rules
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
@@ -44,6 +45,8 @@ def absorption_probabilities(graph: MarkingGraph) -> Floats | None:
     if initial in class_index:
         probabilities[class_index[initial]] = 1.0
         return probabilities
+    if has_shared_queue(graph.net):  # The next marking depends on the order of arrival.
+        return None
     steps = []
     for marking in transient:
         try:

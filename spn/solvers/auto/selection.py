@@ -76,6 +76,7 @@ from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model
+from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_delay import UNDEFINED_DELAY, expand_mean_delays
 
 # The sizes and shares below are judgements. With larger limits, more time is lost on attempts that
@@ -277,7 +278,8 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
     reduced = expand_mean_delays(reduced)
 
     # 3. An average that the structure fixes, such as the staleness 0 at a barrier, becomes a number.
-    reduced = substitute_constant_averages(reduced)
+    #    The order of a queue is dropped if only equal replicas wait in it.
+    reduced = drop_hidden_order(substitute_constant_averages(reduced), folded)
 
     # 4. Places that only count firings are removed, and their growth follows from throughputs.
     def solve_part(part: Model, part_options: Options) -> Result:
@@ -343,7 +345,7 @@ def solve_exactly(
     folded = folded or lumped.find_folded_net(model)
     model = without_replicas(model)
     model.net.unfold()
-    model = counters.drop_unmeasured(expand_mean_delays(model))
+    model = counters.drop_unmeasured(drop_hidden_order(expand_mean_delays(model), folded))
     allowance = find_exact_allowance()
     if math.isinf(allowance) or not _can_simulate(model):  # No time needs to be saved.
         return _first_exact(model, options, folded)

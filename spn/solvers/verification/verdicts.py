@@ -45,7 +45,14 @@ from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.model import Model, Property
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import count_nodes, disable_transitions, timed_transitions, transition_index
+from spn.core.net.model import (
+    Net,
+    count_nodes,
+    disable_transitions,
+    timed_transitions,
+    transition_index,
+)
+from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.provenance import provenance
 from spn.core.result import Result, Verdict
 from spn.lang.evaluate import MAX_STATEMENTS
@@ -78,6 +85,7 @@ from spn.statespace.space import Limits
 from spn.structural.gradients import FRESH, Gradients, Route, get_array
 from spn.structural.lp import SETUP_WORK
 from spn.structural.replicas.tokens import is_large
+from spn.structural.token_identity import find_shared_queue
 
 if TYPE_CHECKING:
     from spn.proofs.circuits import CircuitProver
@@ -187,6 +195,7 @@ class ProofSearch(Exploration):
         self.roles = (model.net.folded or model.net).roles
         self.domain: list[Node] = []
         self._is_unfolded = False
+        self._heeds_order = True  # False in an inner search, whose verdicts the outer one qualifies
         self._declared_domain: tuple[Node, ...] = ()  # the part that the model file states
         # Why there is no proof for all sizes, unless a property has a more specific reason.
         self._invariant_obstacle = "the invariants that were found do not imply it"
@@ -288,13 +297,45 @@ class ProofSearch(Exploration):
             try:
                 with budget.allow(work):
                     for i, verdict in stage.check(self, group):
-                        self._record(i, verdict, pending)
+                        self._record(i, self._qualify_by_order(stage, group[i], verdict), pending)
             except budget.WorkLimitError:
                 if work < stage.max_work:  # Otherwise a larger allowance would not help.
                     self._out_of_work.update(group)
 
     def _get_claim(self, p: Property) -> str:
         return RECOVERY if p.claim == "progress" and self.roles.fault else p.claim
+
+    def _qualify_by_order(self, stage: VerificationStage, p: Property, verdict: Verdict) -> Verdict:
+        """Withdraw or qualify a verdict that may rest on a token overtaking another in a queue.
+
+        The stages allow any order, so what they prove for all runs remains true. Among replicas the
+        order only exchanges names, and a counterexample stands.
+        """
+        if stage.check is check_runs:  # Simulated runs respect the order.
+            return verdict
+        is_safety = p.claim in (*SAFETY, "max_staleness")
+        holds_for_all_runs = verdict.holds and (
+            is_safety or (p.claim in PROGRESS and verdict.untimed)
+        )
+        if (
+            verdict.holds is None
+            or holds_for_all_runs
+            or not (self._heeds_order and self._is_unfolded)
+        ):
+            return verdict
+        avoids_queues = find_fifo_inputs(self.net).keys().isdisjoint(verdict.firings)
+        if (verdict.marking is not None and avoids_queues) or not find_shared_queue(self.net):
+            return verdict
+        folded = self.net.folded
+        if folded and folded.folding:
+            owners = folded.folding.owners
+            pairs = ({owners.get(t.name), owners.get(u.name)} for t, u in list_queue_rivals(folded))
+            if all(len(classes - {None}) == 2 for classes in pairs):
+                remark = "" if verdict.holds else "; this run may not respect the order of arrival"
+                return replace(verdict, reason=verdict.reason + remark)
+        outcome = "holds" if verdict.holds else "fails"
+        reason = f"{outcome} if tokens may overtake, but the order of arrival excludes some runs"
+        return Verdict(holds=None, reason=reason, untimed=verdict.untimed)
 
     def _record(self, i: int, verdict: Verdict, pending: Pending) -> None:
         """Store a verdict, keeping what earlier stages found about the untimed net and timeouts."""
@@ -346,6 +387,12 @@ class ProofSearch(Exploration):
             if faults := Gradients(self.net.folded or self.net).list_feeding_faults():
                 return (f"that a fault ({name_arrays(faults)}) discards the gradients it takes",)
         return ()
+
+    def _search_variant(self, net: Net) -> ProofSearch:
+        """Start an inner search on a net that is derived from this one."""
+        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        search._heeds_order = False
+        return search
 
     # --- which stages apply
 
@@ -531,7 +578,7 @@ class ProofSearch(Exploration):
         ((i, p),) = properties.items()
         budget.spend(RULES_WORK * len(self.net.transitions))
         net = add_stops(self.net, max(0, _get_count(p)))
-        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        search = self._search_variant(net)
         progress = Property(name=p.name, claim="progress")
         (verdict,) = search.decide([progress], techniques=self._techniques & ~Technique.SMT)
         # In that net, the clock of a stopped token runs on, and can expire in place of another. If
@@ -578,7 +625,7 @@ class ProofSearch(Exploration):
         """
         budget.spend(RULES_WORK * len(gradients.net.transitions))
         net = add_age_counter(gradients, route, max(0, limit))
-        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        search = self._search_variant(net)
 
         def decide(condition: Node) -> Verdict:
             claim = Property(name="", claim="always", conditions=(condition,))
@@ -617,7 +664,7 @@ class ProofSearch(Exploration):
             return
         net = disable_transitions(self.net, (transition_index(self.net)[name] for name in losers))
         races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
-        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        search = self._search_variant(net)
         # This search uses all techniques. Only the work allowed for this stage limits it.
         for i, verdict in zip(properties, search.decide(list(properties.values())), strict=True):
             if verdict.holds is not None:

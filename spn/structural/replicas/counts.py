@@ -42,15 +42,20 @@ from spn.core.net import semantics
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import (
     INFINITE,
+    INPUT,
+    NEEDS,
     Arc,
     ArcKind,
     Immediate,
     Marking,
     Net,
+    Order,
     Place,
     Timed,
     Transition,
+    immediate_transitions,
 )
+from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 
 MAX_LOCAL = 1_000  # local states of a replica
 
@@ -106,6 +111,7 @@ class Folder:
                 "be counted"
             )
         self.names = self._count_names()
+        self.waiting = self._find_waiting_states()
         # Replica transition -> its folded copies and their local states.
         self.copies: dict[str, tuple[tuple[str, int], ...]] = {}
 
@@ -155,6 +161,38 @@ class Folder:
                 raise NotFoldableError(
                     f"a replica of {self.label} has more than {MAX_LOCAL:,} local states"
                 )
+
+    def _find_waiting_states(self) -> set[int]:
+        """Return the local states in which a replica waits in a queue that others share."""
+        own = {t.name for t in self.own}
+        if any({t.name, u.name} <= own for t, u in list_queue_rivals(self.net)):
+            raise NotFoldableError("the order of arrival matters inside a replica")
+        fifo_inputs = find_fifo_inputs(self.net)
+        waiting = set()
+        for t in (t for t in self.own if t.name in fifo_inputs):
+            waiting |= {s for s in self.moves[t.name] if not self._is_local(t, s)}
+            # Such a rival would face the first in the queue, and not the weight of all who wait.
+            needed = {a.place for a in t.arcs if a.kind in NEEDS} - self.place.keys()
+            for u in immediate_transitions(self.net):
+                is_rival = any(a.kind is INPUT and a.place in needed for a in u.arcs)
+                if is_rival and u.priority == t.priority and u.name not in fifo_inputs:
+                    raise NotFoldableError(f"{u.name} competes with the queue of {t.name}")
+        return waiting
+
+    def keeps_order(self) -> bool:
+        """Return whether a waiting replica stays in one local state until it is its turn.
+
+        Only then has the token that stands for it the same position in the queue.
+        """
+        fifo_inputs = find_fifo_inputs(self.net)
+        queues = [self.place.get(p) for t in self.own for p in fifo_inputs.get(t.name, ())]
+        holding = {s for s, m in enumerate(self.states) for k in queues if k is not None and m[k]}
+        return not self.waiting or all(
+            s in self.waiting and move.after not in holding and name in fifo_inputs
+            for name, moves in self.moves.items()
+            for s, move in moves.items()
+            if s in holding
+        )
 
     def _check_state(self, s: int) -> None:
         """Accept the moves from a local state, since exponential clocks have no memory."""
@@ -291,7 +329,12 @@ class Folder:
                 transitions.append(self._outside(t))
         span = next((p.span for p in self.net.places if p.name in own), None)
         counted = [
-            Place(name=name, initial=self.n if s == 0 else 0, span=span)
+            Place(
+                name=name,
+                initial=self.n if s == 0 else 0,
+                order=Order.FIFO if s in self.waiting else None,
+                span=span,
+            )
             for s, name in enumerate(self.names)
         ]
         places = tuple(p for p in self.net.places if p.name not in own) + tuple(counted)

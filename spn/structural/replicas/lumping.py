@@ -48,11 +48,13 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.components import map_expressions
-from spn.core.net.folding import Aggregate, ReplicaClass
-from spn.core.net.model import INPUT, OUTPUT, Net, Place, Transition, timed_transitions
+from spn.core.net.folding import Aggregate, ReplicaClass, attach_folded
+from spn.core.net.model import INPUT, OUTPUT, Net, Place, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import expand, running_clocks
+from spn.core.net.queues import find_fifo_inputs, has_shared_queue
+from spn.core.net.token_clocks import is_ageing
 from spn.structural.bounds import bounds
-from spn.structural.replicas.counts import NotFoldableError, combine
+from spn.structural.replicas.counts import MAX_LOCAL, Folder, NotFoldableError, combine
 from spn.structural.replicas.fusion import map_measures
 from spn.structural.replicas.tokens import (
     MIN_ALLOWANCE,
@@ -85,6 +87,31 @@ def lump_replicas(model: Model, folded: Net) -> Model | None:
         except NotFoldableError:
             return count_replicas(_expand_phases(model), _ChainCounter)
     return None
+
+
+def drop_hidden_order(model: Model, folded: Net | None) -> Model:
+    """Return a written-out model without the order of its queue, if no measure can tell.
+
+    Suppose that all who wait are replicas in one and the same local state. Serving a random one
+    instead of the first then changes no count. It does change how long a particular replica waits.
+    """
+    if not (folded and folded.folding and has_shared_queue(model.net)):
+        return model
+    try:
+        folders = [Folder(folded, replicas, MAX_LOCAL) for replicas in folded.folding.classes]
+        representatives = _Representatives(model.net, folded)
+        map_measures(model, representatives.fold_atom)
+    except NotFoldableError:
+        return model
+    waiting = [(folder, s) for folder in folders for s in folder.waiting]
+    running = (t for folder, s in waiting for t in folder.own if s in folder.moves[t.name])
+    has_clocks = any(isinstance(t, Timed) and is_ageing(t) for t in running)
+    has_others = not find_fifo_inputs(folded).keys() <= folded.folding.owners.keys()
+    if len(waiting) > 1 or has_clocks or has_others or representatives.tagged:
+        return model
+    queues = set().union(*find_fifo_inputs(model.net).values())
+    places = tuple(replace(p, order=None) if p.name in queues else p for p in model.net.places)
+    return replace(model, net=attach_folded(replace(model.net, places=places), folded))
 
 
 class _Representatives:

@@ -34,6 +34,7 @@ from spn.core.net.model import (
     immediate_transitions,
     timed_transitions,
 )
+from spn.core.net.queues import has_shared_queue
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.replicas.counts import Folder, NotFoldableError, combine
 from spn.structural.replicas.fusion import (
@@ -136,8 +137,10 @@ def average_over_replicas(folded: Model) -> Model:
 def count_replicas(model: Model, counter_type: type[ClassCounter]) -> Model:
     """Replace each class of a folded model with tokens, or raise NotFoldableError."""
     assert model.net.folding is not None
+    keeps_order = True
     for replicas in model.net.folding.classes:
         counter = counter_type(model.net, replicas)
+        keeps_order &= counter.keeps_order()
         net = counter.build_net()
         budget.spend(COUNTING_WORK * (len(net.places) + len(net.transitions)))
         transitions = tuple(map(counter.finish, net.transitions))
@@ -147,6 +150,8 @@ def count_replicas(model: Model, counter_type: type[ClassCounter]) -> Model:
         )
         model = map_measures(model, counter.rewrite_atom)
         model = replace(model, net=replace(net, transitions=transitions), properties=properties)
+    if not keeps_order and has_shared_queue(model.net):
+        raise NotFoldableError("the counts do not say whose turn it is in a queue")
     return replace(model, net=replace(model.net, folding=None, instances=()))
 
 

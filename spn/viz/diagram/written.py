@@ -162,7 +162,7 @@ class _Describer:
         node = replace(node, look=look, details="\n".join(caption + notes))
         if not self.wording.is_arranged:
             return replace(node, notes=self.wording.fit_all(caption + notes, NOTE_LENGTH))
-        if not self.overview.is_full:
+        if not (self.overview.is_full or self._has_rival(group)):
             clauses = [*self._list_clauses(group, omit="priority"), *self.arcs.notes[group]]
         notes = [*arguments, *(labels[text] for text, _ in clauses)]
         added = [labels[text] for text, wiring in clauses if self.wording.is_added_wiring(wiring)]
@@ -171,6 +171,17 @@ class _Describer:
             caption=self.wording.fit_all(caption, CAPTION_LENGTH),
             notes=self.wording.fit_all(notes, NOTE_LENGTH),
             added_notes=self.wording.fit_all(added, NOTE_LENGTH),
+        )
+
+    def _has_rival(self, group: NodeGroup) -> bool:
+        """Return whether a priority decides between a transition and another, or its own copies."""
+        rivals = {t for place in group.predecessors if place.is_place for t in place.successors}
+        if any(t is not group and not self.overview.list_timed(t) for t in rivals):
+            return True
+        return any(
+            clause.word == "priority" and clause.value and block.find_value(clause.value) is None
+            for _, statement, block in self.wording.list_wirings(group)
+            for clause in statement.clauses
         )
 
     def _name_owners(self, group: NodeGroup, texts: Iterable[tuple[str, Key]]) -> dict[str, str]:

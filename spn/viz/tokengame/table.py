@@ -7,6 +7,7 @@ from typing import Any
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Marking
+from spn.core.net.queues import has_shared_queue
 from spn.statespace.graph import distribution_rates, explore_graph
 from spn.statespace.properties import untimed_net
 from spn.statespace.space import Graph, Limits
@@ -23,6 +24,8 @@ def table(view: View, most: int = MAX_MARKINGS) -> dict[str, Any] | None:
     ``arcs`` lists [transition, target, weight, tokens consumed, tokens produced] for each marking.
     Weights are exact for exponential nets; otherwise all clocks are equally likely to expire first.
     """
+    if has_shared_queue(view.net):  # A marking does not say whose turn it is.
+        return None
     try:
         graph = _graph(view, min(most, MAX_ENTRIES // max(1, len(view.net.places))))
         return _rows(view, graph)
