@@ -27,7 +27,8 @@ from cython.cimports.spn.kernels.common import UNLIMITED, Index
 from cython.cimports.spn.kernels.state import TIED, RankSet, Simulation, Stream
 from cython.cimports.spn.kernels.tables import Choice, Span, Transition
 
-from spn.kernels.firing import weigh_choices
+from spn.kernels.event_queue import is_crowded
+from spn.kernels.firing import enabling_degree, weigh_choices
 from spn.kernels.net import span_size
 from spn.kernels.sampling import random_index, random_uniform
 from spn.kernels.tokens import first_entry
@@ -175,6 +176,9 @@ def resolve_conflict(sim: pointer[Simulation], sets: p_int, n_sets: Index, ranke
     if uniform and not by_arrival:
         k = random_index(choice_stream(sim, first), count)
         return by_rank[find_candidate(sim, sets, n_sets, k, address(rest))]
+    if uniform and (n_first := list_first_come(sim, sets, n_sets, transition)) > 0:
+        k = random_index(choice_stream(sim, sim.choices[0].transition), n_first)
+        return sim.choices[k].transition
     list_candidates(sim, sets, n_sets, ranked, count)
     if sim.state.n_undefined:
         for k in range(count):
@@ -184,6 +188,41 @@ def resolve_conflict(sim: pointer[Simulation], sets: p_int, n_sets: Index, ranke
     if by_arrival and count > 1:
         count = keep_first_come(sim, sim.choices, count)
     return -1 if count < 0 else choose_by_weight(sim, sim.choices, count)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def list_first_come(
+    sim: pointer[Simulation], sets: p_int, n_sets: Index, first: pointer[Transition]
+) -> Index:
+    """List the candidates that need not wait, without visiting those that must.
+
+    This keeps a queue of a thousand workers fast. It needs the oldest token of all queues to be
+    unique and to have a taker with the priority of ``first``. Otherwise the result is 0.
+    """
+    if (
+        sim.state.n_heads == 0
+        or is_crowded(sim.heads, 0.0)
+        or first.queued_rank == first.priority_end
+    ):
+        return 0
+    unqueued: Index = 0
+    for s in sets[:n_sets]:
+        unqueued += count_below(sim, sim.sets + s, first.queued_rank)
+    list_candidates(sim, sets, n_sets, sim.net.ranked_immediates, unqueued)
+    count: Index = unqueued
+    takers = sim.net.token_places[sim.heads.events[0].item].takers
+    for t in sim.net.indices[takers.begin : takers.end]:
+        taker = sim.net.transitions + t
+        if taker.variable_enabling:  # It may take no token from this place.
+            return 0
+        if taker.priority_end == first.priority_end and enabling_degree(
+            address(sim.context), taker
+        ):
+            sim.choices[count].transition = t
+            count += 1
+    return count if count > unqueued else 0
 
 
 @cfunc

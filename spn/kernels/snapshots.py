@@ -96,6 +96,9 @@ def allocate_simulation(sim: pointer[Simulation], arena: Arena, direct: bint) ->
     sim.token_lists = cast(
         pointer[TokenList], new_region(sim, arena, size.token_places, sizeof(TokenList))
     )
+    sim.heads.events = cast(pointer[Event], new_region(sim, arena, size.queues, sizeof(Event)))
+    sim.heads.positions = cast(p_int, new_region(sim, arena, size.token_places, sizeof(cython.int)))
+    sim.heads.size = address(state.n_heads)
     sim.groups = cast(pointer[GroupState], new_region(sim, arena, size.groups, sizeof(GroupState)))
     sim.member_events = cast(pointer[Event], new_region(sim, arena, n_members, sizeof(Event)))
     sim.member_positions = cast(p_int, new_region(sim, arena, n_members, sizeof(cython.int)))

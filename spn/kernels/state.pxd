@@ -133,6 +133,7 @@ cdef struct Progress:
     double next_time
     int spent  # 1 + the transition whose expired event is still queued, or 0
     int n_events, n_enabled_sets, n_undefined, n_stale_timed, n_stale_averages, n_stale_components
+    int n_heads
 
 cdef struct Buffer:
     char* data
@@ -197,6 +198,7 @@ cdef struct Simulation:
     Heap queue
     Buffer pool
     TokenList* token_lists
+    Heap heads  # the non-empty queues, by the entry of their oldest token
     GroupState* groups
     Event* member_events
     int* member_positions

@@ -113,6 +113,7 @@ cdef struct Transition:
     # conflict resolution
     int rank  # position in Net.ranked_immediates or Net.ranked_timed
     int priority_end  # the first rank with a lower priority
+    int queued_rank  # the first rank of its priority from which all transitions have `queues`
     int gate  # if any, it stands for the last condition
     char weighted  # its weight is not 1
     char priority_weighted  # the same for any transition of its priority
@@ -128,6 +129,7 @@ cdef struct TokenPlace:  # a place whose tokens are told apart
     bint fifo
     bint keeps_clocks  # a token that returns in the same instant is the one that left
     Span per_token  # transitions
+    Span takers  # the immediate transitions that have it among their `queues`
 
 cdef struct SharedPlace:  # a place with too many dependents to copy them into each transition
     Dependents dependents  # except watchers and transitions behind gates

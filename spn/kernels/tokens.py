@@ -9,9 +9,10 @@ from cython import NULL, address, bint, cast, cfunc, exceptval, inline, nogil, p
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy, memset
 from cython.cimports.spn.kernels.common import UNLIMITED, Index, Status
-from cython.cimports.spn.kernels.state import Simulation, Token, TokenClock, TokenList
+from cython.cimports.spn.kernels.state import Instant, Simulation, Token, TokenClock, TokenList
 from cython.cimports.spn.kernels.tables import ArcType, Transition
 
+from spn.kernels.event_queue import heap_discard, heap_set
 from spn.kernels.firing import read_multiplicities
 from spn.kernels.memory import resize_buffer
 from spn.kernels.net import span_size
@@ -86,8 +87,7 @@ def first_entry(sim: pointer[Simulation], transition: pointer[Transition]) -> in
             read_multiplicities(address(sim.context), transition)
             if count_moved(sim, transition, ArcType.INPUT, sim.net.token_places[k].place) <= 0:
                 continue
-        tokens = sim.token_lists + k
-        first = min(first, token_row(sim, tokens, token_row(sim, tokens, 0).newer).entered)
+        first = min(first, oldest_entry(sim, sim.token_lists + k))
     return first
 
 
@@ -127,6 +127,19 @@ def match_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> void:
             remove_token(sim, tokens, choose_token(sim, tokens))
     while tokens.n_present < count:
         add_token(sim, tokens, place.keeps_clocks)
+    if span_size(place.takers) > 0 and count > 0:
+        heap_set(sim.heads, k, Instant(oldest_entry(sim, tokens), 0.0))
+    elif span_size(place.takers) > 0:
+        heap_discard(sim.heads, k)
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def oldest_entry(sim: pointer[Simulation], tokens: pointer[TokenList]) -> int64_t:
+    """Return when the oldest token of a non-empty place arrived."""
+    return token_row(sim, tokens, token_row(sim, tokens, 0).newer).entered
 
 
 @cfunc

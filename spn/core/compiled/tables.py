@@ -127,6 +127,7 @@ class Tables:
             for t, changes in zip(net.transitions, self._changes, strict=True)
         ]
         self._queues = {p.place.name: k for k, p in enumerate(token_places) if p.is_queue}
+        self._takers: dict[str, list[int]] = defaultdict(list)  # of each queue
         # By place: (field of Dependents, index).
         self._readers: dict[str, list[tuple[str, int]]] = defaultdict(list)
 
@@ -187,6 +188,8 @@ class Tables:
         if self._queues:
             inputs = find_fifo_inputs(self._net).get(t.name, ())
             record["queues"] = _append(self.indices, map(self._queues.get, inputs))
+            for place in inputs:
+                self._takers[place].append(i)
             # A token that is put back joins the end of its queue, which a net change cannot say.
             taken = self._queues.keys() & {a.place for a in t.arcs if a.kind is INPUT}
             record["variable_effect"] |= any(a.kind is OUTPUT and a.place in taken for a in t.arcs)
@@ -255,16 +258,21 @@ class Tables:
         }
 
     def _rank(self, indices: Sequence[int]) -> Record:
-        """Order transitions by priority, and return the span of that order."""
+        """Order transitions by priority, those with queues last, and return that order's span."""
         priorities = {i: -self._net.transitions[i].priority for i in indices}
-        ranked = sorted(indices, key=priorities.__getitem__)
+        ranked = sorted(
+            indices, key=lambda i: (priorities[i], self.transitions[i]["queues"] is not EMPTY)
+        )
         end = 0
         for _, level in groupby(ranked, key=priorities.__getitem__):
             records = [self.transitions[i] for i in level]
             weighted = any(record["weighted"] for record in records)
             end += len(records)
+            queued_rank = end - sum(record["queues"] is not EMPTY for record in records)
             for rank, record in enumerate(records, end - len(records)):
-                record.update(rank=rank, priority_end=end, priority_weighted=weighted)
+                record.update(
+                    rank=rank, priority_end=end, priority_weighted=weighted, queued_rank=queued_rank
+                )
         return _append(self.indices, ranked)
 
     # --- speed groups, rewards and programs
@@ -440,6 +448,7 @@ class Tables:
                 {
                     "place": self._places[clocked.place.name],
                     "fifo": clocked.place.order is Order.FIFO,
+                    "takers": _append(self.indices, self._takers[clocked.place.name]),
                     "keeps_clocks": bool(clocked.ageing),
                     "per_token": _append(self.indices, per_token),
                 }

@@ -563,15 +563,17 @@ class Trajectory:
 
     def _keep_first_come(self, choices: list[tuple[int, float]]) -> list[tuple[int, float]]:
         """Drop the choices that must wait for an older token in a place with ``order fifo``."""
+        heads = {x.place: x.find_oldest()[1] for x in self.token_lists if x.fifo and x.present}
         entries = {}
         for t, _ in choices:
             taken, _ = semantics.token_flow(self.rules, t, self.marking)
-            names = find_fifo_inputs(self.rules.net).get(self.rules.net.transitions[t].name, ())
-            places = taken.keys() & {self.rules.places[name] for name in names}
-            if queues := [tokens for tokens in self.token_lists if tokens.place in places]:
-                entries[t] = min(tokens.find_oldest()[1] for tokens in queues)
+            if places := heads.keys() & taken:
+                entries[t] = min(map(heads.__getitem__, places))
         first = min(entries.values(), default=0)
-        return [(t, weight) for t, weight in choices if entries.get(t, first) == first]
+        kept = [(t, weight) for t, weight in choices if entries.get(t, first) == first]
+        # The kernel lists the transitions with fifo inputs last.
+        inputs = find_fifo_inputs(self.rules.net)
+        return sorted(kept, key=lambda choice: self.rules.net.transitions[choice[0]].name in inputs)
 
     def _align(self, reset: set[int]) -> None:
         """Reset, stop and start clocks to match a new tangible marking."""
