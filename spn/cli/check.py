@@ -105,8 +105,8 @@ def _describe_choices(model: Model) -> Iterator[str]:
     from spn.structural.replicas.tokens import is_large
     from spn.structural.token_identity import describe_choices
 
-    if model.net.folded and is_large(model.net):
-        return iter(["to see which transitions compete, use fewer replicas"])
+    if is_large(model.net):
+        return iter(["to see which transitions compete, check a smaller net"])
     return describe_choices(model.net.unfold())
 
 

@@ -45,7 +45,8 @@ from spn.structural.marked_graph import (
 from spn.structural.restarts import check_restarted_races, check_restarted_steps
 from spn.structural.token_identity import (
     check_inherited_clocks,
-    check_shared_queues,
+    check_missing_order,
+    check_queue_weights,
     check_token_order,
 )
 
@@ -79,7 +80,8 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_tie_breakers(net)
     yield from check_token_order(net)
     yield from check_inherited_clocks(net)
-    yield from check_shared_queues(net)
+    yield from check_queue_weights(net)
+    yield from check_missing_order(net)
     yield from check_restarted_steps(net)
     yield from check_restarted_races(net)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from itertools import product
 
@@ -18,7 +19,7 @@ from spn.core.net.model import (
     cached_by_net,
     immediate_transitions,
 )
-from spn.core.net.queues import find_fifo_inputs, list_queue_rivals, list_rivals
+from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.incidence import constant
@@ -71,10 +72,9 @@ def check_token_order(net: Net) -> Iterator[Diagnostic]:
             )
 
 
-def check_shared_queues(net: Net) -> Iterator[Diagnostic]:
-    """Warn about weights that a queue overrides, and about a place that is missing from a queue."""
-    inputs = find_fifo_inputs(net)
-    if not inputs:
+def check_queue_weights(net: Net) -> Iterator[Diagnostic]:
+    """Warn about unequal weights of transitions that fire in order of arrival."""
+    if len({t.weight for t in net.transitions if t.name in find_fifo_inputs(net)}) < 2:
         return
     for t, u in list_queue_rivals(net):
         if t.weight != u.weight and _may_meet(net, t, u):
@@ -86,12 +86,22 @@ def check_shared_queues(net: Net) -> Iterator[Diagnostic]:
                 help="remove the weights, or remove `order fifo` if the weights should choose",
                 severity=Severity.WARNING,
             )
-            break
-    for t, u in _list_conflicts(net):
-        if t.name in inputs and u.name not in inputs and t.weight == u.weight:
+            return
+
+
+def check_missing_order(net: Net) -> Iterator[Diagnostic]:
+    """Warn if jobs with and without ``order fifo`` wait for the same resource."""
+    inputs = find_fifo_inputs(net)
+    for rivals in _group_by_resource(net).values():
+        ordered = [t for t in rivals if t.name in inputs]
+        for t, u in product(ordered[:1], (u for u in rivals if u.name not in inputs)):
             own = find_arc_places(u, INPUT) - find_arc_places(t, *ArcKind)
             for place in (p for p in net.places if p.name in own and p.order is None):
-                if _may_exceed(net, place.name, 1) and _may_meet(net, t, u):
+                if (
+                    t.weight == u.weight
+                    and _may_exceed(net, place.name, 1)
+                    and _may_meet(net, t, u)
+                ):
                     yield Diagnostic(
                         code="W0321",
                         message=f"{inputs[t.name][0]} has `order fifo` and {place.name} has not, "
@@ -105,24 +115,28 @@ def check_shared_queues(net: Net) -> Iterator[Diagnostic]:
 
 
 def describe_choices(net: Net) -> Iterator[str]:
-    """Say which immediate transitions compete for a resource, and what decides between them."""
-    inputs = find_fifo_inputs(net)
-    at_random = (pair for pair in _list_conflicts(net) if any(t.name not in inputs for t in pair))
-    for pairs, rule in (
-        (list_queue_rivals(net), "in order of arrival (`order fifo`)"),
-        (at_random, "at random, by weight (for first come, first served, use `order fifo`)"),
-    ):
-        rivals = dict.fromkeys(t.name for pair in pairs for t in pair)
-        if rivals:
-            yield f"chosen {rule}: {join_names(rivals)}"
+    """Say which immediate transitions compete, and what decides between them."""
+    queued = {t.name for pair in list_queue_rivals(net) for t in pair}
+    if names := [t.name for t in net.transitions if t.name in queued]:
+        yield f"served in order of arrival: {join_names(names)}"
+    for (resource, _), rivals in _group_by_resource(net).items():
+        names = [t.name for t in rivals]
+        if not find_fifo_inputs(net).keys() >= set(names):
+            yield f"served at random, by weight, when they compete for {resource}: {join_names(names)}"
 
 
-def _list_conflicts(net: Net) -> Iterator[tuple[Transition, Transition]]:
-    """Yield the ordered pairs of immediate transitions that share some but not all inputs."""
-    for t, u in list_rivals(net, immediate_transitions(net)):
-        first, second = (find_arc_places(x, INPUT) for x in (t, u))
-        if first - second and second - first:
-            yield from ((t, u), (u, t))
+def _group_by_resource(net: Net) -> dict[tuple[str, int], list[Transition]]:
+    """Group the immediate transitions that join different places with one, by it and by priority."""
+    groups = defaultdict(list)
+    for t in immediate_transitions(net):
+        if len(places := find_arc_places(t, INPUT)) > 1:
+            for place in sorted(places):
+                groups[place, t.priority].append(t)
+    return {
+        key: group
+        for key, group in groups.items()
+        if any(find_arc_places(t, INPUT) != find_arc_places(group[0], INPUT) for t in group)
+    }
 
 
 def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:

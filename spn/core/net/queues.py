@@ -8,7 +8,7 @@ rule needs a simulation. It is applied only to nets in which it can change the c
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import chain
 
 from spn.core.expr.nodes import places_of
@@ -47,19 +47,14 @@ def has_shared_queue(net: Net) -> bool:
 
 
 def list_queue_rivals(net: Net) -> Iterator[tuple[Immediate, Immediate]]:
-    """Yield the pairs of competing transitions that take from different fifo places."""
-    inputs = find_fifo_inputs(net)
-    if len(set(inputs.values())) > 1:
-        takers = [t for t in immediate_transitions(net) if t.name in inputs]
-        yield from ((t, u) for t, u in list_rivals(net, takers) if inputs[t.name] != inputs[u.name])
+    """Yield the pairs of equal priority that take from different fifo places, and compete.
 
-
-def list_rivals(net: Net, among: Sequence[Immediate]) -> Iterator[tuple[Immediate, Immediate]]:
-    """Yield the pairs of transitions of equal priority for which it may matter who fires first.
-
-    That is so if one can disable the other, for example by taking the only server. It is also so
-    if that happens between the transitions that they enable in the same instant.
+    Two transitions compete if one can disable the other, for example by taking the only server, or
+    if that happens between their *cascades*: the transitions that they enable in the same instant.
     """
+    inputs = find_fifo_inputs(net)
+    if len(set(inputs.values())) < 2:
+        return
     harmed: dict[Change, list[Immediate]] = defaultdict(list)
     helped: dict[Change, list[Immediate]] = defaultdict(list)
     for t in immediate_transitions(net):
@@ -68,14 +63,14 @@ def list_rivals(net: Net, among: Sequence[Immediate]) -> Iterator[tuple[Immediat
             helped[place, not gains].append(t)
     sources: dict[str, list[Immediate]] = defaultdict(list)  # whose cascades have a transition
     threats: dict[str, list[Immediate]] = defaultdict(list)  # whose cascades can disable it
-    for t in among:
+    for t in (t for t in immediate_transitions(net) if t.name in inputs):
         cascade = _find_cascade(t, helped)
         victims = {
             v.name for u in cascade for c in _list_changes(u) for v in harmed[c] if v is not u
         }
         earlier = chain(*(threats[u.name] for u in cascade), *(sources[name] for name in victims))
         rivals = {u.name: u for u in earlier if u.priority == t.priority}
-        yield from ((rivals[name], t) for name in sorted(rivals))
+        yield from ((rivals[name], t) for name in sorted(rivals) if inputs[name] != inputs[t.name])
         for u in cascade:
             sources[u.name].append(t)
         for name in victims:

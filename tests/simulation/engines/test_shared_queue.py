@@ -146,3 +146,8 @@ def test_engines_and_snapshots_agree(seed):
     net = spn.parse(two_kinds(servers=2) + "place c  " + "  ".join(rng.sample(parts, 5))).net
     compare(net, seed, math.inf)
     check(Trajectory if seed % 4 == 0 else event_queue, net, seed, 40, math.inf)
+
+
+def test_a_long_queue_of_workers_agrees_between_the_engines():
+    text = 'import "sgd/async_ps.spn"  place a, b, c'  # for the rewards that `compare` measures
+    compare(spn.parse(text, workers=24, size="1 kB").net.unfold(), 1, math.inf)
