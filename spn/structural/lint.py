@@ -47,6 +47,7 @@ from spn.structural.token_identity import (
     check_inherited_clocks,
     check_missing_order,
     check_queue_weights,
+    check_timed_queues,
     check_token_order,
 )
 
@@ -82,6 +83,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from check_inherited_clocks(net)
     yield from check_queue_weights(net)
     yield from check_missing_order(net)
+    yield from check_timed_queues(net)
     yield from check_restarted_steps(net)
     yield from check_restarted_races(net)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import product
 
 from spn.core.errors import Diagnostic, Severity
@@ -15,9 +15,11 @@ from spn.core.net.model import (
     OUTPUT,
     ArcKind,
     Net,
+    Order,
     Transition,
     cached_by_net,
     immediate_transitions,
+    timed_transitions,
 )
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
@@ -92,7 +94,7 @@ def check_queue_weights(net: Net) -> Iterator[Diagnostic]:
 def check_missing_order(net: Net) -> Iterator[Diagnostic]:
     """Warn if jobs with and without ``order fifo`` wait for the same resource."""
     inputs = find_fifo_inputs(net)
-    for rivals in _group_by_resource(net).values():
+    for rivals in _group_by_resource(immediate_transitions(net)).values():
         ordered = [t for t in rivals if t.name in inputs]
         for t, u in product(ordered[:1], (u for u in rivals if u.name not in inputs)):
             own = find_arc_places(u, INPUT) - find_arc_places(t, *ArcKind)
@@ -114,21 +116,42 @@ def check_missing_order(net: Net) -> Iterator[Diagnostic]:
                     return
 
 
+def check_timed_queues(net: Net) -> Iterator[Diagnostic]:
+    """Warn if timed transitions take from several fifo places as if these formed one queue."""
+    fifo = {p.name for p in net.places if p.order is Order.FIFO}
+    takers = (t for t in timed_transitions(net) if find_arc_places(t, INPUT) & fifo)
+    for (resource, _), rivals in _group_by_resource(takers).items():
+        if len({frozenset(find_arc_places(t, INPUT) & fifo) for t in rivals}) > 1 and _may_meet(
+            net, *rivals[:2]
+        ):
+            yield Diagnostic(
+                code="W0322",
+                message=f"{rivals[0].name} and {rivals[1].name} are timed, so they race for "
+                f"{resource} and do not take turns in order of arrival",
+                span=rivals[1].span,
+                help=f"let immediate transitions take {resource}, and timed ones give it back",
+                severity=Severity.WARNING,
+            )
+            return
+
+
 def describe_choices(net: Net) -> Iterator[str]:
     """Say which immediate transitions compete, and what decides between them."""
     queued = {t.name for pair in list_queue_rivals(net) for t in pair}
     if names := [t.name for t in net.transitions if t.name in queued]:
         yield f"served in order of arrival: {join_names(names)}"
-    for (resource, _), rivals in _group_by_resource(net).items():
+    for (resource, _), rivals in _group_by_resource(immediate_transitions(net)).items():
         names = [t.name for t in rivals]
         if not find_fifo_inputs(net).keys() >= set(names):
             yield f"served at random, by weight, when they compete for {resource}: {join_names(names)}"
 
 
-def _group_by_resource(net: Net) -> dict[tuple[str, int], list[Transition]]:
-    """Group the immediate transitions that join different places with one, by it and by priority."""
+def _group_by_resource(
+    transitions: Iterable[Transition],
+) -> dict[tuple[str, int], list[Transition]]:
+    """Group the transitions that join different places with one, by it and by priority."""
     groups = defaultdict(list)
-    for t in immediate_transitions(net):
+    for t in transitions:
         if len(places := find_arc_places(t, INPUT)) > 1:
             for place in sorted(places):
                 groups[place, t.priority].append(t)

@@ -172,6 +172,19 @@ def test_the_state_space_says_that_it_ignores_the_order():
         ([("b capacity 9 order fifo", "b capacity 1")], []),
         ([("b capacity 9 order fifo", "b"), ("b, idle ->", "b, idle, !a ->")], []),
         ([(" order fifo", "")], []),
+        (
+            [
+                (
+                    "immediate take_a : a, idle -> busy_a",
+                    "timed take_a : a, idle -> busy_a ~ exp(mean = 1)",
+                ),
+                (
+                    "immediate take_b : b, idle -> busy_b",
+                    "timed take_b : b, idle -> busy_b ~ exp(mean = 2)",
+                ),
+            ],
+            ["W0322"],
+        ),
     ],
 )
 def test_warnings(changes, codes):
