@@ -48,7 +48,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.components import map_expressions
-from spn.core.net.folding import Aggregate, ReplicaClass, attach_folded
+from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import INPUT, OUTPUT, Net, Place, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import expand, running_clocks
 from spn.core.net.queues import find_fifo_inputs, has_shared_queue
@@ -111,7 +111,7 @@ def drop_hidden_order(model: Model, folded: Net | None) -> Model:
         return model
     queues = set().union(*find_fifo_inputs(model.net).values())
     places = tuple(replace(p, order=None) if p.name in queues else p for p in model.net.places)
-    return replace(model, net=attach_folded(replace(model.net, places=places), folded))
+    return replace(model, net=replace(model.net, places=places))
 
 
 class _Representatives:
