@@ -7,12 +7,13 @@ import random
 
 import numpy as np
 import pytest
-from scipy import integrate
+from scipy import integrate, stats
 
 import spn
 from spn.core.compiled import compile_net
 from spn.core.net.model import place_index
 from spn.simulation.engines.reference import Trajectory
+from spn.simulation.splitting import splitting
 from tests.simulation.engines.test_agreement import compare
 from tests.simulation.engines.test_snapshot import check
 from tests.simulation.nets import event_queue
@@ -92,6 +93,16 @@ def test_the_caller_whose_patience_ends_leaves(patience):
     text = two_kinds("exp(rate = 2)", "exp(rate = 2)") + PATIENCE.format(patience)
     text += "measure lost_a = throughput(leave_a) / 3  measure lost_b = throughput(leave_b) / 0.3"
     assert_simulated(text, lost_a=lost, lost_b=lost)
+
+
+@pytest.mark.heavy
+def test_splitting_copies_the_order():
+    """In this M/M/1 queue, each waiting job is of kind b with probability 1/11, independently."""
+    text = two_kinds("exp(rate = 6.6)", "exp(rate = 6.6)").split("measure")[0]
+    model = spn.parse(text + "measure p = P(#b >= 5)")
+    right = sum(0.5 ** (n + 1) * stats.binom.sf(4, n - 1, 1 / 11) for n in range(1, 300))
+    estimate = splitting(model, importance="#b", seed=1, precision=0.1).measures["p"]
+    assert abs(estimate.value - right) <= 2.5 * estimate.half_width
 
 
 ORDERED = """units none
