@@ -203,3 +203,47 @@ def test_a_diagram_shows_the_order_and_the_priority_in_an_array():
     ranked = edit(MACHINES, ("-> mending[i]", "-> mending[i]  priority i"))
     assert "order fifo" in spn.draw(plain).svg() and ">priority" not in spn.draw(plain).svg()
     assert ">priority i<" in spn.draw(ranked).svg()
+
+
+EQUAL_SERVICE = """units none  place a order fifo, b order fifo, busy_a, busy_b, idle = 2
+    place think_a = 5, think_b = 2
+    timed ask_a : think_a -> a ~ exp(rate = 2) servers inf
+    timed ask_b : think_b -> b ~ exp(rate = 0.5) servers inf
+    immediate take_a : a, idle -> busy_a  immediate take_b : b, idle -> busy_b
+    timed end_a : busy_a -> idle, think_a ~ exp(rate = 1) servers inf
+    timed end_b : busy_b -> idle, think_b ~ exp(rate = 1) servers inf
+    measure wait_a = sojourn(a)  measure wait_b = sojourn(b)"""
+
+
+def test_kinds_of_job_with_one_exponential_service_time_are_solved_exactly() -> None:
+    """The same network with one place per kind and a shared speed has the same product form."""
+    shared = spn.parse("""units none  place a, b, think_a = 5, think_b = 2
+        timed ask_a : think_a -> a ~ exp(rate = 2) servers inf
+        timed ask_b : think_b -> b ~ exp(rate = 0.5) servers inf
+        timed end_a : a -> think_a ~ exp(rate = 1) servers inf speed min(1, 2 / (#a + #b))
+        timed end_b : b -> think_b ~ exp(rate = 1) servers inf speed min(1, 2 / (#a + #b))
+        measure wait_a = sojourn(a) - 1  measure wait_b = sojourn(b) - 1""")
+    model = spn.parse(EQUAL_SERVICE)
+    result = spn.solve(model)
+    assert result.method == "ctmc"
+    assert dict(result) == pytest.approx(dict(spn.solve(shared)))
+    simulated = spn.simulate(model, seed=1)
+    for name, estimate in simulated.measures.items():  # false-alarm probability 1e-4 each
+        assert abs(estimate.value - result[name]) < 2 * estimate.error
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("think_b ~ exp(rate = 1)", "think_b ~ exp(rate = 2)"),
+        ("think_b ~ exp(rate = 1) servers inf", "think_b ~ exp(rate = 1) servers 1"),
+        ("idle, think_b", "idle, b"),
+        ("exp(rate = 0.5)", "erlang(k = 2, mean = 2) when #a < 2"),
+        ("sojourn(b)", "P(#b > 0) at 2"),
+    ],
+)
+def test_the_order_matters_without_a_product_form(old: str, new: str) -> None:
+    with pytest.raises(spn.AnalysisError, match="E0641"):
+        spn.solve(spn.parse(EQUAL_SERVICE.replace(old, new).replace("sojourn(a)", "1")), "ctmc")[
+            "wait_b"
+        ]

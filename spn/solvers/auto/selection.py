@@ -51,6 +51,7 @@ from spn.core.measure import STALENESS, Measure, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, validate_model
 from spn.core.net.bounded_search import max_concurrent_clocks
 from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
+from spn.core.net.queues import has_shared_queue
 from spn.core.note import Note
 from spn.core.provenance import digest
 from spn.core.result import Result, with_missing
@@ -76,6 +77,7 @@ from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model
+from spn.structural.product_form_queues import serve_at_random
 from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_delay import UNDEFINED_DELAY, expand_mean_delays
 
@@ -287,7 +289,8 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
         return with_notes(result, part, part_options)
 
     result = counters.solve_reduced(reduced, options, solve_part)
-    if model.net.folded and result.provenance:  # It must identify the user's model.
+    is_rewritten = model.net.folded or has_shared_queue(model.net)
+    if is_rewritten and result.provenance:  # It must identify the user's model.
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     return result
 
@@ -316,7 +319,8 @@ def _choose_and_solve(
 ) -> Result:
     """Use the requested method, or else the first exact one that succeeds, or else simulation."""
     if solver_type is not None:
-        return run_requested(solver_type(**options), model, folded)
+        equivalent = model if solver_type is Simulation else serve_at_random(model)
+        return run_requested(solver_type(**options), equivalent, folded)
     if options.get("horizon") is not None:  # An exact method would return the long-run value.
         return _simulate(model, options, "averages up to a horizon are simulated")
     outcome = solve_exactly(model, options, folded)
@@ -367,6 +371,7 @@ def _first_exact(model: Model, options: Options | None, folded: Net | None) -> O
 
     Without any candidate, the reasons say why the net is not a Markov chain.
     """
+    model = serve_at_random(model)
     reasons: Sequence[Diagnostic] = joint.check_independence(model)
     chain_obstacles = CTMCSolver().check(model)
     if not reasons:  # All exact methods assume independent delays.

@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from spn.core.errors import SpnError
+from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.core.net.queues import has_shared_queue
 from spn.statespace.graph import distribution_rates, explore_graph
 from spn.statespace.properties import untimed_net
 from spn.statespace.space import Graph, Limits
+from spn.structural.replicas.lumping import drop_hidden_order
 from spn.viz.tokengame.frames import View
 
 MAX_MARKINGS = 2_000  # markings
@@ -24,7 +26,8 @@ def table(view: View, most: int = MAX_MARKINGS) -> dict[str, Any] | None:
     ``arcs`` lists [transition, target, weight, tokens consumed, tokens produced] for each marking.
     Weights are exact for exponential nets; otherwise all clocks are equally likely to expire first.
     """
-    if has_shared_queue(view.net):  # A marking does not say whose turn it is.
+    # A marking does not say whose turn it is, which does not matter among equal replicas.
+    if has_shared_queue(drop_hidden_order(Model(name="", net=view.net), view.net.folded).net):
         return None
     try:
         graph = _graph(view, min(most, MAX_ENTRIES // max(1, len(view.net.places))))
