@@ -73,15 +73,17 @@ class Tabular(NotebookDisplay, ABC):
             for b in self.document_blocks()
         )
 
-    def to_latex(self, command: str = "") -> str:
+    def to_latex(self, command: str = "", label: str = "results") -> str:
         r"""Return a LaTeX file that compiles alone, and that a paper can ``\input``.
 
-        A caption takes at most three lines. A note under each table gives the parameter values if
-        they do not fit there, the version of spn and `command`, which for a sweep or a comparison
-        defaults to the Python call.
+        The first caption gives the parameter values that were set or that differ between models,
+        unless they exceed three lines and so go into a note. Other values, and warnings about the
+        models, are comments. A note under each table gives the version of spn and `command`, which
+        for a sweep or a comparison defaults to the Python call. The first table has the label
+        ``tab:LABEL``, and later ones add their title, as in ``tab:LABEL-guarantees``.
         """
         origin = self._describe_origin()
-        return format_document(self.document_blocks(), origin, command or origin.call)
+        return format_document(self.document_blocks(), origin, command or origin.call, label)
 
     def _describe_origin(self) -> ResultOrigin:
         """Return the parameter values and the Python call, as far as they are known."""

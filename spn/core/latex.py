@@ -6,10 +6,10 @@ import math
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from textwrap import indent
 
 from spn.core.immutable import immutable
-from spn.core.note import Note
+from spn.core.note import Note, NoteKind
 from spn.core.table import Align, Table, drop_empty_columns
 from spn.core.version import __version__
 
@@ -103,65 +103,60 @@ class ResultOrigin:
     """What a document says about the inputs of a result.
 
     `shared` holds the settings of all models, such as "workers = 8", and `specific` has a clause
-    for each group of models with further ones. `remarks` are sentences, and `call` is Python code.
+    for each group of models with further ones. `remarks` are sentences, `comments` are the settings
+    that are not to be printed, and `call` is Python code.
     """
 
     shared: Sequence[str] = ()
     specific: Sequence[str] = ()
     remarks: Sequence[str] = ()
-    heading: str = "Parameters"
+    comments: Sequence[str] = ()
     call: str = ""
-
-    def __str__(self) -> str:
-        values = "; ".join(filter(None, [", ".join(self.shared), *self.specific]))
-        sentences = [f"{self.heading}: {values}."] if values else []
-        return " ".join([*sentences, *self.remarks])
 
 
 def format_document(
-    blocks: Iterable[str | Note | Table], parameters: ResultOrigin, command: str
+    blocks: Iterable[str | Note | Table], parameters: ResultOrigin, command: str, name: str
 ) -> str:
-    """Render each table as a float, with the sentences next to it as its notes."""
+    """Render each table as a float, with the sentences next to it as its notes.
+
+    The first table has the label tab:NAME, and the others add their title or number to that.
+    """
     tables: list[Table] = []
     notes: list[list[str]] = [[]]
+    comments = list(parameters.comments)
     for block in blocks:
-        if isinstance(block, Note):  # It qualifies the values in the first table.
-            notes[0].append(format_text(block.headline()))
-            continue
         if isinstance(block, str):
             notes[-1].append(format_text(block))
-            continue
-        if tables:
-            notes.append([])
-        tables.append(drop_empty_columns(block))
+        elif isinstance(block, Table):
+            if tables:
+                notes.append([])
+            tables.append(drop_empty_columns(block))
+        elif block.kind is NoteKind.MODEL_WARNING:  # It is for the author, not for the reader.
+            comments.append(block.headline())
+        else:  # It qualifies the values in the first table.
+            notes[0].append(format_text(block.headline()))
     origin = f"Computed by spn {__version__}"
     if command:
         origin += f" with {_format_code(command)}"
     origin += "."
-    parts = [] if tables else [*notes[0], format_text(str(parameters)), origin]
-    for table, sentences in zip(tables, notes, strict=False):
-        caption, rest = _split_caption(parameters, MAX_CAPTION - len(table.title))
-        remarks = [*sentences, *map(format_text, rest), origin]
-        parts += _format_floats(table, format_text(caption), remarks)
-        if str(parameters):
-            parameters = ResultOrigin(remarks=["Parameters as in the previous table."])
-    return "\n\n".join([_OPENING, *parts, r"\spnend"])
+    values = "; ".join(filter(None, [", ".join(parameters.shared), *parameters.specific]))
+    settings = f"Parameters: {values}." if values else ""
+    caption = " ".join([settings, *parameters.remarks]).strip()
+    parts = [indent("\n".join(comments), "% ")]
+    if not tables:
+        parts += [*notes[0], format_text(caption), origin]
+    for k, (table, sentences) in enumerate(zip(tables, notes, strict=False)):
+        words = f"{name} {table.title or k + 1}" if k else name
+        label = "-".join(re.findall("[A-Za-z0-9_]+", words))
+        if len(table.title + caption) > MAX_CAPTION:
+            sentences.append(format_text(caption))
+            caption = ""
+        parts += _format_floats(table, format_text(caption), label, [*sentences, origin])
+        caption = "Parameters as in the previous table." if values else ""
+    return "\n\n".join([_OPENING, *filter(None, parts), r"\spnend"])
 
 
-def _split_caption(parameters: ResultOrigin, room: int) -> tuple[str, list[str]]:
-    """Return the parameters that fit into a caption, and a note with the others if there are any."""
-    if len(str(parameters)) <= room:
-        return str(parameters), []
-    # Only the shared values are divided, since the others must stay with the names of their models.
-    for n in range(len(parameters.shared) - 1, 0, -1):
-        caption = str(ResultOrigin(parameters.shared[:n], heading=parameters.heading))
-        if len(caption) <= room:
-            rest = replace(parameters, shared=parameters.shared[n:], heading="Further parameters")
-            return caption, [str(rest)]
-    return "", [str(parameters)]
-
-
-def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator[str]:
+def _format_floats(table: Table, caption: str, label: str, notes: Sequence[str]) -> Iterator[str]:
     title = format_text(table.title or "Results")
     title = title[0].upper() + title[1:]
     widths = _choose_widths(table)
@@ -176,9 +171,10 @@ def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator
     pages = _split_rows(table, widths)
     for rows in pages:
         heading = f"{title}. {caption if rows is pages[0] else 'Continued.'}".strip()
+        anchor = rf"\label{{tab:{label}}}" if rows is pages[0] else ""
         lines = [
             r"\begin{table*}[!htbp]",
-            rf"\caption[{{{title}}}]{{{heading}}}",
+            rf"\caption[{{{title}}}]{{{heading}}}" + anchor,
             r"\smallskip\centering\small\renewcommand{\arraystretch}{1.15}",
             r"\providecommand{\resizebox}[3]{#3}",
             r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",

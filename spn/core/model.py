@@ -15,7 +15,7 @@ from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, mak
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node, Tokens
 from spn.core.expr.text import name as quote
-from spn.core.formatting import join_names
+from spn.core.formatting import join_names, quantity
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
 from spn.core.net.folding import Unfoldable
@@ -50,6 +50,10 @@ class Parameter:
         """The value of a choice or Boolean parameter as a word; empty for other types."""
         words = "[false,true]" if self.kind == "bool" else self.kind
         return words[1:-1].split(",")[int(self.value)] if words.startswith("[") else ""
+
+    def format_value(self, is_unitless: bool) -> str:
+        """Return the value as a word, or as a number with a suitable unit."""
+        return self.word or quantity(self.value, NUMBER if is_unitless else self.dimension)
 
 
 @immutable(kw_only=True, enforced=True)

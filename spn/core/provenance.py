@@ -39,6 +39,9 @@ def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None
         model=model.name or model.net.name,
         digest=digest(model),
         parameters={p.name: float(p.value) for p in model.parameters},
+        given=tuple(
+            f"{p.name} = {p.format_value(model.unitless)}" for p in model.parameters if p.given
+        ),
         options=dict(options),
         seed=seed,
         versions={

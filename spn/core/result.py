@@ -143,6 +143,8 @@ class Estimate:
             return number(e.value), f"[{number(e.low)}, {number(e.high)}]"
         if e.interval:
             return value, f"[{estimate(e.low, width)[0]}, {estimate(e.high, width)[0]}]"
+        if e.value == 0 and width == 0:  # such as a staleness that is proved to be 0
+            return value, ""
         return value, error and f"± {error}"
 
     def _count_digits(self) -> int:
@@ -197,6 +199,8 @@ class Verdict:
         The property as written, and how it was decided or why it was not.
     obstacle : str
         If a limit left it undecided, what else stood in the way of a proof.
+    advice : str
+        If it is undecided, the lemma that may complete a proof.
     is_structural : bool
         Whether it follows from the structure of the net, without a search.
     limit : {"work", "time"} or None
@@ -231,6 +235,7 @@ class Verdict:
     claim: str = ""
     reason: str = ""
     obstacle: str = ""
+    advice: str = ""
     is_structural: bool = False
     limit: str | None = None
     untimed: bool | None = None
@@ -277,7 +282,11 @@ class Verdict:
 
 @immutable(kw_only=True, enforced=True)
 class Provenance:
-    """The information needed to reproduce a result."""
+    """The information needed to reproduce a result.
+
+    `parameters` has all values in base units, and `given` has texts such as "workers = 8" for
+    those that the user set.
+    """
 
     version: str
     model: str
@@ -286,6 +295,7 @@ class Provenance:
     options: Mapping[str, Any] = field(default_factory=dict)
     seed: int | None = None
     versions: Mapping[str, str] = field(default_factory=dict)
+    given: Sequence[str] = ()
 
 
 @immutable(kw_only=True, repr=False, enforced=True)
@@ -445,9 +455,10 @@ class Result(Tabular):
         )
 
     def _describe_origin(self) -> ResultOrigin:
-        parameters = self.provenance.parameters if self.provenance else {}
-        settings = [f"{name} = {number(value)}" for name, value in parameters.items()]
-        return ResultOrigin(settings, heading="Parameters in base units")
+        if self.provenance is None:
+            return ResultOrigin()
+        values = [f"{name} = {number(x)}" for name, x in self.provenance.parameters.items()]
+        return ResultOrigin(self.provenance.given, comments=values)
 
     def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the measures, properties and caveats; if `verbose`, also solver statistics."""

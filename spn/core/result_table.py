@@ -40,14 +40,15 @@ class Row:
     guarantees : mapping of str to str
         What a comparison proved about the model, by the headings of its printed table.
     settings : tuple
-        In a comparison, the name, value and source text of each parameter that may have an effect.
+        In a comparison, the name, value and source text of each parameter that may have an effect,
+        and whether it was set by the user or by the model's own file, rather than by an import.
     """
 
     coordinates: Coordinates
     result: Result | None = None
     error: SpnError | None = None
     guarantees: Mapping[str, str] = field(default_factory=dict)
-    settings: tuple[tuple[str, str, str], ...] = ()
+    settings: tuple[tuple[str, str, str, bool], ...] = ()
 
     def keys(self) -> list[str]:
         """Return the names of the coordinates and measures."""
@@ -360,27 +361,36 @@ class ResultTable(Tabular):
 
     def _describe_origin(self) -> ResultOrigin:
         variants: dict[tuple[str, str], dict[str, str]] = {}  # by model and name
+        were_set = set()
         for row in self.rows:
             if MODEL not in row.coordinates:
                 continue
-            for name, value, text in row.settings:
+            for name, value, text, is_set in row.settings:
+                if is_set:
+                    were_set.add(name)
                 if name not in row.coordinates:
                     variants.setdefault((row.coordinates[MODEL], name), {})[value] = text
-        owners: dict[str, list[str]] = {}
+        owners: dict[tuple[str, str], list[str]] = {}  # by name and value
         for (model, name), texts in variants.items():
             first, *others = texts
             # A value that changes with a coordinate is given by its formula.
             value = texts[first] if others else first
-            owners.setdefault(f"{name} = {value}", []).append(model)
+            owners.setdefault((name, value), []).append(model)
         groups: dict[str, list[str]] = {}
-        for setting, models in sorted(owners.items(), key=lambda item: -len(item[1])):
+        defaults = []
+        n_values = Counter(name for name, _ in owners)
+        for (name, value), models in sorted(owners.items(), key=lambda item: -len(item[1])):
             scope = "" if {*models} == {*self[MODEL]} else f"in {join_names(models)}, "
-            groups.setdefault(scope, []).append(setting)
+            setting = f"{name} = {value}"
+            if name in were_set or n_values[name] > 1:
+                groups.setdefault(scope, []).append(setting)
+            else:
+                defaults.append(scope + setting)
         shared = groups.pop("", [])
         specific = [scope + ", ".join(settings) for scope, settings in groups.items()]
         levels = {e.confidence for row in self.rows for e in row.measures.values() if e.confidence}
         remarks = [f"± gives a {percent(x, 5)} confidence interval." for x in sorted(levels)]
-        return ResultOrigin(shared, specific, remarks, call=self.call)
+        return ResultOrigin(shared, specific, remarks, defaults, self.call)
 
     def to_pandas(self) -> Any:
         """Return a ``pandas.DataFrame`` with one row per point. Requires ``spn[pandas]``.

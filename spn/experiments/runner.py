@@ -26,7 +26,7 @@ from spn.core.errors import (
 )
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.units import read_literal_unit
-from spn.core.formatting import common_unit, quantity
+from spn.core.formatting import common_unit
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
 from spn.core.model import Model, Override, Parameter, describe_overrides, with_default_measures
@@ -321,19 +321,20 @@ class _Outcome:
     result: Result | None = None
     error: SpnError | None = None
     parameters: tuple[Parameter, ...] = ()
-    settings: tuple[tuple[str, str, str], ...] = ()
+    settings: tuple[tuple[str, str, str, bool], ...] = ()
     fingerprint: str = ""
 
 
-def _list_settings(model: Model, parameters: Iterable[Parameter]) -> Iterator[tuple[str, str, str]]:
-    """Yield the name, value and source text of the settings that may have an effect."""
+def _list_settings(model: Model) -> Iterator[tuple[str, str, str, bool]]:
+    """Yield the settings that may have an effect, as in :attr:`Row.settings`."""
     if model.text_definition is None:
         return
     names, definitions = list_effective(model.text_definition.instantiate())
-    for p in parameters:
+    for p in model.parameters:
         if p.name in names:
-            yield p.name, p.word or quantity(p.value, p.dimension), p.text
-    yield from ((name, text, text) for name, text in definitions.items())
+            is_own = p.span is not None and p.span.source == model.source
+            yield p.name, p.format_value(model.unitless), p.text, p.given or is_own
+    yield from ((name, text, text, True) for name, text in definitions.items())
 
 
 def _solve_task(task: _Task) -> _Outcome:
@@ -347,7 +348,7 @@ def _solve_task(task: _Task) -> _Outcome:
                 for p in model.parameters
             )
             if MODEL in task.point.coordinates:
-                outcome.settings = tuple(_list_settings(model, outcome.parameters))
+                outcome.settings = tuple(_list_settings(model))
             if task.saved_fingerprint is not None:
                 options = {**task.options, "n_jobs": None}
                 outcome.fingerprint = _hash(

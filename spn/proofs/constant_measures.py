@@ -16,8 +16,8 @@ Without a proof, the measure is left as it is.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import partial
@@ -39,6 +39,13 @@ from spn.structural.replicas.tokens import is_large, reduce_replicas
 
 # For one attempt at a proof. A judgement: a failed attempt delays the results by up to about 5 s.
 WORK = 5_000_000
+
+
+@contextmanager
+def _attempt_proof() -> Iterator[None]:
+    """Limit the work of a block, and leave it quietly if the prover gives up."""
+    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+        yield
 
 
 def substitute_constant_averages(model: Model) -> Model:
@@ -79,7 +86,7 @@ def prove_value_at_firings(model: Model, average: Average, value: int) -> bool:
         prover.strengthen()
         return prover.implies(claim)
 
-    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+    with _attempt_proof():
         # A measure with a folded form is the one in the file, which the prover reads again.
         for measure in model.measures:
             if measure.folded and model.net.folded and [*atoms(measure.body)] == [average]:
@@ -87,8 +94,23 @@ def prove_value_at_firings(model: Model, average: Average, value: int) -> bool:
                 match atoms(prover.family.measures.get(measure.name, as_node(0))):
                     case [Average() as folded] if prove_with(prover, folded):
                         return True
-    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+    with _attempt_proof():
         return prove_with(Prover(model.net), average)
+    return False
+
+
+def prove_fresh(model: Model) -> bool:
+    """Return whether ``max_staleness(0)`` can be proved. The simulator asks this if it saw only 0."""
+    from spn.proofs.prover import Prover, create_provers
+    from spn.proofs.staleness import prove_staleness
+
+    claim = Property(name="", claim="max_staleness", conditions=(as_node(0),))
+    with _attempt_proof():
+        if model.net.folded:
+            (prover,) = create_provers(model)
+        else:
+            prover = Prover(model.net, model.properties)
+        return prove_staleness(prover, claim, is_quick=True) is not None
     return False
 
 
@@ -155,7 +177,7 @@ def _prove_folded(model: Model, p: Property) -> bool:
 def _attempt_folded_proof(model: Model, p: Property) -> bool:
     from spn.proofs.prover import create_provers
 
-    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+    with _attempt_proof():
         (prover,) = create_provers(model)
         return prover.prove_property(p, is_quick=not is_large(model.net)) is not None
     return False
@@ -171,6 +193,6 @@ def _prove_unfolded(model: Model, p: Property) -> bool:
             return verdict.untimed
     from spn.proofs.prover import Prover
 
-    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+    with _attempt_proof():
         return Prover(model.net).prove_property(p, is_quick=True) is not None
     return False

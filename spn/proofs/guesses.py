@@ -24,6 +24,7 @@ from spn.core.expr.nodes import (
     map_expression,
 )
 from spn.core.expr.symbols import conjoin, disjoin, find_places
+from spn.core.net.folding import Aggregate
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net
 from spn.proofs.flows import list_effects
 
@@ -65,6 +66,19 @@ def drop_premises(condition: Node) -> Iterator[Node]:
             for premise in (first, second):
                 yield ~premise | claim
                 yield from drop_premises(~premise | claim)
+
+
+def split_claim(condition: Node) -> list[Node]:
+    """Return the parts of a conjunction, so that a false part does not take the others with it.
+
+    ``all(#p[i] <= 1 for i in 1..n)`` becomes ``#p[i] <= 1``, which is about every replica too.
+    """
+    match condition:
+        case Binary(BinaryOp.AND, first, second):
+            return [*split_claim(first), *split_claim(second)]
+        case Aggregate(op=BinaryOp.AND):
+            return split_claim(condition.body)
+    return [condition]
 
 
 def guess_phases(net: Net) -> Iterator[Node]:

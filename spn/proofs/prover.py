@@ -10,12 +10,13 @@ claim is proved if Z3 finds no marking that satisfies the invariants and violate
 1. Place invariants (:mod:`spn.proofs.flows`) and capacities.
 2. Guesses, from which those that some firing can break are removed until the rest are inductive.
    This is the Houdini algorithm (Flanagan and Leino 2001, doi:10.1007/3-540-45251-6_29).
+   The last guesses are the *lemmas*: the ``always`` and ``invariant`` claims of the model file.
 3. Traps: sets of places that never become empty.
 4. Congruences, such as ``#p mod n == 0``.
 5. The state equation, marking = initial marking + incidence matrix × firing counts, in integers.
 
-The order of these steps and the choice of guesses are heuristics. Every guess, traps included, must
-pass :meth:`Prover._add_inductive`, on which soundness rests. Traps are needed by
+The order of these steps and the choice of guesses are heuristics. Every guess, including traps and
+lemmas, must pass :meth:`Prover._add_inductive`, on which soundness rests. Traps are needed by
 tests/data/mechanisms/coding.spn, and the state equation by ``backlog`` of rl/lost_credit.spn. The
 *cases* that the comments name in quotes are those of tests/proofs/test_shapes.py.
 
@@ -70,7 +71,7 @@ from spn.proofs.flows import (
     is_replicated,
     list_effects,
 )
-from spn.proofs.guesses import drop_premises, find_trap, guess_phases
+from spn.proofs.guesses import drop_premises, find_trap, guess_phases, split_claim
 from spn.proofs.smt import (
     RECORD,
     Solver,
@@ -84,6 +85,11 @@ from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
 # Comparisons that remain true if both sides are summed over the replicas.
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
+LEMMA_CLAIMS = ("always", "invariant")
+STALENESS_ADVICE = (
+    "If a place counts the updates since a worker's read, state the limit of that count in an "
+    "`always` property, which the proof can use as a lemma"
+)
 _STATE_EQUATION = "the state equation in integers"
 MARKED_GRAPH = "the net is a marked graph in which every circuit holds a token"
 # These limits are judgements. Higher ones find more or shorter proofs, but a search that fails then
@@ -131,17 +137,23 @@ class Prover:
     methods raise UnsupportedError if the solver gives up.
     """
 
-    def __init__(self, net: ParametricNet | Net) -> None:
+    def __init__(self, net: ParametricNet | Net, properties: tuple[Property, ...] = ()) -> None:
+        """Take the lemmas of an ordinary net from `properties`. A parametric net has its own."""
         self._is_from_file = isinstance(net, ParametricNet)
-        self.family = net if isinstance(net, ParametricNet) else ParametricNet(net)
+        if isinstance(net, Net):
+            net = ParametricNet(net, properties=properties)
+        self.family = net
         self.net = self.family.net
         self._may_guess = not self._is_from_file or len(self.net.places) <= MAX_GUESSED
         self._is_strengthened = False
+        self.first_guesses: list[Node] = []  # those of `strengthen`, which may need a lemma
         self._proofs: dict[Node, list[str]] = {}
         # For each search without a proof, the number of invariants that were known at its end.
         self._failures: dict[tuple[Node, bool], int] = {}
         # The provers of this net with version numbers, by the gradient place that they follow.
         self.with_versions: dict[str, Prover] = {}
+        # For each rejected guess, the transition that was last found not to preserve it.
+        self.breakers: dict[Node, str] = {}
 
     @cached_property
     def enabled(self) -> dict[str, Node]:
@@ -166,6 +178,12 @@ class Prover:
         if record := RECORD.get():
             record.provers.append(self)
         return invariants
+
+    @cached_property
+    def lemmas(self) -> list[Node]:
+        """The conditions that the model claims for all markings. They may be false."""
+        claims = (p for p in self.family.properties if p.claim in LEMMA_CLAIMS)
+        return [part for p in claims for part in split_claim(self.get_condition(p))]
 
     def with_roles(self, roles: Roles) -> Prover:
         """Return a prover for the same net with other roles. The two share their invariants."""
@@ -207,6 +225,21 @@ class Prover:
         if p.claim == "deadlock_free" and is_large and self._is_marked_graph() and not RECORD.get():
             return None
         return self.prove(self.get_condition(p), is_quick=is_quick)
+
+    def suggest_lemma(self, p: Property) -> str:
+        """Say which lemma may complete the failed proof of a property, if there is such a hint."""
+        if p.claim == "max_staleness" and self.with_versions:
+            return STALENESS_ADVICE
+        if p.claim in LEMMA_CLAIMS:
+            for part in split_claim(self.get_condition(p)):
+                if part in self.breakers and part not in self.invariants:
+                    name = self.breakers[part].replace("[*]", "[i]")
+                    return (
+                        f"The proof could not show that {name} preserves the claim. State what "
+                        "holds before that transition fires in a further `always` property, which "
+                        "the proof can use as a lemma"
+                    )
+        return ""
 
     def is_live_marked_graph(self) -> bool:
         """Return whether all nets are strongly connected marked graphs without an empty circuit.
@@ -283,6 +316,10 @@ class Prover:
             rounds.append([condition, *self._guess_exclusions()])
         for guesses in rounds:
             self._add_inductive(guesses)
+            if (proof := self._deduce(condition)) is not None:
+                return proof
+        if self.lemmas:
+            self.add_guesses(split_claim(condition))
             if (proof := self._deduce(condition)) is not None:
                 return proof
         if self._add_traps(condition):
@@ -406,6 +443,7 @@ class Prover:
         # Without replicas, every guess is about a sum that the fixed effects leave unchanged.
         self._add_inductive(guesses, harmless=() if self.family.replicated else fixed_effects)
         self._add_inductive(list(guess_phases(self.net)))
+        self.first_guesses += guesses
         self._is_strengthened = True
 
     def _guess_equations(
@@ -431,10 +469,23 @@ class Prover:
             return []  # The equations would be the place invariants again.
         return [x for x in find_invariants(self.family, quantities, effects) if x not in proved]
 
-    def add_lemmas(self, guesses: Sequence[Node]) -> None:
-        """Add those guesses to the invariants that can be proved by induction."""
+    @explain(None)
+    def add_guesses(self, guesses: Sequence[Node]) -> None:
+        """Add those guesses and lemmas to the invariants that can be proved by induction together.
+
+        A lemma that is too hard for Z3 must not prevent a proof that does not need it.
+        """
         self.strengthen()
-        self._add_inductive([guess for guess in guesses if guess not in self.invariants])
+        lemmas = []
+        for lemma in self.lemmas:
+            with suppress(UnsupportedError):
+                if not self.implies(lemma):
+                    lemmas.append(lemma)
+        if lemmas:
+            with suppress(UnsupportedError):
+                self._add_inductive([*guesses, *lemmas, *self.first_guesses])
+                return
+        self._add_inductive(guesses)
 
     @explain(None)
     def _add_traps(self, condition: Node) -> bool:
@@ -552,6 +603,8 @@ class Prover:
 
         The transitions `harmless` are known to preserve each guess.
         """
+        proved = set(self.invariants)
+        guesses = [guess for guess in guesses if guess not in proved]
         if not guesses or not self._may_guess:
             return
         # A guess is assumed for as long as its switch remains in this dictionary.
@@ -577,16 +630,16 @@ class Prover:
             claims = {
                 x: after.truth(x) for x in switches if not find_places(x).isdisjoint(after.effects)
             }
-            steps.append((claims, evaluate_at(before.truth(self.may_fire(t)), ACTOR)))
+            steps.append((t, claims, evaluate_at(before.truth(self.may_fire(t)), ACTOR)))
         solver = before.formula.create_solver()
         # Removing a guess weakens the hypothesis of the others, so repeat until none is removed.
         checked = 0
         while checked != len(switches):
             checked = len(switches)
-            for claims, fires in steps:
-                _remove_violated(solver, claims, switches, fires)
-        proved = set(self.invariants)
-        self.invariants += (guess for guess in switches if guess not in proved)
+            for t, claims, fires in steps:
+                for guess in _remove_violated(solver, claims, switches, fires):
+                    self.breakers[guess] = t.name
+        self.invariants += switches
 
 
 def _minimize_core(solver: Solver, switches: Mapping[str, Term]) -> list[str]:
@@ -612,13 +665,16 @@ def _minimize_core(solver: Solver, switches: Mapping[str, Term]) -> list[str]:
 
 def _remove_violated(
     solver: Solver, claims: Mapping[Node, Term], switches: dict[Node, Term], *assumptions: Term
-) -> None:
-    """Remove guesses from `switches` until the claims about the remaining ones cannot fail."""
+) -> list[Node]:
+    """Remove guesses from `switches` until the claims about the others hold, and return them."""
+    removed = []
     while remaining := {guess: claim for guess, claim in claims.items() if guess in switches}:
         if not solver.is_satisfiable(
             z3.Not(z3.And(*remaining.values())), *switches.values(), *assumptions
         ):
-            return
+            break
         for guess, claim in remaining.items():
             if not z3.is_true(solver.evaluate(claim)):
                 del switches[guess]
+                removed.append(guess)
+    return removed

@@ -78,7 +78,7 @@ def _prove_by_counting(
     """Try the arguments that count gradients or firings."""
     conditions: list[Node] = [] if limit == ZERO else [limit >= 0]
     if gradients.waiting_places:
-        prover.add_lemmas(_guess_waiting_limits(prover, gradients))
+        prover.add_guesses(_guess_waiting_limits(prover, gradients))
         conditions += _list_waiting_conditions(prover, gradients)
     facts = []
     if limit == ZERO or gradients.is_queue(route):
@@ -171,8 +171,10 @@ def _get_versioned_prover(prover: Prover, gradients: Gradients, route: Route) ->
     """Return the prover of the net with version numbers. All limits share its invariants."""
     if route.end not in prover.with_versions:
         versioned = Prover(add_versions(gradients, prover.family, route))
+        # The arcs of the stamp hide the reads from `strengthen`, so its guesses are taken over.
+        versioned.first_guesses += prover.first_guesses
         guesses = guess_age_invariants(prover, gradients, route)
-        versioned.add_lemmas([*_guess_waiting_limits(prover, gradients), *guesses])
+        versioned.add_guesses([*_guess_waiting_limits(prover, gradients), *guesses])
         prover.with_versions[route.end] = versioned
     return prover.with_versions[route.end]
 

@@ -54,11 +54,17 @@ def may_track_age(prover: Prover, gradients: Gradients, route: Route) -> bool:
 
 
 def _list_trackers(prover: Prover, gradients: Gradients, route: Route) -> list[Tokens]:
-    """List a worker's other places that decide when its gradient leaves, or an update fires."""
+    """List a worker's places off the route in which the mechanism may record the age.
+
+    These are the places that an update changes, that a lemma names, or that decide when the gradient
+    leaves or an update fires.
+    """
     owners = prover.family.replicated
-    deciders = (*route.exits, *gradients.list_updates(route))
-    read = {place for t in deciders for place in find_places(prover.enabled[t])}
-    others = (p.name for p in prover.net.places if p.name in read and p.name not in route.places)
+    updates = gradients.list_updates(route)
+    expressions = [*prover.lemmas, *(prover.enabled[t] for t in (*route.exits, *updates))]
+    expressions += (tokens for t in updates for tokens in prover.effects[t])
+    used = {place for expression in expressions for place in find_places(expression)}
+    others = (p.name for p in prover.net.places if p.name in used and p.name not in route.places)
     return [Tokens(p) for p in others if owners.get(p) == owners.get(route.end)]
 
 

@@ -505,7 +505,7 @@ def _check_duplicates(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
 
 def _check_confusion(net: Net) -> Iterator[Diagnostic]:
     """Warn about concurrent immediates whose firing order affects a conflict."""
-    candidates = list(_find_confusions(net))
+    candidates = list(confusions(net, with_locks=False))
     if not candidates:
         return
     spans = {t.name: t.span for t in immediate_transitions(net)}
@@ -513,7 +513,7 @@ def _check_confusion(net: Net) -> Iterator[Diagnostic]:
     for u, v, w in candidates:
         if triggers.steps > MAX_STEPS:
             return
-        # For example, one client's request for a lock never coincides with another's turn.
+        # For example, one worker's arrival at a barrier never coincides with another's release.
         if not triggers.may_coincide(u, v):
             continue
         yield _warning(
@@ -576,22 +576,24 @@ class _TriggerSearch:
         return triggers
 
 
-def confusions(net: Net) -> Iterator[tuple[str, str, str]]:
-    """Yield immediates (u, v, w) where u and v are concurrent and u lets w compete with v."""
-    return _find_confusions(net) if len(immediate_transitions(net)) > 2 else iter(())
+def confusions(net: Net, *, with_locks: bool = True) -> Iterator[tuple[str, str, str]]:
+    """Yield immediates (u, v, w) where u and v are concurrent and u lets w compete with v.
 
-
-def _find_confusions(net: Net) -> Iterator[tuple[str, str, str]]:
+    Unless `with_locks`, the cases in which v and w only compete for a lock are left out.
+    """
     immediates = {t.name: t for t in immediate_transitions(net)}
     takes = _by_place(immediates.values(), (ArcKind.INPUT,))
     reads = _by_place(immediates.values(), NEEDS)
     gives = _by_place(immediates.values(), (ArcKind.OUTPUT,))
+    marked = {p.name for p in net.places if p.initial}
     reported: set[frozenset[str]] = set()
     steps = 0
     for v in immediates.values():
         for w in _rivals(v, immediates, takes, reads):
             if (steps := steps + 1) > MAX_STEPS:
                 return
+            if not with_locks and _compete_for_lock(v, w, marked):
+                continue
             for u in _feeders(w, immediates, gives):
                 steps += 1
                 if steps > MAX_STEPS:
@@ -610,6 +612,19 @@ def _find_confusions(net: Net) -> Iterator[tuple[str, str, str]]:
                     continue
                 reported.add(pair)
                 yield u.name, v.name, w.name
+
+
+def _compete_for_lock(v: Immediate, w: Immediate, marked: Set[str]) -> bool:
+    """Return whether two transitions only take turns at a resource, such as a lock or a ticket.
+
+    The resource is available from the start, each rival brings a token of its own, and neither has
+    priority. The loser then keeps its token and waits, and the model leaves the winner to chance.
+    """
+    first = set(_inputs(v))
+    second = set(_inputs(w))
+    shared = first & second
+    have_own_tokens = shared not in (first, second)
+    return bool(shared) and shared <= marked and have_own_tokens and v.priority == w.priority
 
 
 def _can_enable(u: Transition, w: Transition, *, beside: Transition) -> bool:

@@ -89,6 +89,7 @@ class Chart:
     """A single chart; a bar chart if it has ``categories``.
 
     Bars are grouped unless ``stacked``. ``flat`` makes them horizontal, with the first on top.
+    If the categories are consecutive integers, as in a histogram, ``origin`` is the first of them.
     """
 
     title: str
@@ -98,6 +99,7 @@ class Chart:
     categories: tuple[str, ...] = ()
     stacked: bool = False
     flat: bool = False
+    origin: int | None = None
     note: str = ""
 
 

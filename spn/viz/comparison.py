@@ -41,8 +41,8 @@ def list_maps(table: ResultTable) -> list[Chart]:
         x=_create_axis(table, varied[0], columns),
         y=_create_axis(table, varied[1], rows),
         series=tuple(series),
-        note="A cell gives the lead over the second best model. Models that cannot be told apart "
-        "share it as a tie, and ? means that a result is missing.",
+        note="A percentage is the lead of the best model over the second best. In a tie, the models "
+        "cannot be told apart, and ? marks a missing result.",
     )
     return [chart]
 

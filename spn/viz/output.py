@@ -72,7 +72,7 @@ def save(
         case "md":
             text = result.to_markdown() + "\n"
         case "tex":
-            text = result.to_latex(command) + "\n"
+            text = result.to_latex(command, Path(path).stem) + "\n"
         case _:
             text = f"{result}\n"
     write(text.encode(), path)

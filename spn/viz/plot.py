@@ -200,6 +200,8 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
     from spn.sgd.prediction.result import Prediction
     from spn.viz.prediction import list_charts
 
+    if "bins" in table.details and table.rows:
+        return (_histogram_chart(table),)
     is_over_bandwidth = "bandwidth" in table.varying and "workers" not in table.varying
     if isinstance(table, Prediction) and not is_over_bandwidth:
         return tuple(list_charts(table) or table_charts(table, "mechanism", ["steps"]))[:1]
@@ -403,6 +405,20 @@ def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
             categories=labels,
             flat=max(map(len, labels)) > MAX_TICK_LABEL,
         )
+
+
+def _histogram_chart(table: ResultTable) -> Chart:
+    """Chart a histogram so that it can share its axes: with a name, and each bar at its value."""
+    (chart,) = table_charts(table)
+    result = table[0].result
+    assert result and result.provenance
+    name = ", ".join([result.provenance.model, *result.provenance.given])
+    chart = replace(chart, series=(replace(chart.series[0], name=name),))
+    # The first and the last bin may be open, as ">= 5" is.
+    origins = {int(x) - k for k, x in enumerate(chart.categories) if x.isdecimal()}
+    if len(origins) == 1 and "." not in "".join(chart.categories):
+        return replace(chart, origin=origins.pop(), flat=False)
+    return chart
 
 
 # --- trajectories ---------------------------------------------------------------------------------

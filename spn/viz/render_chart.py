@@ -19,6 +19,7 @@ from itertools import product
 from textwrap import fill
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from spn.core.errors import AnalysisError, make_error
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.fonts import families
 
@@ -383,6 +384,7 @@ def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]
 
 def _bars(axes: Axes, chart: Chart) -> None:
     from matplotlib.container import BarContainer
+    from matplotlib.ticker import MaxNLocator
 
     # A user's axes may already have bars, such as another histogram, which must remain visible.
     n_earlier = sum(isinstance(container, BarContainer) for container in axes.containers)
@@ -398,7 +400,7 @@ def _bars(axes: Axes, chart: Chart) -> None:
             axes.barh(lanes, s.y, height, left=s.low, color=COLOURS[s.colour or 0], label=s.name)
             continue
         offset = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * width
-        at = [x + offset for x in s.x]
+        at = [x + offset + (chart.origin or 0) for x in s.x]
         heights = [y if math.isfinite(y) else 0.0 for y in s.y]
         style = {
             "color": COLOURS[(n_earlier + i) % len(COLOURS)],
@@ -433,21 +435,29 @@ def _bars(axes: Axes, chart: Chart) -> None:
         if chart.stacked:
             for x, h in zip(s.x, heights, strict=True):
                 base[int(x)] += h
-    _name_bars(axes, chart)
+    if n_earlier and chart.origin is not None:  # The histograms may cover different values.
+        axes.xaxis.set_major_locator(MaxNLocator(integer=True))
+        axes.xaxis.set_major_formatter("{x:g}")
+    else:
+        _name_bars(axes, chart, is_overlaid=n_earlier > 0)
 
 
-def _name_bars(axes: Axes, chart: Chart) -> None:
+def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
     tick_indices = range(
         0, len(chart.categories), 1 if chart.flat else 1 + len(chart.categories) // 16
     )
     names = [_escape_math(_shorten_lines(chart.categories[i])) for i in tick_indices]
+    earlier = axes.get_yticklabels() if chart.flat else axes.get_xticklabels()
+    if is_overlaid and names != [label.get_text() for label in earlier]:
+        help = "use separate axes, or give histograms of counts enough `bins` for one bar per value"
+        raise make_error(AnalysisError, "E0705", "ax has bars for other values", help=help)
     if chart.flat:
         axes.set_yticks(list(tick_indices), names)
-        axes.invert_yaxis()
+        axes.yaxis.set_inverted(True)
         axes.axvline(0, color="#555555", linewidth=0.8)
         axes.grid(visible=False, axis="y")
     else:
-        axes.set_xticks(list(tick_indices), names)
+        axes.set_xticks([i + (chart.origin or 0) for i in tick_indices], names)
         axes.grid(visible=False, axis="x")
 
 
@@ -506,6 +516,7 @@ def _add_legend(axes: Axes, chart: Chart) -> float:
         bbox_to_anchor=(0.5, 0),
         bbox_transform=axes.transAxes + offset,
         fontsize=LEGEND_SIZE,
+        title_fontsize=LEGEND_SIZE,
         frameon=False,
         handlelength=1.5 if chart.categories or chart.x.ticks else 3,
         columnspacing=1,
@@ -513,6 +524,8 @@ def _add_legend(axes: Axes, chart: Chart) -> float:
     )
     column = create_legend().get_window_extent().width
     legend = create_legend(ncols=max(1, int(width / column)))
+    if chart.x.ticks:  # No axis of a map explains the texts in its cells.
+        legend.set_title(_escape_math(fill(chart.note, length)))
     legend.set_gid("below")
     names = [_escape_math(s.name) for s in chart.series]
     for text, label in zip(legend.get_texts(), labels, strict=True):

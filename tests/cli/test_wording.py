@@ -88,18 +88,51 @@ def test_rounded_probabilities_still_sum_to_one(text):
     assert rounded.mean() == pytest.approx(original.mean(), rel=1e-3)
 
 
-@pytest.mark.parametrize(("after_use", "warns"), [("think", False), ("ready", True)])
-def test_lock_is_confused_only_if_a_request_can_coincide_with_a_release(after_use, warns):
+@pytest.mark.parametrize(
+    ("tokens", "after_use", "priority", "warns"),
+    [
+        (1, "ready", "", False),
+        (2, "ready", "", False),
+        (1, "ready", "priority {i}", True),
+        (1, "think", "priority {i}", False),
+    ],
+)
+def test_competing_for_a_lock_is_confusion_only_if_a_priority_may_be_missed(
+    tokens, after_use, priority, warns
+):
     clients = (
         f"""place think{i} = 1, ready{i}, want{i}, has{i}
         timed wake{i} : think{i} -> ready{i} ~ exp(mean = 1 s)
         immediate ask{i} : ready{i} -> want{i}
-        immediate take{i} : want{i}, lock -> has{i}
+        immediate take{i} : want{i}, lock -> has{i} {priority.format(i=i)}
         timed give{i} : has{i} -> {after_use}{i}, lock ~ exp(mean = 1 s)
         """
         for i in (1, 2)
     )
-    model = parse("place lock = 1\n" + "".join(clients))
+    model = parse(f"place lock = {tokens}\n" + "".join(clients))
+    assert any(w.code == "W0305" for w in model.warnings) == warns
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "warns"),
+    [
+        (
+            "join worker[i].start : ticket ->  immediate deposit[i] : received[i], server.slot "
+            "-> worker[i].idle, server.filled, ticket  immediate forget[i] : server.reply ->",
+            False,
+        ),
+        # A worker whose gradient has just been accepted can take the reply that is due to another.
+        (
+            "place waiting[i]  join worker[i].start : ?ticket ->  immediate accept[i] : received[i], "
+            "server.slot -> waiting[i], server.filled  "
+            "immediate release[i] : waiting[i], server.reply -> worker[i].idle",
+            True,
+        ),
+    ],
+)
+def test_workers_may_compete_for_tickets_but_not_for_replies(mechanism, warns):
+    model = parse(f"""import "library/server.spn"
+    use Server server(2)  place ticket = 2  for i in 1..workers {{ {mechanism} }}""")
     assert any(w.code == "W0305" for w in model.warnings) == warns
 
 

@@ -207,3 +207,20 @@ def test_batches_agree_with_exploration(members, batch, credits):
     # With members left over, one gradient can be overtaken for ever.
     is_proved = bool(prove_for_all(text, f"max_staleness({largest} * (n - 1))", "n"))
     assert is_proved == (members == batch)
+
+
+@pytest.mark.heavy
+def test_a_staleness_that_is_proved_to_be_zero_has_no_interval():
+    text = (OWN / "rennala.spn").read_text().replace("measure staleness = 0", "")
+    options = {"seed": 1, "precision": 0.1, "n_jobs": 1}
+    assert str(spn.simulate(spn.parse(text), **options).measures["staleness"]) == "0"
+    table = spn.compare(["sgd/backup_workers.spn"], staleness=True, guarantees=False, **options)
+    assert str(table[0].measures["staleness"]) == "0"
+    # If a rare event lets a stale gradient pass, a run that has not seen one must keep its interval.
+    leaky = (
+        text
+        + """
+    timed leak[i in 1..workers] : !current[i] -> current[i] ~ exp(mean = 1e9 s)"""
+    )
+    estimate = spn.simulate(spn.parse(leaky), max_firings=100_000, **options).measures["staleness"]
+    assert estimate.value == 0 < estimate.error

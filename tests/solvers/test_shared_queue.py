@@ -94,7 +94,7 @@ def test_equal_machines_stay_exact(n, method):
     "changes",
     [
         [("rate = 2", "rate = if(i == 1, 1, 2)")],
-        [("up[i] = 1", "up[i] = 2"), ("rate = 1)", "rate = 1) servers 1")],
+        [("up[i] = 1", "up[i] = 2"), ("exp(rate = 1)", "erlang(k = 2, mean = 1) servers 1")],
         [("E(#idle)", "E(time until #mending[1] > 0)")],
         [
             (

@@ -6,6 +6,7 @@ import pytest
 
 import spn
 from tests.models.shipped import FOLDER
+from tests.proofs.test_lemmas import BUFFER, LEMMA
 from tests.proofs.test_rings import RELAYED, ROUND_ROBIN
 from tests.proofs.test_staleness import OWN
 from tests.proofs.test_versions import MECHANISMS
@@ -51,6 +52,8 @@ def test_the_obligations_of_the_library_hold_and_are_not_vacuous(name, params):
 STALENESS = MECHANISMS | {
     "round robin": (ROUND_ROBIN, "workers - 1", "workers"),
     "relayed": (RELAYED, "workers - 1", "workers"),
+    # This proof uses lemmas.
+    "seafl": ((OWN / "seafl.spn").read_text(), "limit", "workers,limit"),
     "gaia": ((OWN / "gaia.spn").read_text(), "(2 * bound + 1) * (sites - 1)", "workers"),
 }
 
@@ -68,6 +71,14 @@ def test_the_obligations_of_staleness_hold_and_are_not_vacuous(name):
     script = write_staleness_script(name)
     assert run(script) == {"unsat"}
     assert run(keep_premises(script)) == {"sat"}
+
+
+def test_the_obligations_include_the_induction_over_the_lemmas():
+    model = spn.parse(BUFFER + LEMMA)
+    script = spn.prove(model, "n", smtlib=True).smtlib
+    assert run(script) == {"unsat"}
+    assert "#level < 3" in script.split("hold initially:")[1].split("(push 1)")[0]
+    assert "fill preserves the invariants" in script
 
 
 def test_the_obligations_of_a_ring_notice_a_second_token():

@@ -1,6 +1,7 @@
 """Results as LaTeX. pdfLaTeX decides whether they compile and fit the page."""
 
 import pickle
+import re
 import shutil
 import subprocess
 from dataclasses import replace
@@ -56,14 +57,42 @@ def test_the_file_compiles_alone_and_in_a_paper(table, tmp_path, layout):
     assert not layout or "The paper goes on" in run.stdout
 
 
+def split_comments(latex):
+    """Return what is printed, and the comments."""
+    lines = latex.splitlines()
+    return ("\n".join(x for x in lines if x.startswith("%") == kind) for kind in (False, True))
+
+
+def test_only_values_that_were_set_or_that_differ_are_printed():
+    models = {
+        "a": "sgd/backup_workers.spn",
+        "b": spn.parse('import "sgd/sync_ps.spn"  place unused', compute="90 ms"),
+    }
+    table = spn.compare(models, params={"workers": 3}, guarantees=False, seed=1, n_jobs=1)
+    printed, comments = split_comments(table.to_latex("spn compare"))
+    for text in ("workers = 3", "backups = 1", "compute = 180 ms", "compute = 90 ms"):
+        assert text in printed
+    for text in ("bandwidth = 10 Gbit/s", "warning["):
+        assert text in comments and text not in printed
+
+
+def test_a_single_result_prints_the_values_that_were_set():
+    printed, comments = split_comments(spn.solve(spn.parse(LOOP, work=0.5)).to_latex())
+    assert "Parameters: work = 500 ms." in printed
+    assert "twice = 2" in comments and "twice" not in printed
+
+
 def test_parameters_that_do_not_fit_the_caption_go_into_a_note():
-    latex = spn.compare(["sgd/async_ps.spn", "sgd/sync_ps.spn"], guarantees=False).to_latex()
-    caption = next(line for line in latex.splitlines() if line.startswith(r"\caption"))
-    text = caption.partition("]{")[2]
-    assert "Parameters: workers = 4, " in text and len(text) < 3 * 65
-    _, _, note = latex.partition(r"\end{tabular}")
-    assert "Further parameters: " in note and "bandwidth = 10 Gbit/s" in note
-    assert "workers = 4" not in note
+    values = {f"parameter_{k}": k for k in range(20)}
+    text = LOOP + "".join(f" param {name} : count = 1" for name in values)
+    caption, _, note = spn.solve(spn.parse(text, **values)).to_latex().partition(r"\end{tabular}")
+    assert "Parameters: " in note and "Parameters: " not in caption
+
+
+def test_each_table_has_one_label_that_begins_with_the_name_of_the_file(table, tmp_path):
+    spn.save(table, tmp_path / "my scaling.tex")
+    labels = re.findall(r"\\label\{tab:my-scaling(.*)\}", (tmp_path / "my scaling.tex").read_text())
+    assert labels == ["", "-guarantees", "-properties", "-4"]
 
 
 def test_the_caption_gives_the_settings_that_have_an_effect():

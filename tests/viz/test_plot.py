@@ -211,6 +211,29 @@ def test_two_histograms_on_one_axes_stay_apart():
     assert opacity < 1
 
 
+def test_overlaid_histograms_have_a_legend_and_keep_their_values():
+    """With N asynchronous workers, the usual staleness is N - 1."""
+    tables = [
+        spn.histogram(spn.load("sgd/async_ps.spn", workers=n), "staleness", seed=1) for n in (8, 3)
+    ]
+    (axes,) = spn.plot(tables[0]).figure.axes
+    spn.plot(tables[1], ax=axes)
+    names = [text.get_text() for text in axes.get_legend().get_texts()]
+    assert names == ["async_ps, workers = 8", "async_ps, workers = 3"]
+    bars = axes.get_legend_handles_labels()[0]
+    highest = [max(group, key=lambda bar: bar.get_height()) for group in bars]
+    assert [bar.get_center()[0] for bar in highest] == pytest.approx([7, 2])
+    with pytest.raises(spn.AnalysisError, match="bars for other values"):
+        spn.plot(spn.histogram("sgd/async_ps.spn", "staleness", bins=[2, 4], seed=1), ax=axes)
+
+
+def test_a_map_explains_its_percentages():
+    grid = {"workers": [1, 2], "spread": [0, 0.1]}
+    table = spn.compare(["sgd/sync_ps.spn", "sgd/ring.spn"], grid, guarantees=False, n_jobs=1)
+    (axes,) = spn.plot(table).figure.axes
+    assert "percentage is the lead" in axes.get_legend().get_title().get_text()
+
+
 def test_a_pdf_has_truetype_fonts():
     table = spn.sweep("sgd/async_ps.spn", {"workers": [1, 2]}, n_jobs=1)
     pdf = spn.plot(table, y="steps").render("pdf")

@@ -188,7 +188,10 @@ def list_cases(
     while pending:
         case = pending.pop(0)
         try:
-            nets.append(build_case(source, symbols, list_values, case).finish())
+            net = build_case(source, symbols, list_values, case).finish()
+            # An arc may rule the case out, as ``needed*filled`` does for `Server` with needed = 0.
+            if not case or list_values(ONE, (*net.domain, *case), 1):
+                nets.append(net)
         except _SplitError as split:
             pending += [(*case, condition) for condition in split.cases]
         if len(nets) + len(pending) > MAX_CASES:
@@ -663,8 +666,12 @@ class SymbolicBuilder(Builder):
 
     def _add_transition(self, s: ast.Transition, name: str, wiring: Wiring) -> None:
         arcs = tuple(self._arc(arc, name) for arc in wiring.arcs)
-        for arc in arcs:
-            if isinstance(arc.multiplicity, Number):
+        for arc, written in zip(arcs, wiring.arcs, strict=True):
+            # A constant 0 is invalid, but a product such as ``0 * #p`` is not.
+            if isinstance(arc.multiplicity, Number) and (
+                arc.multiplicity != ZERO
+                or not all(is_constant(x, written.frame.scope) for x in written.factors)
+            ):
                 continue
             # `resets` restores an initial marking, which may be 0.
             is_restored = any(a.kind is FLUSH and a.place == arc.place for a in arcs)

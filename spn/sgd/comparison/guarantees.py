@@ -43,7 +43,7 @@ from spn.core.table import Column, Table
 from spn.lang.bundled import is_from_library
 from spn.proofs import Z3_LOCK
 from spn.proofs.progress import exclude_timeouts, guess_survived, needs_every_worker, prove_progress
-from spn.proofs.prover import Prover, create_provers, find_property
+from spn.proofs.prover import STALENESS_ADVICE, Prover, create_provers, find_property
 from spn.proofs.smt import list_values
 from spn.proofs.staleness import guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
@@ -425,6 +425,7 @@ class _Row:
         self._get_search = cache(self._create_search)
         self._get_scope = cache(self._create_scope)
         self._has_further_symbols = False  # whether the widest scope has others than the size
+        self._general_provers: list[Prover] = []  # of the scopes that cover all sizes
         self.spent = 0.0  # the work of all attempts so far
 
     def _create_search(self, extent: _Extent | int) -> ProofSearch:
@@ -443,6 +444,8 @@ class _Row:
         search = self._get_search(extent)
         if isinstance(extent, int):
             return _Scope(search, ~Technique.SMT)  # A small size is simply explored.
+        if search.names:
+            self._general_provers += search.provers
         if is_quick:
             return _Scope(search, _QUICK_TECHNIQUES, QUICK_STAGE_SHARE)
         return _Scope(search)
@@ -628,6 +631,9 @@ class _Row:
         limit = next((x.limit for x in findings.values() if x.limit), "")
         if limit and own.is_decided:
             notes.append(f"Other sizes are undecided: {_describe_limit(limit)}")
+        claim, _ = self._questions[heading]
+        if claim == "max_staleness" and any(x.with_versions for x in self._general_provers):
+            notes.append(STALENESS_ADVICE)
         return Finding(text, tuple(dict.fromkeys(notes)))
 
     def _add_sizes(self, finding: Finding, sizes: Sequence[int]) -> Finding:

@@ -41,10 +41,12 @@ from spn.core.formatting import join_names
 from spn.core.measure import (
     Average,
     FiringRate,
+    GradientRate,
     Horizon,
     Measure,
     Passage,
     Reward,
+    Staleness,
     StampReward,
     TimeAverage,
     atoms,
@@ -55,7 +57,7 @@ from spn.core.model import Model
 from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes, note_undefined
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.proofs.constant_measures import prove_value_at_firings
+from spn.proofs.constant_measures import prove_fresh, prove_value_at_firings
 from spn.simulation.control import Control, Progress
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators import diagnosis, notes, stopping
@@ -432,6 +434,8 @@ class Estimation:
         The staleness of synchronous SGD is always 0. If the net is too large for a reachability
         graph, only such a proof can spare it an infinite half-width.
         """
+        if reward == GradientRate(Staleness().value):
+            return sample.averages()[self.rewards.index(reward)] == 0 and self._is_fresh
         if self.graph is not None:
             return False
         if not (isinstance(reward, FiringRate) and places_of(reward.value)):
@@ -451,6 +455,14 @@ class Estimation:
                         is_proved = prove_value_at_firings(self.model, average, value)
                         self._is_constant[reward] = is_proved
         return self._is_constant.get(reward, False)
+
+    @cached_property
+    def _is_fresh(self) -> bool:
+        """Whether the staleness of every gradient is proved to be 0."""
+        seconds = max(0, self.control.max_seconds - self.control.seconds())
+        with suppress(budget.TimeLimitError), budget.limit(seconds):
+            return prove_fresh(self.model)
+        return False
 
     def _bound_unseen_error(self, sample: Outcome, name: str, unseen: Sequence[Reward]) -> float:
         """Return the change of a measure if its `unseen` rewards are at their upper bounds."""

@@ -123,6 +123,8 @@ class Proofs(Tabular):
             yield from (f"  {line}" for line in (*p.invariants, *p.story))
             if p.checked and p.holds is not False:
                 yield f"  It holds for {format_sizes(p.checked)}."
+            if p.advice:
+                yield f"  {p.advice}."
             if verbose and p.firings:
                 yield f"  All firings: {', '.join(p.firings)}"
         if self.domain and any(self.properties.values()):

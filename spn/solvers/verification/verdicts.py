@@ -205,6 +205,7 @@ class ProofSearch(Exploration):
         self._techniques = ALL_TECHNIQUES
         self._verdicts: dict[int, Verdict] = {}
         self._out_of_work: set[int] = set()  # the properties that more work might decide
+        self._advice: dict[int, str] = {}  # on the lemma that a failed proof lacks
 
     def decide(
         self,
@@ -237,6 +238,7 @@ class ProofSearch(Exploration):
         self._techniques = techniques
         self._verdicts = dict.fromkeys(range(len(properties)), Verdict(holds=None))
         self._out_of_work = set()
+        self._advice = {}
         self.is_finished = False
         pending = {}
         for i, p in enumerate(properties):
@@ -357,6 +359,9 @@ class ProofSearch(Exploration):
     def _conclude(self, i: int, p: Property) -> Verdict:
         """Complete a verdict with the limit reached, its story, its assumptions and its claim."""
         verdict = self._verdicts[i]
+        # No lemma can prove a claim that fails in the untimed net.
+        if verdict.holds is None and verdict.untimed is None:
+            verdict = replace(verdict, advice=self._advice.get(i, ""))
         lacks_work = i in self._out_of_work or self._is_too_hard(i)
         if verdict.holds is None and verdict.limit is None and lacks_work:
             reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
@@ -487,7 +492,7 @@ class ProofSearch(Exploration):
     def _unfolded_prover(self) -> Prover:
         from spn.proofs.prover import Prover
 
-        return Prover(self.net)
+        return Prover(self.net, self.model.properties)
 
     @cached_property
     def circuits(self) -> CircuitProver | None:
@@ -531,7 +536,7 @@ class ProofSearch(Exploration):
         """Prove properties from invariants that cover all replicas and parameter values."""
         for i, p in self._select_provable(properties).items():
             try:
-                proof = _find_proof(self.provers, p, is_quick=is_quick)
+                proof = self._find_proof(self.provers, i, is_quick=is_quick)
                 obstacle = self._invariant_obstacle
             except UnsupportedError as error:
                 proof = None
@@ -550,8 +555,38 @@ class ProofSearch(Exploration):
         for i, p in self._select_provable(properties).items():
             if p.claim in (*SAFETY, "progress", *EXTENDED_CLAIMS):
                 with suppress(UnsupportedError):
-                    if proof := _find_proof([self._unfolded_prover], p, is_quick=is_quick):
+                    if proof := self._find_proof([self._unfolded_prover], i, is_quick=is_quick):
                         yield i, proof
+
+    def _find_proof(self, provers: Sequence[Prover], i: int, *, is_quick: bool) -> Verdict | None:
+        """Return a proof that covers all cases or None, or raise UnsupportedError."""
+        from spn.proofs.progress import prove_progress
+        from spn.proofs.prover import Prover
+        from spn.proofs.staleness import prove_staleness
+
+        if not provers:
+            return None
+        p = self._properties[i]
+        prove = prove_progress if p.claim in PROGRESS else Prover.prove_property
+        if p.claim == "max_staleness":
+            prove = prove_staleness
+        facts: list[str] = []
+        for prover in provers:
+            used = prove(prover, p, is_quick=is_quick)
+            if used is None:
+                if advice := prover.suggest_lemma(p):
+                    self._advice[i] = advice
+                return None
+            if used and len(prover.family.classes) > 1:
+                used = [prover.family.describe_classes(), *used]
+            case = " and ".join(map(format_formula, prover.family.case))
+            facts += (f"if {case}: {fact}" if case else fact for fact in used)
+        reason = (
+            "follows from invariants of the net, for any delays"
+            if facts
+            else "holds in any marking"
+        )
+        return Verdict(holds=True, reason=reason, invariants=tuple(facts), untimed=True)
 
     def _select_provable(self, properties: Pending) -> Pending:
         """Leave out what the untimed net has settled, since invariants describe only that net."""
@@ -694,7 +729,7 @@ class ProofSearch(Exploration):
                 if verdict.holds:
                     checked.append(size)
                 elif len(checked) == k:  # Only the first undecided size is named.
-                    reason += f"; it may fail for {format_sizes([size])}"
+                    reason += f"; the separate check of {format_sizes([size])} gave no verdict"
                 if verdict.limit:
                     self._out_of_work.add(i)
                 yield i, Verdict(holds=None, reason=reason, checked=tuple(checked))
@@ -752,32 +787,6 @@ def _get_count(p: Property) -> int:
     count = constant((p.folded or p).conditions[0])
     assert count is not None
     return math.floor(count)
-
-
-def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Verdict | None:
-    """Return a proof that covers all cases or None, or raise UnsupportedError."""
-    from spn.proofs.progress import prove_progress
-    from spn.proofs.prover import Prover
-    from spn.proofs.staleness import prove_staleness
-
-    if not provers:
-        return None
-    prove = prove_progress if p.claim in PROGRESS else Prover.prove_property
-    if p.claim == "max_staleness":
-        prove = prove_staleness
-    facts: list[str] = []
-    for prover in provers:
-        used = prove(prover, p, is_quick=is_quick)
-        if used is None:
-            return None
-        if used and len(prover.family.classes) > 1:
-            used = [prover.family.describe_classes(), *used]
-        case = " and ".join(map(format_formula, prover.family.case))
-        facts += (f"if {case}: {fact}" if case else fact for fact in used)
-    reason = (
-        "follows from invariants of the net, for any delays" if facts else "holds in any marking"
-    )
-    return Verdict(holds=True, reason=reason, invariants=tuple(facts), untimed=True)
 
 
 @immutable(slots=False)
