@@ -13,10 +13,11 @@ from typer import Argument, BadParameter
 from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, ModelCommand, Verbose, option
 from spn.cli.inputs import format_path, model_files, usage_error
-from spn.cli.terminal import echo, print_diagnostics, print_json
+from spn.cli.terminal import echo, print_blocks, print_diagnostics, print_json
 from spn.core.errors import DataError, Diagnostic, ModelError, closest_match, make_error
 from spn.core.formatting import count
 from spn.core.net.model import count_nodes
+from spn.core.note import Note
 from spn.core.resources import read_error_catalogue
 from spn.core.source import position
 
@@ -30,7 +31,7 @@ class Check(ModelCommand):
 
     Examples:
       spn check models
-      spn check queue.spn -v
+      spn check sgd/backup_workers.spn -v
       spn check --explain E0108
     """
 
@@ -38,9 +39,9 @@ class Check(ModelCommand):
         list[str] | None, Argument(metavar="FILE...", help="Model files or folders.")
     ] = None
     explain: Annotated[str | None, option("Explain an error or warning code.", "CODE")] = None
+    verbose: Verbose = False
     json: Json = False
     lossy: Lossy = False
-    verbose: Verbose = False
 
     def run(self) -> int:
         if self.explain:
@@ -50,6 +51,8 @@ class Check(ModelCommand):
             return self._explain(self.explain.strip("[] ").upper())
         if not self.files:
             raise BadParameter("name model files, or a code with --explain")
+        if self.json:
+            self.reject("with --json", "verbose")
         records = [self._check(path) for path in model_files(self.files, with_libraries=False)]
         if self.json:
             print_json(records)
@@ -65,8 +68,6 @@ class Check(ModelCommand):
         else:
             diagnostics = model.warnings
             size = f" ({_describe_size(model)})"
-            if self.verbose:
-                size += "".join(f"\n  {line}" for line in _describe_choices(model))
             places, transitions, _ = count_nodes(model.net)
             record |= {
                 "ok": True,
@@ -81,6 +82,9 @@ class Check(ModelCommand):
             echo(
                 f"{format_path(path)}: {', '.join(count(n, kind) for kind, n in totals) or 'ok'}{size}"
             )
+            if self.verbose and record["ok"]:
+                for sentence in _describe_inferences(model):
+                    print_blocks([sentence])
         return record | {"diagnostics": [diagnostic_record(d) for d in diagnostics]}
 
     def _explain(self, code: str) -> int:
@@ -101,13 +105,19 @@ class Check(ModelCommand):
         return Code.OK
 
 
-def _describe_choices(model: Model) -> Iterator[str]:
+def _describe_inferences(model: Model) -> Iterator[str | Note]:
+    """Say what was taken for gradients and for jobs, and who is served first."""
+    from spn.structural.gradient_flow import describe_gradients
     from spn.structural.replicas.tokens import is_large
+    from spn.structural.token_delay import describe_job_routes
     from spn.structural.token_identity import describe_choices
 
+    yield from describe_gradients(model)
     if is_large(model.net):
-        return iter(["to see which transitions compete, check a smaller net"])
-    return describe_choices(model.net.unfold())
+        yield "To see the routes of jobs and which transitions compete, check a smaller net."
+    else:
+        yield from describe_job_routes(model)
+        yield from describe_choices(model.net.unfold())
 
 
 def _describe_size(model: Model) -> str:

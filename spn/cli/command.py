@@ -321,12 +321,12 @@ class AnalysisCommand(ModelCommand):
     def describe_inputs(self, model: Model) -> Iterator[str | Note]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
         from spn.core.training import describe_layers
-        from spn.structural.gradient_flow import describe_missing_roles
+        from spn.structural.gradient_flow import describe_gradients
         from spn.structural.token_delay import describe_job_routes
 
         yield from describe_layers({model.name: model})
         yield from (f"Fitted {fit}." for fit in model.fits)
-        yield from describe_missing_roles(model)
+        yield from describe_gradients(model, is_brief=not self.verbose)
         if self.verbose:
             yield from repr(model).splitlines()[:2]
             yield from describe_job_routes(model)

@@ -30,6 +30,7 @@ class Draw(ModelCommand):
       spn draw sgd/ssp.spn --open server --values
       spn draw sgd/ssp.spn --gantt -p slowest=4 -o steps.pdf
       spn draw net.spn -o net.pdf --results
+      spn draw sgd/backup_workers.spn --route
       spn draw net.spn -o - --format dot
     """
 
@@ -62,6 +63,7 @@ class Draw(ModelCommand):
     results: Annotated[
         bool, flag("--results", "Show mean tokens, utilisations and throughputs.")
     ] = False
+    route: Annotated[bool, flag("--route", "Highlight the way of the gradients.")] = False
     method: Method = "auto"
     seed: Seed = None
     precision: Precision = None
@@ -83,7 +85,7 @@ class Draw(ModelCommand):
             if not self.gantt:
                 self.reject("without --results or --gantt", "seed")
         model = None
-        if not (self.with_values or self.unfold or self.results or self.lossy):
+        if not (self.with_values or self.unfold or self.results or self.route or self.lossy):
             file = model_file(self.file)
             model = load_unexpanded(file, self.overrides(file), MAX_EXPANDED + 1)
         with status.stage("drawing"):
@@ -94,6 +96,7 @@ class Draw(ModelCommand):
                 values=self.with_values,
                 unfold=self.unfold,
                 results=solver,
+                route=self.route,
                 gantt=self.gantt,
                 steady=self.steady,
                 horizon=self.horizon,

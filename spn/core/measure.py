@@ -221,7 +221,7 @@ class Staleness(Atom):
 
 @immutable(enforced=True)
 class Discarded(Atom):
-    """Share of the reads whose gradient is never applied."""
+    """Share of the started gradients that are never applied."""
 
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
@@ -338,7 +338,7 @@ class GradientRate:
 
 @immutable(enforced=True)
 class ReadRate:
-    """Reads per second whose gradients are discarded, or else applied."""
+    """Started gradients per second that are discarded, or else applied."""
 
     is_discarded: bool
 

@@ -92,6 +92,7 @@ class Trajectory:
     def __dealloc__(self) -> None:
         free(self.sim.pool.data)
         free(self.sim.log.data)
+        free(self.sim.departures.data)
 
     def run(self, max_firings: int64_t, horizon: double) -> int:
         """Continue for at most one time slice, and return the status."""
@@ -196,6 +197,13 @@ class Trajectory:
         t: Index
         for t in transitions:
             self.sim.transitions[t].is_ranked = True
+
+    def take_departures(self) -> bytes:
+        """Return the ``Departure`` records since the last call. The first call starts them."""
+        size = self.sim.departures.size
+        self.sim.logs_departures = True
+        self.sim.departures.size = 0
+        return self.sim.departures.data[:size] if size else b""
 
     def clock_origins(self, transitions: Any) -> set[int]:
         """Return the firing numbers that future log entries of some transitions can name."""

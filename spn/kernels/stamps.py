@@ -102,7 +102,8 @@ class Read:
 
     start: int64_t
     worker: Index
-    applied_to: tuple[Any, ...]  # the Parameters that have applied it
+    entered: tuple[Any, ...]  # the gradient places that it has been in
+    applied_to: tuple[Any, ...]  # the Parameters that have applied it; (None,) if it is only a copy
 
 
 @final
@@ -120,7 +121,11 @@ class Carrier:
     """A place with its tokens, the oldest first.
 
     A gradient place has ``parameters``. If ``worker`` is not -1, it keeps only that worker's stamps.
-    ``choose`` returns a random position below its argument, if the place has ``order random``.
+    ``choose`` returns a random position below its argument, if random tokens leave the place.
+
+    If the simulator keeps a list of the tokens (:mod:`spn.kernels.tokens`), it decides which one
+    leaves. ``tokens`` then has the order of that list, and ``departures`` is a deque with the firing
+    and position of each token that is going to leave.
     """
 
     index: Index
@@ -128,15 +133,24 @@ class Carrier:
     parameters: Parameters
     worker: Index
     choose: Any
+    departures: Any
+    splits = declare(bint, visibility="public")  # whether each new token starts a gradient
 
     def __init__(
-        self, index: Index, n_tokens: Index, parameters: Any, worker: Index, choose: Any
+        self,
+        index: Index,
+        n_tokens: Index,
+        parameters: Any,
+        worker: Index,
+        choose: Any,
+        departures: Any,
     ) -> None:
         self.index = index
         self.tokens = TokenQueue(n_tokens)
         self.parameters = parameters
         self.worker = worker
         self.choose = choose
+        self.departures = departures
 
 
 @final
@@ -160,7 +174,8 @@ class Rule:
     """What the firing of one transition does to stamps.
 
     ``updated`` holds the Parameters that an update changes, and ``worker`` is -1 unless the
-    transition is a read.
+    transition is a read. With ``starts_gradient``, a firing starts a gradient from the parameters
+    that it reads, takes or tests. Any other read only makes a copy of the parameters.
     """
 
     inputs: list[Move]
@@ -171,6 +186,7 @@ class Rule:
     worker: Index
     is_timed: bint
     has_many_servers: bint
+    starts_gradient = declare(bint, visibility="public")
 
     def __init__(
         self, moves: Any, updated: Any, worker: Index, is_timed: bint, has_many_servers: bint
@@ -196,6 +212,8 @@ class StampObserver(Observer):
     taken: TokenQueue  # the tokens with stamps that the current firing has taken
     n_reads: int64_t
     n_applied_reads: int64_t
+    # Whether a gradient was noticed only in its gradient place, so that others may have been missed.
+    has_late_starts = declare(bint, visibility="readonly")
     counts: list[int]  # of the applied gradients, by staleness
 
     def __init__(
@@ -212,7 +230,7 @@ class StampObserver(Observer):
         return self.counts
 
     def count_reads(self) -> tuple[int, int]:
-        """Return the numbers of reads that have been applied and that have been discarded."""
+        """Return the numbers of gradients that have been applied and that have been discarded."""
         read: Read
         n_pending: int64_t = 0
         for read in self.find_reads():
@@ -252,21 +270,67 @@ class StampObserver(Observer):
         if len(rule.updated) > 0:
             stamps = self.apply_gradients(stamps, rule.updated)
         if rule.worker >= 0:
-            read: Read = Read.__new__(Read)
-            read.start = firing.origin if rule.is_timed else self.firings
-            read.worker = rule.worker
-            read.applied_to = ()
-            stamps = frozenset((read,))
-            self.n_reads += 1
+            start = firing.origin if rule.is_timed else self.firings
+            stamps = self.create_stamp(start, rule.worker, rule.starts_gradient)
+        elif rule.starts_gradient:
+            stamps = self.start_gradient(stamps)
         may_split: bint = self.splits_batches and rule.worker < 0 and len(rule.updated) == 0
         for move in rule.outputs:
             count = self.count_tokens(move, ArcType.OUTPUT, firing)
             if may_split and count > 1 and count == self.taken.size:
                 for token in self.taken.items[:count]:
-                    put_tokens(move, token, 1)
+                    self.put_tokens(move, token, 1)
             else:
-                put_tokens(move, stamps, count)
+                self.put_tokens(move, stamps, count)
         self.taken.size = 0
+
+    @cfunc
+    def create_stamp(self, start: int64_t, worker: Index, is_gradient: bint) -> Any:
+        """Return the stamps of a token that is a new gradient, or else a copy of the parameters."""
+        read: Read = Read.__new__(Read)
+        read.start = start
+        read.worker = worker
+        read.entered = ()
+        read.applied_to = () if is_gradient else (None,)
+        self.n_reads += is_gradient
+        return frozenset((read,))
+
+    @cfunc
+    def start_gradient(self, stamps: Any) -> Any:
+        """Return the stamps of a new gradient, which is as old as the latest of some reads."""
+        latest: Read | None = None
+        for stamp in stamps:
+            if latest is None or get_read(stamp).start > latest.start:
+                latest = get_read(stamp)
+        return NO_STAMPS if latest is None else self.create_stamp(latest.start, latest.worker, True)
+
+    @cfunc
+    def put_tokens(self, move: Move, stamps: Any, count: int64_t) -> void:
+        """Add tokens to a place. A gradient place finishes their stamps."""
+        place = move.place
+        if not (move.passes_stamps and count):
+            stamps = NO_STAMPS
+        elif place.parameters is not None:
+            # If all reads of a token have given a gradient already, the token is a further one.
+            for stamp in stamps:
+                if type(stamp) is not Read or place not in cast(Read, stamp).entered:
+                    break
+            else:
+                stamps = self.start_gradient(stamps)
+                self.has_late_starts |= stamps is not NO_STAMPS
+            finished = []
+            for stamp in stamps:
+                read = get_read(stamp)
+                if place.worker < 0 or place.worker == read.worker:
+                    if place not in read.entered:
+                        read.entered += (place,)
+                    gradient: Gradient = Gradient.__new__(Gradient)
+                    gradient.read = read
+                    gradient.parameters = place.parameters
+                    finished.append(gradient)
+            stamps = frozenset(finished) if finished else NO_STAMPS
+        for _ in range(count):
+            place.tokens.append(self.start_gradient(stamps) if place.splits else stamps)
 
     @cfunc
     def take_inputs(self, rule: Rule, firing: pointer[Firing]) -> void:
@@ -298,6 +362,17 @@ class StampObserver(Observer):
     def choose_token(self, rule: Rule, move: Move, count: Index, firing: pointer[Firing]) -> Index:
         """Return the position of the next token that a firing takes from a place with a choice."""
         tokens = move.place.tokens
+        departures = move.place.departures
+        if departures is not None:
+            # Like the simulator, swap the token with the last. A self-loop has no departure.
+            last = tokens.size - 1
+            while departures and departures[0][0] <= self.firings:
+                number, leaving = departures.popleft()
+                if number == self.firings:
+                    items = tokens.items
+                    items[leaving], items[last] = items[last], items[leaving]
+                    break
+            return last
         if self.taken.size > 0 and count == 1:
             # A place such as `n_waiting` counts the gradients that wait in other places. The firing
             # must remove the token of its own gradient, and not that of the oldest.
@@ -346,23 +421,3 @@ class StampObserver(Observer):
 def get_read(stamp: Any) -> Read:
     """Return the read that a finished or unfinished stamp stands for."""
     return stamp if type(stamp) is Read else cast(Gradient, stamp).read
-
-
-@cfunc
-def put_tokens(move: Move, stamps: Any, count: int64_t) -> void:
-    """Add tokens to a place. A gradient place finishes their stamps."""
-    place = move.place
-    if not move.passes_stamps:
-        stamps = NO_STAMPS
-    elif place.parameters is not None:
-        finished = []
-        for stamp in stamps:
-            read = get_read(stamp)
-            if place.worker < 0 or place.worker == read.worker:
-                gradient: Gradient = Gradient.__new__(Gradient)
-                gradient.read = read
-                gradient.parameters = place.parameters
-                finished.append(gradient)
-        stamps = frozenset(finished) if finished else NO_STAMPS
-    for _ in range(count):
-        place.tokens.append(stamps)

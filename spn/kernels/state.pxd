@@ -172,6 +172,11 @@ cpdef enum Pick:  # how an observer finds the job whose clock has expired
     AT_RANDOM  # All running clocks were equally likely to expire.
     UNORDERED  # The same, and the order of the jobs in service no longer matters.
 
+cdef struct Departure:  # an individual token with an ageing clock that a firing has removed
+    int64_t place
+    int64_t firing  # counted from 1
+    int64_t position  # in the list of the place, from 0
+
 cdef struct Tape:  # values of a leaf that Python has drawn in advance
     double* values
     Index remaining
@@ -219,6 +224,8 @@ cdef struct Simulation:
     void* owner  # the Trajectory, which refills the tapes
     bint logging
     Buffer log
+    bint logs_departures
+    Buffer departures
     Firing expired
     int expired_token
     bint has_bounds  # stop when the last reward's value leaves [low, high)

@@ -9,12 +9,19 @@ from cython import NULL, address, bint, cast, cfunc, exceptval, inline, nogil, p
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy, memset
 from cython.cimports.spn.kernels.common import UNLIMITED, Index, Status
-from cython.cimports.spn.kernels.state import Instant, Simulation, Token, TokenClock, TokenList
+from cython.cimports.spn.kernels.state import (
+    Departure,
+    Instant,
+    Simulation,
+    Token,
+    TokenClock,
+    TokenList,
+)
 from cython.cimports.spn.kernels.tables import ArcType, Transition
 
 from spn.kernels.event_queue import heap_discard, heap_set
 from spn.kernels.firing import read_multiplicities
-from spn.kernels.memory import resize_buffer
+from spn.kernels.memory import append_bytes, resize_buffer
 from spn.kernels.net import span_size
 from spn.kernels.sampling import random_index
 
@@ -148,6 +155,11 @@ def oldest_entry(sim: pointer[Simulation], tokens: pointer[TokenList]) -> int64_
 def remove_token(sim: pointer[Simulation], tokens: pointer[TokenList], token: Index) -> void:
     """Take a token out of the ring, and swap it with the last one in the place."""
     row = token_row(sim, tokens, token)
+    place = sim.net.token_places + (tokens - sim.token_lists)
+    if sim.logs_departures and place.keeps_clocks:
+        departure = Departure(place.place, sim.state.firings, row.position - 1)
+        if not append_bytes(address(sim.departures), address(departure), sizeof(Departure)):
+            sim.status = Status.OUT_OF_MEMORY
     token_row(sim, tokens, row.older).newer = row.newer
     token_row(sim, tokens, row.newer).older = row.older
     last = token_row(sim, tokens, tokens.n_present)

@@ -2,8 +2,9 @@
 
 A ``read`` puts a new *stamp* on its output tokens, and other firings pass the stamps of their input
 tokens on to their outputs. A stamp is *finished* once it has entered a place with the role
-``gradient``. An update applies the finished stamps that it takes. A read whose stamp disappears
-without being applied is *discarded*.
+``gradient``. An update applies the finished stamps that it takes. A gradient whose stamp disappears
+without being applied is *discarded*. If a read serves several steps, each step gets a new stamp
+that is as old as the read.
 
 This module decides which arcs pass stamps on, and :mod:`spn.kernels.stamps` moves them. Unlike the
 routes of :mod:`spn.structural.gradients`, stamps may be merged into batches, copied and dropped.
@@ -12,35 +13,36 @@ docs/reference/mechanisms.md states the rules for users.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, KeysView, Mapping
 from contextlib import suppress
 from functools import cached_property
+from typing import Any
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Node, Tokens, as_node, constant
+from spn.core.expr.nodes import ONE, Node, Tokens, as_node, constant
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places
-from spn.core.formatting import join_names
-from spn.core.immutable import immutable
 from spn.core.measure import STALENESS, Discarded, Throughput, map_atoms
 from spn.core.model import Model
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Memory, Net, Roles, Timed, Transition
+from spn.core.net.model import INFINITE, Memory, Net, Timed
+from spn.core.net.token_clocks import is_ageing
 from spn.core.note import Note
-from spn.structural.gradients import Gradients, find_reachable, get_array, get_worker
+from spn.structural.gradient_arcs import (
+    assign_local_updates,
+    check_roles,
+    collect_arcs,
+    find_reachable,
+    find_waiting_workers,
+    get_array,
+    name_arrays,
+    name_missing_roles,
+)
+from spn.structural.gradients import Gradients
 
 # A place, and whether the stamps in it are finished.
 Stage = tuple[str, bool]
-
-
-@immutable()
-class Arcs:
-    """The arcs of one transition. Parallel inputs and outputs are added up."""
-
-    inputs: dict[str, Node]
-    flushed: list[str]
-    tested: list[str]
-    outputs: dict[str, Node]
 
 
 class GradientFlow:
@@ -54,23 +56,30 @@ class GradientFlow:
         The places that lie on a way from a read to an update. Only their tokens have stamps.
     cancelling : set of (str, str)
         Each transition and place whose flush arc throws the stamps away.
+    starts : set of str
+        The transitions that start a gradient each time they fire.
+    split_places : set of str
+        The inputs of those starts that need nothing else. Each token in them is a gradient already.
+    pools : set of str
+        The carriers in which several tokens are served at once.
     copies : dict of str to list of str
         For each local update, the gradient places of the workers whose parameters it changes.
 
     Raises
     ------
     UnsupportedError
-        If a role is missing, or if the tokens of a read cannot reach an update. The message says
-        what to declare.
+        If a role is missing, if the tokens of a read cannot reach an update, or if the net can be
+        read in several ways. The message says what to declare.
     """
 
     def __init__(self, net: Net) -> None:
-        _check_roles(net)
+        check_roles(net.roles)
         self.net = net
         self.reads = set(net.roles.read)
         self.updates = {*net.roles.update, *net.roles.local_update}
         self.gradient_places = set(net.roles.gradient)
-        self.arcs = {t.name: _collect_arcs(t) for t in net.transitions}
+        self.arcs = collect_arcs(net)
+        self._timed = {t.name for t in net.transitions if isinstance(t, Timed)}
         self._routes: Gradients | None = None
         self._route_places: set[str] = set()
         with suppress(UnsupportedError):
@@ -89,7 +98,11 @@ class GradientFlow:
             self._stages = self._find_stages()
         self.carriers = {place for place, _ in self._stages}
         self._check_reads()
-        self.copies = self._assign_local_updates()
+        self.copies = assign_local_updates(net)
+        self._stores: set[str] = set()  # the places that keep parameters for later steps
+        self.split_places: set[str] = set()
+        self.starts = self._find_starts()
+        self.pools = self._find_pools()
 
     # --- the rules
 
@@ -101,15 +114,18 @@ class GradientFlow:
         """
         marked_arrays = {get_array(p.name) for p in self.net.places if as_node(p.initial) != ZERO}
         marked = {p.name for p in self.net.places if get_array(p.name) in marked_arrays}
-        return marked - self.gradient_places - self._route_places
+        # A cache may start with the initial parameters, but a read must put its stamp somewhere.
+        for outputs in (self.arcs[t].outputs.keys() for t in self.reads):
+            if outputs <= marked:
+                marked -= outputs
+        return (marked - self.gradient_places - self._route_places) | find_waiting_workers(self.net)
 
     def _find_cancelling_flushes(self) -> Iterator[tuple[str, str]]:
         """Yield the flush arcs that may remove unfinished work or late gradients, as with backups.
 
         Other flush arcs collect gradients, as ``flush summed`` does after gradient accumulation.
         """
-        timed = (t.name for t in self.net.transitions if isinstance(t, Timed))
-        cancellable = self.gradient_places.union(*(self.arcs[t].inputs for t in timed))
+        cancellable = self.gradient_places.union(*(self.arcs[t].inputs for t in self._timed))
         for t, arcs in self.arcs.items():
             for place in cancellable.intersection(arcs.flushed):
                 # In `3*ready, flush ready`, an update takes all gradients once there are three.
@@ -194,12 +210,12 @@ class GradientFlow:
                 links += ((firing, x) for x in self._list_next_stages(t, is_finished=is_finished))
         return links
 
-    def _search_forwards(self, links: Iterable[tuple[object, object]]) -> set[object]:
-        return _search((x for t in self.reads for x in self._list_first_stages(t)), links)
+    def _search_forwards(self, links: Iterable[tuple[object, object]]) -> KeysView[Any]:
+        return _search((x for t in self.net.roles.read for x in self._list_first_stages(t)), links)
 
     def _search_backwards(
         self, links: Iterable[tuple[object, object]], updates: Iterable[str]
-    ) -> set[object]:
+    ) -> KeysView[Any]:
         return _search((("firing", t, True) for t in updates), ((b, a) for a, b in links))
 
     def _reaches_gradient_place(self) -> bool:
@@ -208,12 +224,12 @@ class GradientFlow:
         reached = self._search_forwards(self._link_stages(self.cancelling))
         return any((place, True) in reached for place in self.gradient_places)
 
-    def _find_stages(self) -> set[Stage]:
-        """Return the stages that lie on a way from a read to an update."""
+    def _find_stages(self) -> KeysView[Stage]:
+        """Return the stages that lie on a way from a read to an update, in the order of that way."""
         links = self._link_stages(self.cancelling)
-        nodes = self._search_forwards(links) & self._search_backwards(links, self.updates)
-        stages = ((p.name, is_finished) for p in self.net.places for is_finished in (False, True))
-        return {stage for stage in stages if stage in nodes}
+        before_update = self._search_backwards(links, self.updates)
+        nodes = (x for x in self._search_forwards(links) if x in before_update)
+        return dict.fromkeys(x for x in nodes if len(x) == 2).keys()  # Firings have three entries.
 
     def _check_reads(self) -> None:
         for t in self.net.transitions:
@@ -240,28 +256,105 @@ class GradientFlow:
         advice = "let each gradient travel there as a token"
         if resources:
             advice += (
-                f", or give the role gradient to a place on its way that starts with tokens, since "
-                f"such a place, like {resources[0]}, otherwise counts as a resource"
+                f"; a place that starts with tokens, like {resources[0]}, counts as a resource, so "
+                "let it start empty, or give it the role gradient if it holds finished gradients"
             )
         return UnsupportedError(problem, advice)
 
-    def _assign_local_updates(self) -> dict[str, list[str]]:
-        """Assign each to the gradient places that it takes from, or else to that with its index."""
-        by_worker = defaultdict(list)
-        for place in self.net.roles.gradient:
-            by_worker[get_worker(place)].append(place)
-        copies = {}
-        for t in self.net.roles.local_update:
-            taken = (*self.arcs[t].inputs, *self.arcs[t].flushed)
-            copies[t] = [place for place in taken if place in self.gradient_places]
-            if not copies[t]:
-                copies[t] = by_worker[get_worker(t)]
-                if len(copies[t]) != 1:
-                    raise UnsupportedError(
-                        f"the index of {t} does not identify one gradient place",
-                        "give each local update the index of its worker's gradient place",
-                    )
-        return copies
+    def _find_pools(self) -> set[str]:
+        """Return the carriers in which several tokens are served at once."""
+        pools = set()
+        for t in self.net.transitions:
+            if isinstance(t, Timed) and t.servers != 1:
+                for place in self.carriers.intersection(self.arcs[t.name].inputs):
+                    pools.add(place)
+                    rivals = [u for u in self._consumers[place] if place in self.arcs[u].inputs]
+                    if t.servers != INFINITE and len(rivals) > 1 and is_ageing(t):
+                        raise UnsupportedError(
+                            f"the clocks of {t.name} belong to no token of {place}",
+                            "write `servers inf`, so that a token that leaves takes its clock along",
+                        )
+        return pools
+
+    # --- several gradients from one read
+
+    def _find_starts(self) -> set[str]:
+        """Return the transitions whose firings each start a gradient.
+
+        These are the reads, unless a read only stores parameters for later steps. A step then
+        starts where a transition takes one of several copies, or tests a cache.
+        """
+        roles = self.net.roles
+        unfinished = {place for place, is_finished in self._stages if not is_finished}
+        producers = defaultdict(list)
+        for t, arcs in self.arcs.items():
+            for place in arcs.outputs:
+                producers[place].append(t)
+        sources = {  # of each transition that moves unfinished gradients
+            t: set()
+            if t in self.reads
+            else unfinished.intersection(self._list_sources(t, self.cancelling))
+            for place in unfinished | self.gradient_places
+            for t in producers[place]
+        }
+
+        def list_earlier(t: str) -> list[str]:
+            return [u for place in sources[t] for u in producers[place]]
+
+        stamped = set(unfinished)  # the places in which every token has a stamp
+        while True:
+            unstamped = {t for t in sources if not sources[t] & stamped} - self.reads
+            lost = {place for t in unstamped for place in self.arcs[t].outputs} & stamped
+            if not lost:
+                break
+            stamped -= lost
+        last = {t for place in self.gradient_places for t in producers[place]}
+        # A token that has computed nothing, such as a failed worker's empty share, is no gradient.
+        if unread := unstamped & (sources.keys() & (roles.step + roles.compute) or last):
+            raise UnsupportedError(
+                f"{min(unread)} can fire for a token that comes from no read",
+                "if a step reuses parameters, let it test a place that the read fills; if such a "
+                "token is no new gradient, name the transitions that compute with `role compute`",
+            )
+        copies = self._find_copies(sources)
+        starts = set(self.reads)
+        # What follows a step, such as a transfer in several chunks, belongs to one gradient.
+        for t in find_reachable(sources.keys() & roles.step or last, list_earlier):
+            arcs = self.arcs[t]
+            own = sources[t] & stamped
+            kept = {p for p in own if arcs.taken.get(p) == arcs.outputs.get(p)}
+            if not (own and own <= kept | copies and self.carriers & arcs.outputs.keys() - kept):
+                continue
+            starts.add(t)
+            if t in self._timed and not kept and arcs.inputs.keys() == own:
+                self.split_places |= own  # The step is under way as soon as its copy is there.
+                continue
+            self._stores |= own
+            is_replaced = any(p in self.arcs[u].taken for p in own for u in producers[p] if u != t)
+            if t in self._timed and own == kept and is_replaced:
+                raise UnsupportedError(
+                    f"the parameters in {min(own)} may be replaced while {t} runs",
+                    "let an immediate transition start the step and test that place",
+                )
+        # The search starts behind the gradient places, so that it ends at a start that fills one.
+        return starts & (last | find_reachable(last - starts, list_earlier, starts))
+
+    def _find_copies(self, sources: Mapping[str, set[str]]) -> set[str]:
+        """Return the places that get several tokens of one read, which no firing joins again."""
+        joined = {
+            ONE,
+            *(n for t in sources for p, n in self.arcs[t].taken.items() if p in sources[t]),
+        }
+        roles = self.net.roles
+        # A read that several workers share gives each of them a copy.
+        is_broadcast = roles.update and len(roles.read) < len(roles.compute or roles.gradient)
+        return {
+            place
+            for t, arcs in self.arcs.items()
+            for place, n in arcs.outputs.items()
+            if (t in self.reads and is_broadcast)
+            or (n not in joined and (t in self.reads or constant(n)))
+        }
 
     # --- discarded gradients
 
@@ -269,7 +362,7 @@ class GradientFlow:
     def _consumers(self) -> Mapping[str, list[str]]:
         consumers = defaultdict(list)
         for t, arcs in self.arcs.items():
-            for place in {*arcs.inputs, *arcs.flushed}:
+            for place in arcs.taken:
                 consumers[place].append(t)
         return consumers
 
@@ -298,21 +391,60 @@ class GradientFlow:
                 return True
         return False
 
-    def _is_safe_read(self, read: str) -> bool:
-        return not self._safe_stages.isdisjoint(self._list_first_stages(read))
+    def _is_safe_start(self, t: str) -> bool:
+        # A cache that the transition puts back holds the parameters, and not the gradient.
+        stages = (x for x in self._list_first_stages(t) if x[0] not in self._stores)
+        return not self._safe_stages.isdisjoint(stages)
 
     @property
     def may_discard(self) -> bool:
-        """Whether the structure of the net allows a read that is never applied."""
-        return not all(map(self._is_safe_read, self.reads))
+        """Whether the structure of the net allows a gradient that is never applied."""
+        may_cancel = any((place, False) not in self._safe_stages for place in self.split_places)
+        return may_cancel or not all(map(self._is_safe_start, self.starts))
+
+    def list_discarders(self) -> list[str]:
+        """List the transitions that may remove a token with a gradient, and not pass it on."""
+        if not self.may_discard:
+            return []
+        # A quorum applies the gradients that it tests, and their tokens are removed afterwards.
+        tested = {(place, True) for t in self.arcs for place in self.list_tested(t)}
+        return [
+            t
+            for stage in self._stages
+            if stage not in tested and stage[0] not in self._stores
+            for t in self._consumers[stage[0]]
+            if not self._delivers(t, stage, self._stages)
+        ]
+
+    def is_applied(self, t: str, place: str) -> bool | None:
+        """Return whether a gradient that `t` takes from its place is applied; None if it varies."""
+        if self._delivers(t, (place, True), self._safe_stages):
+            return True
+        if place not in self._list_sources(t, self.cancelling):
+            return False
+        following = self._list_next_stages(t, is_finished=True)
+        return False if self._stages.isdisjoint(following) else None
+
+    def describe(self) -> str:
+        """Say where a gradient is read, which places it passes, and where it ends."""
+        roles = self.net.roles
+        # The library's components would fill the sentence with their inner places.
+        places = (re.sub(r"\..*", ".*", place) for place, _ in self._stages)
+        text = f"A gradient is read by {name_arrays(roles.read)}"
+        if later := self.starts - self.reads:
+            text += f", is started by {name_arrays(sorted(later))}"
+        text += f", passes through {name_arrays(places)}, is applied by {name_arrays(roles.update + roles.local_update)}"
+        if discarders := self.list_discarders():
+            return f"{text}, and can be discarded by {name_arrays(discarders)}."
+        return f"{text}, and {'may be' if self.may_discard else 'is never'} discarded."
 
     def ages_stopped_workers(self) -> bool:
-        """Return whether every update ages the gradient of a stopped worker, which is never dropped."""
+        """Return whether, short of a fault, every update ages the gradient of a stopped worker."""
         roles = self.net.roles
-        if not (roles.update and roles.compute) or self.may_discard:
+        if not (roles.update and roles.compute and {*self.list_discarders()} <= {*roles.fault}):
             return False
         return all(
-            any((place, False) in self._safe_stages for place in self.arcs[t].inputs)
+            t in self.reads or any((place, False) in self._stages for place in self.arcs[t].inputs)
             for t in roles.compute
         )
 
@@ -369,30 +501,21 @@ class GradientFlow:
         for t, route in entries:
             if [n for p, n in self.arcs[t].outputs.items() if p in route.places] != [as_node(1)]:
                 return None
-        if len(entries) != len(self.reads):
+        if len(entries) != len(self.reads) or any(
+            self._count_replicas(t) < self._count_replicas(route.end) for t, route in entries
+        ):
             return None
         counts = defaultdict[str, int](int)
         for route in routes:
             for t in self._consumers[route.end]:
                 taken = constant(self.arcs[t].inputs.get(route.end, ZERO))
-                is_flushed = route.end in self.arcs[t].flushed
-                if (
-                    taken
-                    and not is_flushed
-                    and self._delivers(t, (route.end, True), self._safe_stages)
-                ):
+                is_applied = self.is_applied(t, route.end)
+                if is_applied and taken and route.end not in self.arcs[t].flushed:
                     replicas = max(self._count_replicas(t), self._count_replicas(route.end))
                     counts[t] += int(taken) * replicas
-                elif not self._drops(t, route.end):
+                elif is_applied is not False:
                     return None
         return self._add_throughputs(counts)
-
-    def _drops(self, t: str, place: str) -> bool:
-        """Return whether no gradient that a transition takes from a place can be applied."""
-        if place not in self._list_sources(t, self.cancelling):
-            return True
-        following = self._list_next_stages(t, is_finished=True)
-        return t not in self.updates and self._stages.isdisjoint(following)
 
 
 def explain_missing_staleness(net: Net) -> str:
@@ -404,50 +527,26 @@ def explain_missing_staleness(net: Net) -> str:
     return ""
 
 
-def describe_missing_roles(model: Model) -> Iterator[Note]:
-    """Yield a note if a model has reads, but lacks the role with which staleness is measured."""
-    roles = (model.net.folded or model.net).roles
+def describe_gradients(model: Model, *, is_brief: bool = False) -> Iterator[str | Note]:
+    """Yield the sentence that says which way gradients take, or a note on the missing role.
+
+    With `is_brief`, the sentence is given only if it reports a guess: that a place holds waiting
+    workers, and not gradients.
+    """
+    net = model.net.folded or model.net
+    roles = net.roles
     is_undeclared = not roles.gradient and "gradient" not in roles.absent
     if roles.read and is_undeclared and all(m.name != STALENESS for m in model.measures):
-        yield Note(f"{STALENESS} is not measured, since {_name_missing_roles(roles)}")
+        yield Note(f"{STALENESS} is not measured, since {name_missing_roles(roles)}")
+    elif roles.gradient:
+        try:
+            if not is_brief or find_waiting_workers(net):
+                yield GradientFlow(net).describe()
+        except UnsupportedError as error:
+            yield Note(f"gradients cannot be followed, because {error}")
 
 
-def _name_missing_roles(roles: Roles) -> str:
-    missing = roles.list_missing("max_staleness")
-    names = ["update (or local_update)" if role == "update" else role for role in missing]
-    if len(names) == 1:
-        return f"the role {names[0]} is not declared"
-    return f"the roles {join_names(names)} are not declared"
-
-
-def _check_roles(net: Net) -> None:
-    if missing := net.roles.list_missing("max_staleness"):
-        raise UnsupportedError(
-            _name_missing_roles(net.roles), f"add a statement such as `role {missing[0]} : …`"
-        )
-    if net.roles.update and net.roles.local_update:
-        raise UnsupportedError(
-            "the model has the roles update and local_update", "declare only one"
-        )
-
-
-def _collect_arcs(t: Transition) -> Arcs:
-    arcs = Arcs({}, [], [], {})
-    for arc in t.arcs:
-        if arc.kind is INPUT or arc.kind is OUTPUT:
-            counts = arcs.inputs if arc.kind is INPUT else arcs.outputs
-            if arc.place in counts:
-                counts[arc.place] = fold(counts[arc.place] + arc.multiplicity)
-            else:
-                counts[arc.place] = arc.multiplicity
-        elif arc.kind is FLUSH:
-            arcs.flushed.append(arc.place)
-        elif arc.kind is ArcKind.TEST:
-            arcs.tested.append(arc.place)
-    return arcs
-
-
-def _search(start: Iterable[object], links: Iterable[tuple[object, object]]) -> set[object]:
+def _search(start: Iterable[object], links: Iterable[tuple[object, object]]) -> KeysView[Any]:
     """Return the nodes of a graph that can be reached from some nodes."""
     successors = defaultdict(list)
     for source, target in links:

@@ -10,12 +10,10 @@ The net may be folded, and its counts may be symbols. What does not fit raises U
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import cached_property
-from typing import TypeVar
 
 from spn.core import budget
 from spn.core.expr.evaluate import fold
@@ -26,7 +24,6 @@ from spn.core.measure import Average, Throughput
 from spn.core.net.enabling import clock_count_expression
 from spn.core.net.folding import Aggregate, assume_equal_markings
 from spn.core.net.model import (
-    FLUSH,
     INFINITE,
     INPUT,
     OUTPUT,
@@ -36,13 +33,20 @@ from spn.core.net.model import (
     Timed,
     transition_index,
 )
+from spn.structural.gradient_arcs import (
+    assign_local_updates,
+    check_roles,
+    collect_arcs,
+    find_reachable,
+    find_waiting_workers,
+    get_array,
+    get_worker,
+)
 
 FRESH = "each update takes the only gradient of its workers"
 MAX_TERMS = 2000  # in the mean, in which each update transition counts all gradients
 TRACING_WORK = 25  # per transition
-T = TypeVar("T")
-_INDEX = re.compile(r"\[.*?\]")
-Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by transition and place, or the reverse
+Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by place and transition
 
 
 @immutable(slots=False)
@@ -69,10 +73,7 @@ class Gradients:
     def __init__(self, net: Net) -> None:
         self.net = net
         roles = net.roles
-        if missing := roles.list_missing("max_staleness"):
-            raise UnsupportedError(f"the role {missing[0]} is not declared")
-        if roles.update and roles.local_update:
-            raise UnsupportedError("the model has both the roles update and local_update")
+        check_roles(roles)
         budget.spend(TRACING_WORK * len(net.transitions))
         self.owners = net.folding.owners if net.folding else {}
         self._reads = set(roles.read)
@@ -82,6 +83,7 @@ class Gradients:
         self._timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
         self._choices: dict[str, dict[str, str]] = {}
         self._index_arcs()
+        self._workers = find_waiting_workers(net)
         self.routes = [self._trace(place, self._reads) for place in roles.gradient]
         self._route_places = {place for route in self.routes for place in route.places}
         arcs = [arc for place in roles.gradient for arc in self._consumers[place].items()]
@@ -101,28 +103,16 @@ class Gradients:
             raise UnsupportedError(f"no route was found from {min(unused)} to a gradient place")
 
     def _index_arcs(self) -> None:
-        self._inputs: Arcs = defaultdict(dict)
-        self._outputs: Arcs = defaultdict(dict)
+        self._arcs = collect_arcs(self.net)
+        self._inputs = {t: arcs.taken for t, arcs in self._arcs.items()}
+        self._outputs = {t: arcs.outputs for t, arcs in self._arcs.items()}
         self._consumers: Arcs = defaultdict(dict)
         self._producers: Arcs = defaultdict(dict)
-        self._tested = defaultdict[str, list[str]](list)
-        for t in self.net.transitions:
-            inputs = self._inputs[t.name]
-            outputs = self._outputs[t.name]
-            for arc in t.arcs:
-                if arc.kind is INPUT or arc.kind is OUTPUT:
-                    row = inputs if arc.kind is INPUT else outputs
-                    if arc.place in row:
-                        row[arc.place] = fold(row[arc.place] + arc.multiplicity)
-                    else:
-                        row[arc.place] = arc.multiplicity
-                elif arc.kind is ArcKind.TEST:
-                    self._tested[t.name].append(arc.place)
-            inputs.update((a.place, Tokens(a.place)) for a in t.arcs if a.kind is FLUSH)
-            for place, count in inputs.items():
-                self._consumers[place][t.name] = count
-            for place, count in outputs.items():
-                self._producers[place][t.name] = count
+        for t in self._arcs:
+            for place, count in self._inputs[t].items():
+                self._consumers[place][t] = count
+            for place, count in self._outputs[t].items():
+                self._producers[place][t] = count
 
     # --- routes
 
@@ -217,29 +207,11 @@ class Gradients:
 
     @cached_property
     def _local_updates(self) -> dict[str, tuple[str, ...]]:
-        """Assign each to the gradient places that it takes from, or else to that with its index."""
-        ends = self.net.roles.gradient
-        updates: dict[str, tuple[str, ...]] = dict.fromkeys(ends, ())
-        by_worker = defaultdict(list)
-        for place in ends:
-            by_worker[get_worker(place)].append(place)
-        for t in self.net.roles.local_update:
-            places = [place for place in self._inputs[t] if place in updates]
-            if not places:
-                places = by_worker[get_worker(t)]
-                if len(places) != 1:
-                    raise UnsupportedError(f"the index of {t} does not identify one gradient place")
+        updates: dict[str, tuple[str, ...]] = dict.fromkeys(self.net.roles.gradient, ())
+        for t, places in assign_local_updates(self.net).items():
             for place in places:
                 updates[place] += (t,)
         return updates
-
-    def ages_stopped_workers(self) -> bool:
-        """Return whether, short of a fault, every update ages the gradient of a stopped worker."""
-        roles = self.net.roles
-        if not (roles.update and roles.compute and self.discarders.issubset(roles.fault)):
-            return False
-        carriers = {t for route in self.routes for p in route.places for t in self._producers[p]}
-        return carriers.issuperset(roles.compute)
 
     def is_queue(self, route: Route) -> bool:
         """Return whether each update takes the oldest gradient of a route, and nothing else does."""
@@ -260,7 +232,12 @@ class Gradients:
     def _list_sources(self, t: str) -> set[str]:
         """Return the places beyond the routes from which a transition may get gradients."""
         restored = {p for p in self._outputs[t] if self._inputs[t].get(p) == Tokens(p)}
-        return {*self._inputs[t], *self._tested[t]} - self._route_places - restored
+        return (
+            {*self._inputs[t], *self._arcs[t].tested}
+            - self._route_places
+            - restored
+            - self._workers
+        )
 
     def _list_predecessors(self, t: str) -> list[str]:
         return [u for place in self._list_sources(t) for u in self._producers[place]]
@@ -388,7 +365,7 @@ class Gradients:
             return {t}
 
         def list_causes(u: str) -> list[str]:
-            places = (*self._inputs[u], *self._tested[u])
+            places = (*self._inputs[u], *self._arcs[u].tested)
             return [*(x for p in places for x in self._producers[p]), *self._list_switches(u)]
 
         return find_reachable([t], list_causes, {*self._timed, *self._updates}) & self._timed.keys()
@@ -444,11 +421,7 @@ class Gradients:
         if self.discarders:
             raise UnsupportedError(f"{min(self.discarders)} discards gradients")
         if self.net.roles.local_update:
-            means = (
-                self._total(route.end, self._derive_local_mean(route)) for route in self.routes
-            )
-            workers = add_all(self._total(route.end, ONE) for route in self.routes)
-            return add_all(means) / fold(assume_equal_markings(workers))
+            return self._derive_local_mean()
         terms = self._list_shared_terms()
         if not find_places(terms[0][1]) and len({term[1:] for term in terms}) == 1:
             _, aged, applied = terms[0]
@@ -471,18 +444,25 @@ class Gradients:
             return self.count(route)
         return self._count_initial(route, back) - add_all(map(Tokens, back.places))
 
-    def _derive_local_mean(self, route: Route) -> Node:
-        count = self._count_briefly(route)
-        if self.is_queue(route) and len(route.exits) == 1:
-            return Average(simplify(count - 1), *route.exits)
+    def _derive_local_mean(self) -> Node:
+        """Return the mean over the gradients of all workers, each with its own updates."""
         aged = []
-        for t in self.list_updates(route):
-            if not (t in route.exits and self.is_single(route)):
-                others = count - 1 if self._has_unstarted_read(route, t) else count
-                mean = Average(simplify(others - self.count_removed(route, t)), t)
-                aged.append(mean * Throughput(t))
-        applied = (self.count_removed(route, t) * Throughput(t) for t in route.exits)
-        return add_all(aged) / fold(add_all(applied))
+        applied = []
+        is_queued = all(self.is_queue(route) and len(route.exits) == 1 for route in self.routes)
+        for route in self.routes:
+            count = self._count_briefly(route)
+            if is_queued:  # Such workers exchange in every step, so they have the same weight.
+                aged.append(self._total(route.end, Average(simplify(count - 1), *route.exits)))
+                applied.append(self._total(route.end, ONE))
+                continue
+            for t in self.list_updates(route):
+                if not (t in route.exits and self.is_single(route)):
+                    others = count - 1 if self._has_unstarted_read(route, t) else count
+                    mean = Average(simplify(others - self.count_removed(route, t)), t)
+                    aged.append(self._total(route.end, mean * Throughput(t)))
+            for t in route.exits:
+                applied.append(self._total(route.end, self.count_removed(route, t) * Throughput(t)))
+        return add_all(aged) / fold(assume_equal_markings(add_all(applied)))
 
     def _list_shared_terms(self) -> list[tuple[str, Node, Node]]:
         """List each update with the numbers of gradients that it ages and that it applies."""
@@ -569,30 +549,7 @@ class Gradients:
         return True
 
 
-def find_reachable(
-    start: Collection[T], follow: Callable[[T], Iterable[T]], ends: Collection[T] = ()
-) -> set[T]:
-    """Return the nodes that `follow` leads to, without going beyond those in `ends`."""
-    found = set(start)
-    pending = list(start)
-    while pending:
-        new = set(follow(pending.pop())) - found
-        found |= new
-        pending += (t for t in new if t not in ends)
-    return found
-
-
 def _add_up(arcs: dict[str, Node], places: Collection[str]) -> Node:
     smaller, larger = sorted((arcs, places), key=len)
     counts = [arcs[place] for place in smaller if place in larger]
     return counts[0] if len(counts) == 1 else fold(add_all(counts))
-
-
-def get_worker(name: str) -> str:
-    """Return the last index in a name, which says to which worker a node belongs."""
-    return name[name.rfind("[") : name.rfind("]")]
-
-
-def get_array(name: str) -> str:
-    """Return a name without its indices, such as ``worker.idle`` for ``worker[3].idle``."""
-    return _INDEX.sub("", name)

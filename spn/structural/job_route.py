@@ -29,8 +29,7 @@ from spn.core.expr.symbols import UnsupportedError
 from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transition, cached_by_net
 from spn.core.net.phase_expansion import is_persistent
 from spn.core.net.token_clocks import chooses_tokens, clocked_input, is_ageing
-from spn.structural.gradient_flow import _collect_arcs as collect_arcs
-from spn.structural.gradients import find_reachable
+from spn.structural.gradient_arcs import collect_arcs, find_reachable
 from spn.structural.token_identity import may_leave_tokens
 from spn.structural.token_path import NoTokenPathError, find_token_path
 
@@ -54,11 +53,11 @@ class JobRoute:
         self.net = net
         self.first = first
         self.second = second
-        self.arcs = {t.name: collect_arcs(t) for t in net.transitions}
+        self.arcs = collect_arcs(net)
         self.takers: dict[str, list[Transition]] = defaultdict(list)
         self._givers: dict[str, list[str]] = defaultdict(list)
         for t in net.transitions:
-            for place in self._list_taken(t.name):
+            for place in self.arcs[t.name].taken:
                 self.takers[place].append(t)
             for place in self.arcs[t.name].outputs:
                 self._givers[place].append(t.name)
@@ -76,9 +75,6 @@ class JobRoute:
             if places != set().union(*path.branches) and path.holds_one_token:
                 return set(path.places)
         return places
-
-    def _list_taken(self, t: str) -> list[str]:
-        return list(dict.fromkeys([*self.arcs[t].inputs, *self.arcs[t].flushed]))
 
     def _passes_jobs(self, t: str) -> bool:
         return t not in (self.first, self.second)
@@ -108,7 +104,9 @@ class JobRoute:
                     yield from places.intersection(self._list_targets(t.name, place))
 
         budget.check()
-        return find_reachable(places.intersection(start or self.arcs[self.first].outputs), follow)
+        return set(
+            find_reachable(places.intersection(start or self.arcs[self.first].outputs), follow)
+        )
 
     def _find_between(self, places: set[str]) -> set[str]:
         """Return those of some places that lie on a path to the end that uses no other."""
@@ -116,9 +114,9 @@ class JobRoute:
 
         def follow(place: str) -> Iterator[str]:
             for t in filter(self._passes_jobs, self._givers[place]):
-                yield from onward.intersection(self._list_taken(t))
+                yield from onward.intersection(self.arcs[t].taken)
 
-        return find_reachable(onward.intersection(self._list_taken(self.second)), follow)
+        return set(find_reachable(onward.intersection(self.arcs[self.second].taken), follow))
 
     def _find_partners(self, place: str, places: set[str]) -> set[str]:
         partners: set[str] = set()
@@ -178,7 +176,7 @@ class JobRoute:
         """Return whether each firing that brings jobs to a place puts as many into another."""
         for t in self._givers[place]:
             outputs = self.arcs[t].outputs
-            has_jobs = self._passes_jobs(t) and not places.isdisjoint(self._list_taken(t))
+            has_jobs = self._passes_jobs(t) and not places.isdisjoint(self.arcs[t].taken)
             copies = (count for p, count in outputs.items() if p != place and p in places)
             if (has_jobs or t == self.first) and outputs[place] not in copies:
                 return False
@@ -194,7 +192,7 @@ class JobRoute:
 
     def list_exits(self) -> list[str]:
         """Return the transitions by which a job can leave before the end."""
-        takers = (t for t in self.arcs if not self.places.isdisjoint(self._list_taken(t)))
+        takers = (t for t in self.arcs if not self.places.isdisjoint(self.arcs[t].taken))
         return [t for t in takers if not self._leads_on(t, self.places)]
 
     def may_return(self) -> bool:

@@ -17,7 +17,7 @@ from spn.core.measure import Average, Sojourn, Throughput, Utilisation, atoms
 from spn.core.model import Model
 from spn.core.net.model import INPUT, OUTPUT, Memory, Net, Timed, Transition
 from spn.core.net.queues import find_fifo_inputs, has_shared_queue
-from spn.structural.gradients import find_reachable
+from spn.structural.gradient_arcs import find_reachable
 from spn.structural.token_identity import find_arc_places
 
 

@@ -8,7 +8,6 @@ from itertools import product
 
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
-from spn.core.formatting import join_names
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
     INPUT,
@@ -24,6 +23,7 @@ from spn.core.net.model import (
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
 from spn.structural.bounds import bounds, refilled_once
+from spn.structural.gradient_arcs import name_arrays
 from spn.structural.incidence import constant
 from spn.structural.proof import prove
 
@@ -139,11 +139,11 @@ def describe_choices(net: Net) -> Iterator[str]:
     """Say which immediate transitions compete, and what decides between them."""
     queued = {t.name for pair in list_queue_rivals(net) for t in pair}
     if names := [t.name for t in net.transitions if t.name in queued]:
-        yield f"served in order of arrival: {join_names(names)}"
+        yield f"Served in order of arrival: {name_arrays(names)}."
     for (resource, _), rivals in _group_by_resource(immediate_transitions(net)).items():
         names = [t.name for t in rivals]
         if not find_fifo_inputs(net).keys() >= set(names):
-            yield f"served at random, by weight, when they compete for {resource}: {join_names(names)}"
+            yield f"Served at random, by weight, when they compete for {resource}: {name_arrays(names)}."
 
 
 def _group_by_resource(

@@ -33,7 +33,7 @@ from spn.core.net.model import (
     place_index,
     transition_index,
 )
-from spn.structural.gradients import find_reachable
+from spn.structural.gradient_arcs import find_reachable
 from spn.structural.incidence import Incidence, express_changes, incidence
 from spn.structural.proof import prove
 

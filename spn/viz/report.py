@@ -19,6 +19,7 @@ from spn.core.table import Align, Column, Table
 from spn.core.version import __version__
 from spn.sgd.planning.result import Recommendation
 from spn.sgd.prediction.result import Prediction
+from spn.structural.gradient_flow import describe_gradients
 from spn.viz.chart import Chart
 from spn.viz.comparison import list_maps, list_staleness_charts
 from spn.viz.diagram.draw import Drawing, draw
@@ -144,6 +145,7 @@ def model_blocks(
     yield Prose(model.doc)
     if is_drawn:
         yield Net(draw(model, theme="auto"))
+    yield from (Prose(str(text)) for text in describe_gradients(model))
     if model.parameters:
         yield _parameter_table(model, set(varied))
     definitions = (

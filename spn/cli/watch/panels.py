@@ -33,7 +33,7 @@ from spn.sgd.comparison.run import compare
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
-from spn.structural.gradient_flow import describe_missing_roles
+from spn.structural.gradient_flow import describe_gradients
 from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.diagram.schedule import align_schedules
 from spn.viz.document import Block, Folded, Net, Prose, Verbatim
@@ -157,7 +157,7 @@ def compute_measures(task: Task, report: Report) -> Panel:
     details: list[ResultBlock] = [
         *classes,
         *(f"Fitted {fit}." for fit in model.fits),
-        *describe_missing_roles(model),
+        *describe_gradients(model),
     ]
     if details:  # They would push the controls out of sight.
         blocks += (Folded("Details", _to_blocks(details)),)

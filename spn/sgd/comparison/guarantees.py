@@ -53,10 +53,10 @@ from spn.solvers.verification.verdicts import (
     ProofSearch,
     Technique,
     describe_work_limit,
-    name_arrays,
     scale_work,
 )
 from spn.statespace.progress import PROGRESS
+from spn.structural.gradient_arcs import name_arrays
 from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import Gradients
 
@@ -300,11 +300,8 @@ class _Scope:
 def _ages_stopped_workers(net: Net) -> bool:
     """Return whether updates make the gradient of a stopped worker ever older, if they go on."""
     with suppress(UnsupportedError):
-        gradients = Gradients(net)
-        if gradients.is_fresh:
+        if Gradients(net).is_fresh:
             return False
-        if gradients.ages_stopped_workers():
-            return True
     with suppress(UnsupportedError):  # Unlike routes, stamps allow gradients to form batches.
         return GradientFlow(net).ages_stopped_workers()
     return False

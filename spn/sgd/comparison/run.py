@@ -120,22 +120,19 @@ def compare(
 def _add_proofs(
     table: ResultTable, points: list[Point], rows: Sequence[Row], guarantees: bool | None
 ) -> ResultTable:
-    """Add guarantees, theorems and bounds. If `guarantees` is None, do so only for mechanisms."""
+    """Add guarantees, theorems and bounds. If `guarantees` is None, do so if there is a mechanism."""
     if guarantees is False or len(rows) != len(points):
         return table
     # The points may have been solved for some measures only, but proofs need the whole model.
     points = [replace(point, measures=None, properties=True) for point in points]
     try:
         with budget.limit(None):  # turns the deadline into an error here
-            names = {
-                name
-                for name, model in first_models(points).items()
-                if guarantees or is_mechanism(model)
-            }
+            # A net without roles that is compared with a mechanism is taken for a mechanism too.
+            is_wanted = guarantees or any(map(is_mechanism, first_models(points).values()))
             alternatives = [
                 Alternative(row.coordinates, point.load(), row.result)
                 for row, point in zip(rows, points, strict=True)
-                if row.result and row.coordinates[MODEL] in names
+                if row.result and is_wanted
             ]
             if alternatives:
                 shown = _select_shown(alternatives)

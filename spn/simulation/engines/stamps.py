@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import struct
+from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -11,11 +13,12 @@ import numpy as np
 from spn import kernels
 from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Node, constant
 from spn.core.measure import GradientRate, ReadRate, Reward, StampReward, evaluate_measure
 from spn.core.net.model import Order, Timed, Transition, place_index
+from spn.structural.gradient_arcs import get_worker
 from spn.structural.gradient_flow import GradientFlow
-from spn.structural.gradients import get_worker
 
 FORGET_EVERY = 2_000_000  # firings, after which the updates that no stamp needs are freed
 
@@ -59,7 +62,7 @@ class StampRewards:
 class GradientObserver:
     """Follows the gradients of one trajectory, which must not have fired yet.
 
-    `seed` decides which tokens leave the places with ``order random``.
+    `seed` decides which token leaves a place, if that is random and the simulator does not choose.
     """
 
     def __init__(
@@ -78,6 +81,11 @@ class GradientObserver:
             place: kernels.Parameters() if flow.net.roles.local_update else shared
             for place in flow.gradient_places
         }
+        self._departures = {  # by place; see kernels.Carrier
+            place_index(flow.net)[clocked.place.name]: deque[list[int]]()
+            for clocked in compiled.token_places
+            if clocked.ageing
+        }
         marking = trajectory.marking()
         carriers = self._create_carriers(marking, random.Random(seed))
         rules = [self._create_rule(t, carriers) for t in flow.net.transitions]
@@ -94,6 +102,7 @@ class GradientObserver:
         self._next_forgetting = FORGET_EVERY
         trajectory.rank_clocks(t for t, rule in enumerate(rules) if rule is not None)
         trajectory.take_log()
+        trajectory.take_departures()
 
     def _create_carriers(self, marking: Sequence[int], rng: random.Random) -> dict[str, Any]:
         flow = self._flow
@@ -107,9 +116,15 @@ class GradientObserver:
             worker = -1
             if has_own_gradients and name in flow.gradient_places:
                 worker = self._workers[get_worker(name)]
-            choose = rng.randrange if flow.net.places[index].order is Order.RANDOM else None
+            order = flow.net.places[index].order
+            is_random = order is Order.RANDOM or (order is None and name in flow.pools)
+            choose = rng.randrange if is_random else None
             parameters = self._parameters.get(name)
-            carriers[name] = kernels.Carrier(index, marking[index], parameters, worker, choose)
+            departures = self._departures.get(index)
+            carriers[name] = kernels.Carrier(
+                index, marking[index], parameters, worker, choose, departures
+            )
+            carriers[name].splits = name in flow.split_places
         return carriers
 
     def _create_rule(self, t: Transition, carriers: Mapping[str, Any]) -> Any:
@@ -138,11 +153,17 @@ class GradientObserver:
             return None
         worker = self._workers[get_worker(t.name)] if t.name in flow.reads else -1
         has_many_servers = isinstance(t, Timed) and t.servers != 1
-        return kernels.Rule(moves, updated, worker, isinstance(t, Timed), has_many_servers)
+        rule = kernels.Rule(moves, updated, worker, isinstance(t, Timed), has_many_servers)
+        rule.starts_gradient = t.name in flow.starts and flow.split_places.isdisjoint(arcs.inputs)
+        return rule
 
     def catch_up(self) -> None:
         """Follow the firings since the last call."""
+        for place, *departure in struct.iter_unpack("3q", self._trajectory.take_departures()):
+            self._departures[place].append(departure)
         self._kernel.follow(self._trajectory.take_log())
+        for departures in self._departures.values():
+            departures.clear()
         firings = self._trajectory.firings()
         if firings >= self._next_forgetting:
             self._next_forgetting = firings + FORGET_EVERY
@@ -160,6 +181,14 @@ class GradientObserver:
         columns = {p: k for k, p in enumerate(self.rewards.rewards) if isinstance(p, ReadRate)}
         if columns:
             applied, discarded = self._kernel.count_reads()
+            if discarded and self._kernel.has_late_starts:
+                raise make_error(
+                    AnalysisError,
+                    "E0433",
+                    "discarded gradients cannot be counted, because one read gives several "
+                    "gradients, and it is unclear where each of them starts",
+                    help="let the read fill a place that each step tests, or takes one token from",
+                )
             for reward, k in columns.items():
                 totals[k] = discarded if reward.is_discarded else applied
         return totals

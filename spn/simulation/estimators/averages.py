@@ -16,16 +16,19 @@ estimation starts again as in case 2, which is the replication-deletion method.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
 
 import numpy as np
 
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Node
+from spn.core.expr.symbols import UnsupportedError
 from spn.core.expr.text import to_text
 from spn.core.formatting import join_names
-from spn.core.measure import Average, TimeAverage, measure_rewards
+from spn.core.measure import Average, Staleness, TimeAverage, follows_gradients, measure_rewards
 from spn.core.net import semantics
 from spn.core.net.semantics import marking_text
 from spn.core.note import Note
@@ -36,6 +39,7 @@ from spn.simulation.estimators.batch_means import (
     STREAMS,
     Batches,
     ClassEstimate,
+    Collector,
     NotErgodicError,
     Outcome,
     Replications,
@@ -46,16 +50,22 @@ from spn.simulation.estimators.batch_means import (
 )
 from spn.simulation.estimators.convergence.facts import Problem, Severity, family_labels
 from spn.simulation.estimators.convergence.influence import find_thresholds
+from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoClassReachedError
 from spn.simulation.estimators.stopping import DOUBLE, STOP
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
+from spn.structural.gradients import Gradients
 
 MAX_THRESHOLDS = 8  # that a run observes; each slows it down a little
 # Replications are checked over this many times their length, and are lengthened to this many times
 # the point at which a check last failed. The margin is a judgement. It keeps the bias of each
 # replication's ratio estimate small, which averaging many replications would not reduce.
 LENGTH_MARGIN = 4
+# Two means of staleness disagree if their intervals at this level are further apart than the
+# tolerance, which allows for the gradients that are under way at the ends of a run.
+CHECK_CONFIDENCE = 1 - 1e-6
+CHECK_TOLERANCE = 0.01
 
 
 class AverageEstimation(Estimation):
@@ -70,8 +80,37 @@ class AverageEstimation(Estimation):
         """
         return list(dict.fromkeys(islice(find_thresholds(self.model.net), MAX_THRESHOLDS)))
 
+    @cached_property
+    def _staleness_means(self) -> list[Node]:
+        """The mean staleness from stamps and from Little's law, if a long run gives both."""
+        if self.options.horizon is None and any(map(follows_gradients, self.model.measures)):
+            with suppress(UnsupportedError):
+                return [Staleness(), Gradients(self.model.net).derive_mean()]
+        return []
+
     def _list_extra_terms(self) -> Iterable[Node]:
-        return map(Average, self._thresholds)
+        return [*map(Average, self._thresholds), *self._staleness_means]
+
+    def _collect(self, collector: Collector) -> Outcome | None:
+        """Collect a sample, and raise AnalysisError if its two means of staleness disagree."""
+        sample = super()._collect(collector)
+        if sample and self._staleness_means and sample.warmed:
+            stamps, little = (
+                sample.interval(
+                    measure_function(body, self.model.net, self.rewards), CHECK_CONFIDENCE
+                )
+                for body in self._staleness_means
+            )
+            allowed = stamps.half_width + little.half_width + CHECK_TOLERANCE * (1 + little.value)
+            if abs(stamps.value - little.value) > allowed:
+                raise make_error(
+                    AnalysisError,
+                    "E0645",
+                    f"the mean staleness is {stamps.value:.3g} for the gradients that were followed, "
+                    f"but {little.value:.3g} by Little's law",
+                    help="see with `spn check -v` which tokens are taken for gradients, and correct the roles",
+                )
+        return sample
 
     def _sample(self) -> Outcome | None:
         if self.options.horizon is not None:

@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from enum import Flag, auto
@@ -41,7 +41,6 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.expr.nodes import Node, Tokens, constant
 from spn.core.expr.symbols import UnsupportedError, format_formula, substitute
-from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.model import Model, Property
 from spn.core.net.joint import correlated_rows
@@ -82,7 +81,9 @@ from spn.statespace.properties import (
     search_feasible,
 )
 from spn.statespace.space import Limits
-from spn.structural.gradients import FRESH, Gradients, Route, get_array
+from spn.structural.gradient_arcs import name_arrays
+from spn.structural.gradient_flow import GradientFlow
+from spn.structural.gradients import FRESH, Gradients, Route
 from spn.structural.lp import SETUP_WORK
 from spn.structural.replicas.tokens import is_large
 from spn.structural.token_identity import find_shared_queue
@@ -167,11 +168,6 @@ def format_sizes(sizes: Sequence[Size]) -> str:
     if not others:
         return f"{first} = {', '.join(str(size[first]) for size in sizes)}"
     return "; ".join(", ".join(f"{name} = {n}" for name, n in size.items()) for size in sizes)
-
-
-def name_arrays(names: Iterable[str]) -> str:
-    """Format names such as ``drop[1]``, ``drop[2]`` and ``fail`` as "drop and fail"."""
-    return join_names(dict.fromkeys(map(get_array, names)))
 
 
 class ProofSearch(Exploration):
@@ -643,9 +639,24 @@ class ProofSearch(Exploration):
         except UnsupportedError as error:
             yield i, Verdict(holds=None, reason=str(error))
             return
+        fates = {}
+        with suppress(UnsupportedError):  # Unlike routes, stamps show what follows the takers.
+            flow = GradientFlow(self.net)
+            fates = {
+                (t, x.end): flow.is_applied(t, x.end)
+                for x in gradients.routes
+                for t in gradients.list_takers(x)
+            }
+            gradients.takers = {t for (t, _), fate in fates.items() if fate is not False}
         verdicts = []
         for route in gradients.routes:
-            verdicts.append(self._check_age(gradients, route, _get_count(p)))
+            verdict = self._check_age(gradients, route, _get_count(p))
+            if None in fates.values() and not verdict and False in (verdict.holds, verdict.untimed):
+                reason = (
+                    f"a gradient that leaves {route.end} may be too old, but may still be discarded"
+                )
+                verdict = Verdict(holds=None, reason=reason)
+            verdicts.append(verdict)
             if not verdicts[-1]:
                 break
         # The weakest verdict counts: no proof, then one for these delays, then one for any delays.

@@ -197,6 +197,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     values: bool = False,
     unfold: bool = False,
     results: Solver | None = None,
+    route: bool = False,
     gantt: bool | None = None,
     steady: bool = False,
     horizon: float | None = None,
@@ -227,6 +228,8 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     results : callable, optional
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
+    route : bool, optional
+        Highlight the way of the gradients from the read to the update, and describe it below.
     gantt : bool, optional
         If true, draw a Gantt chart of the first steps instead of the net. It uses the model's own
         values, and its title says if workers are left out. By default, a model with the trait
@@ -251,7 +254,8 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     DataError
         If the file cannot be written.
     AnalysisError
-        If Graphviz is unavailable, the net is too large, or the options contradict each other.
+        If Graphviz is unavailable, the net is too large, the options contradict each other, or
+        `route` is given for a net whose gradients cannot be followed.
 
     Examples
     --------
@@ -266,11 +270,18 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         subject = Model(name=subject.name, net=subject)
     opened = [open] if isinstance(open, str) else list(open)
     if gantt:
-        _reject("in a Gantt chart", open=opened, values=values, unfold=unfold, results=results)
+        _reject(
+            "in a Gantt chart",
+            open=opened,
+            values=values,
+            unfold=unfold,
+            results=results,
+            route=route,
+        )
     else:
         _reject("without gantt", steady=steady, horizon=horizon, seed=seed is not None)
     if not isinstance(subject, Model):
-        _reject("in a reachability graph", open=opened, gantt=gantt)
+        _reject("in a reachability graph", open=opened, gantt=gantt, route=route)
         drawing = Drawing(_describe_states(subject), theme)
     elif gantt:
         from spn.viz.diagram.schedule import record_schedule
@@ -278,7 +289,12 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         schedule = record_schedule(subject, 1 if seed is None else seed, horizon, steady=steady)
         drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
     else:
-        drawing = Drawing(_describe_model(subject, opened, values, unfold, results), theme)
+        diagram = _describe_model(subject, opened, values, unfold, results)
+        if route:
+            from spn.viz.diagram.overlay import with_route
+
+            diagram = with_route(diagram, subject)
+        drawing = Drawing(diagram, theme)
         if gantt is None and "pipeline" in subject.traits and not (unfold or results):
             from spn.viz.diagram.schedule import record_schedule
 

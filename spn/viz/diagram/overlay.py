@@ -1,4 +1,4 @@
-"""Overlay of results on a diagram.
+"""Overlay of results, or of the way of the gradients, on a diagram.
 
 Place colour shows mean tokens, a halo shows utilisation and arc width shows throughput. Folded
 replicas show their average, which keeps the measures symmetric for the solver.
@@ -9,8 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import product
 from typing import Final
 
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Node as Expression
 from spn.core.expr.nodes import Tokens
@@ -19,7 +21,9 @@ from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Timed
 from spn.core.result import Result
-from spn.viz.diagram.model import Diagram, Frame, FrameKind, Legend, Line, Node
+from spn.structural.gradient_arcs import get_array, get_arrays
+from spn.structural.gradient_flow import GradientFlow, explain_missing_staleness
+from spn.viz.diagram.model import Diagram, Footnote, Frame, FrameKind, Legend, Line, Node
 
 DIGITS: Final = 3
 MIN_RATE: Final = 1e-3  # per second; slower nets get a longer unit of time
@@ -97,6 +101,36 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         lines=tuple(replace(annotate_arc(x), is_added=False) for x in diagram.lines),
         legend=legend,
     )
+
+
+def with_route(diagram: Diagram, model: Model) -> Diagram:
+    """Highlight the way of the gradients, instead of what the file adds to its imports."""
+    if obstacle := explain_missing_staleness(model.net):
+        raise make_error(AnalysisError, "E0433", obstacle)
+    flow = GradientFlow(model.net.folded or model.net)
+    carriers = get_arrays(flow.carriers)
+    members = [get_arrays(node.members) for node in diagram.nodes]
+    arcs = {
+        (arc.kind, get_array(t.name), get_array(arc.place))
+        for t in flow.net.transitions
+        for arc in t.arcs
+        if arc.kind is not ArcKind.INHIBITOR
+    }
+    lines = tuple(
+        replace(
+            x,
+            is_added=not arcs.isdisjoint(
+                product([x.kind], members[x.transition], members[x.place] & carriers)
+            ),
+        )
+        for x in diagram.lines
+    )
+    passed = {end for x in lines if x.is_added for end in x.ends}
+    nodes = tuple(
+        replace(node, is_added=k in passed, added_notes=()) for k, node in enumerate(diagram.nodes)
+    )
+    footnotes = (*(Footnote(x.text) for x in diagram.footnotes), Footnote(flow.describe(), True))
+    return replace(diagram, nodes=nodes, lines=lines, footnotes=footnotes)
 
 
 def _annotate_frame(frame: Frame, values: Mapping[tuple[str, str], float]) -> Frame:

@@ -1,0 +1,271 @@
+"""Staleness must not depend on how a mechanism is written.
+
+Estimates may differ by 5 standard errors, a false-alarm probability below 1e-4 for each.
+"""
+
+import math
+
+import pytest
+
+import spn
+from spn.cli.watch.panels import compute_measures
+from spn.cli.watch.tasks import Revision, Task
+from spn.structural.gradient_flow import describe_gradients
+from spn.viz.report import model_blocks
+from tests.datasets import DATA
+from tests.oracles.aged_workers import (
+    CANCELLATIONS,
+    DELAYS,
+    READS,
+    REJECTIONS,
+    Mechanism,
+    draw_mechanism,
+    simulate_cluster,
+    write_model,
+)
+
+STATISTICS = """
+measure mean = E(staleness)
+measure square = E(staleness^2)
+measure lost = P(discarded)
+"""
+UNIFORM = [*DELAYS][1]
+
+
+def simulate(model, precision=0.03):
+    return spn.simulate(model, seed=1, n_jobs=1, precision=precision, precise_for=["mean"])
+
+
+def get_error(result, name):
+    return (result.measures[name].half_width or 0) / 2
+
+
+def compare_with_cluster(mechanism):
+    result = simulate(spn.parse(write_model(mechanism) + STATISTICS))
+    expected = simulate_cluster(mechanism, seed=1)
+    expected["staleness"] = expected["mean"]  # by Little's law, if it applies
+    for name, (value, error) in expected.items():
+        allowed = 5 * math.hypot(error, get_error(result, name)) + 1e-9
+        assert abs(result[name] - value) <= allowed, (name, mechanism)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "mechanism",
+    [
+        *(Mechanism(3, False, UNIFORM, read, cancellation="each") for read in READS),
+        *(Mechanism(5, True, UNIFORM, "timed", cancellation=way) for way in CANCELLATIONS),
+        *(Mechanism(3, False, UNIFORM, "timed", rejection=way, limit=2) for way in REJECTIONS),
+        Mechanism(5, True, UNIFORM, "copies", k=2, cancellation="pair"),
+    ],
+    ids=lambda m: f"{m.read}-{m.cancellation}-{m.rejection}",
+)
+def test_each_way_of_writing_agrees_with_an_independent_simulation(mechanism):
+    compare_with_cluster(mechanism)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 100, 10))
+def test_random_mechanisms_agree_with_an_independent_simulation(first):
+    for seed in range(first, first + 10):
+        compare_with_cluster(draw_mechanism(seed))
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("rejection", REJECTIONS)
+def test_limits_of_a_server_that_rejects(rejection):
+    """For arbitrary delays, a gradient can be passed by any number of updates."""
+    text = write_model(Mechanism(2, False, UNIFORM, "immediate", rejection=rejection, limit=2))
+    claims = "property valid : max_staleness(2)  property invalid : max_staleness(1)"
+    verdicts = spn.prove(spn.parse(text + claims))
+    expected = (None, None) if rejection == "weight" else (True, False)
+    assert (verdicts["valid"].holds, verdicts["invalid"].holds) == expected
+
+
+# Values from independent simulations: the steps per second, the mean staleness, its 99th
+# percentile and the discarded share.
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("file", "params", "values"),
+    [
+        ("rejected.spn", {"spread": 0.5}, {"steps": 4.29, "mean": 0.968, "tail": 1, "lost": 0.274}),
+        ("downpour.spn", {"workers": 8, "spread": 0.5}, {"mean": 15.47, "tail": 28, "lost": 0}),
+        ("preempted.spn", {}, {"mean": 4.69, "tail": 22}),
+    ],
+)
+def test_users_mechanisms(file, params, values):
+    text = f'import "{file}" {STATISTICS} measure tail = quantile(0.99, staleness)'
+    result = simulate(spn.parse(text, base=DATA / "mechanisms", **params), precision=0.003)
+    assert {name: result[name] for name in values} == pytest.approx(values, rel=0.04)
+    assert result["staleness"] == pytest.approx(values["mean"], rel=0.01)
+
+
+@pytest.mark.slow
+def test_a_rejected_gradient_does_not_break_the_limit():
+    model = spn.load(DATA / "mechanisms/rejected.spn", workers=2)
+    text = model.source.text + "property young : max_staleness(limit)"
+    assert spn.prove(spn.parse(text, workers=2))["young"].holds
+    table = spn.compare([model], precision=0.1, seed=1, n_jobs=1)
+    assert table.details["guarantees"][0]["max staleness"].startswith("≤")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("name", ["async_ps", "k_async", "backup_workers", "k_batch_sync", "ssp"])
+def test_other_versions_of_the_library_agree(name):
+    params = {"spread": 1, "size": 1, "update": 0.001} | ({"bound": 1} if name == "ssp" else {})
+    original = spn.parse(f'import "sgd/{name}.spn" {STATISTICS}', **params)
+    paths = sorted((DATA / "rewritten").glob(f"{name}_*.spn"))
+    versions = [spn.parse(f'import "{x.name}" {STATISTICS}', base=x.parent) for x in paths]
+    assert len(versions) == 2
+    options = {"seed": 1, "n_jobs": 1, "horizon": 500, "warmup": 10, "replications": 20}
+    expected = spn.simulate(original, **options)
+    for model in versions:
+        result = spn.simulate(model, **options)
+        for measure in ("steps", "staleness", "mean", "square", "lost"):
+            errors = (get_error(x, measure) for x in (result, expected))
+            allowed = 5 * math.hypot(*(x for x in errors if x < math.inf)) + 1e-9
+            assert abs(result[measure] - expected[measure]) <= allowed, (measure, model.source)
+
+
+# --- one read, several gradients
+
+WORKER = """units none
+for i in 1..3 {{
+  place idle[i] = 1, busy[i], received[i], back[i], spare[i]
+  {}
+}}
+role read : fetch[*]  role compute : train[*]  role gradient : received[*]  role update : absorb[*]
+"""
+TRAIN = "timed train[i] : busy[i] -> received[i] ~ exp(mean = 1)\n"
+LOOP = """immediate fetch[i] : idle[i] -> busy[i]
+timed train[i] : busy[i] -> received[i], back[i] ~ exp(mean = 1)
+immediate absorb[i] : received[i] ->  priority 2
+immediate again[i] : back[i] -> busy[i]
+immediate stop[i] : back[i] -> idle[i]
+"""
+COUNTED = (
+    TRAIN
+    + """immediate fetch[i] : idle[i] -> busy[i], {}*spare[i]
+immediate absorb[i] : received[i] -> back[i]
+immediate again[i] : back[i], spare[i] -> busy[i]
+immediate stop[i] : back[i], !spare[i] -> idle[i]"""
+)
+LOCAL_STEPS = """immediate fetch[i] : idle[i] -> busy[i], 3*spare[i]
+timed train[i] : busy[i], spare[i] -> busy[i] ~ exp(mean = 1)
+immediate push[i] : busy[i], !spare[i] -> received[i]
+immediate absorb[i] : received[i] -> idle[i]"""
+
+
+@pytest.mark.parametrize(
+    ("body", "position"),
+    [(LOOP, 2), (COUNTED.format(1), 1.5), (COUNTED.format(2), 2), (LOCAL_STEPS, 1)],
+)
+def test_steps_that_share_a_read(body, position):
+    """Each push takes as long as 3 updates, so the k-th push of a read has the staleness 3 k - 1."""
+    result = simulate(spn.parse(WORKER.format(body) + STATISTICS))
+    assert abs(result["mean"] - (3 * position - 1)) <= 5 * get_error(result, "mean")
+    assert result["lost"] == 0
+
+
+# --- what is inferred is shown, and what is unclear is refused
+
+
+@pytest.mark.parametrize(
+    ("file", "sentence"),
+    [
+        (
+            "rejected.spn",
+            "A gradient is read by worker.start, passes through worker.*, pull.*, push.*, received "
+            "and buffer, is applied by optimize, and can be discarded by reject.",
+        ),
+        (
+            "downpour.spn",
+            "A gradient is read by fetch, is started by worker.start, passes through copy, worker.* "
+            "and received, is applied by absorb, and is never discarded.",
+        ),
+    ],
+)
+def test_the_route_is_described(file, sentence):
+    model = spn.load(DATA / "mechanisms" / file)
+    assert [*describe_gradients(model)] == [sentence]
+    assert spn.draw(model, route=True).diagram.footnotes[-1].text == sentence
+
+
+@pytest.mark.heavy
+def test_the_report_and_the_live_page_describe_the_route():
+    path = DATA / "mechanisms/turns.spn"
+    task = Task("measures", compute_measures, (Revision(argument=str(path), path=path, seed=1),))
+    for blocks in (compute_measures(task, print).blocks, [*model_blocks(spn.load(path))]):
+        assert "A gradient is read by start, passes through busy" in str(blocks)
+
+
+def test_the_diagram_highlights_the_route():
+    nodes = spn.draw(DATA / "mechanisms/rejected.spn", route=True).diagram.nodes
+    assert {x.label for x in nodes if not x.is_added} == {"idle", "age", "waiting"}
+    with pytest.raises(spn.AnalysisError, match="roles read, gradient and update"):
+        spn.draw("basics/mm1k.spn", route=True)
+
+
+PERIODIC = """units none
+place idle = 3, received, first, second
+timed train : idle -> received ~ exp(mean = 1)  servers inf
+immediate accept : received -> first  weight 3
+immediate reject : received -> second
+timed optimize : flush first, flush second -> (#first + #second)*idle ~ det(1)
+role read : train  role update : optimize
+"""
+
+
+def test_a_role_decides_between_two_readings():
+    (warning,) = spn.parse(PERIODIC + "role gradient : received").warnings
+    assert warning.code == "W0312" and "first and second, give `role gradient`" in warning.help
+    for places, lost in (("first", 0.25), ("first, second", 0)):
+        result = simulate(spn.parse(f"{PERIODIC} role gradient : {places} {STATISTICS}"))
+        assert abs(result["lost"] - lost) <= 5 * get_error(result, "lost")
+
+
+ABSORB = "immediate absorb[i] : received[i] -> idle[i]\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        (
+            TRAIN
+            + ABSORB
+            + "immediate fetch[i] : idle[i] -> busy[i]  immediate skip[i] : idle[i] -> busy[i]",
+            "comes from no read",
+        ),
+        (
+            ABSORB
+            + """timed fetch[i] : flush spare[i] -> spare[i] ~ det(1)
+            timed train[i] : idle[i], ?spare[i] -> received[i] ~ exp(mean = 1)""",
+            "may be replaced while",
+        ),
+        (
+            ABSORB
+            + """immediate fetch[i] : idle[i] -> busy[i]
+            timed train[i] : busy[i] -> received[i] ~ det(1)  servers 2
+            timed fail[i] : busy[i] -> idle[i] ~ exp(mean = 1)""",
+            "belong to no token",
+        ),
+        (LOOP + "timed fail[i] : busy[i] -> idle[i] ~ exp(mean = 1)", "cannot be counted"),
+    ],
+)
+def test_unclear_mechanisms_are_refused(body, reason):
+    with pytest.raises(spn.SpnError, match=reason):
+        simulate(spn.parse(WORKER.format(body) + STATISTICS))
+
+
+def test_means_that_disagree_are_an_error():
+    """Little's law counts both tokens of a step, and the stamps only the one that is applied first."""
+    model = spn.parse(
+        """units none
+        place idle = 2, received
+        timed train : 2*idle -> 2*received ~ exp(mean = 1)
+        timed absorb : received -> idle ~ exp(mean = 1)
+        role read : train  role gradient : received  role update : absorb"""
+        + STATISTICS
+    )
+    with pytest.raises(spn.AnalysisError, match=r"is 0 for .* but 0\.5\d* by Little's law"):
+        spn.simulate(model, seed=1, max_firings=2e5)
