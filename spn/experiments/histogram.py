@@ -201,7 +201,7 @@ def _parse_expression(model: Model, of: str | Operators) -> tuple[Average | Stal
             AnalysisError,
             "E0705",
             f"a histogram requires a marking expression, got {of!r}",
-            help="for example '#q'",
+            help="for example '#q'; for the distribution of a time, see `spn solve --cdf`",
         )
     validate_model(replace(model, measures=(Measure(name="the histogram", body=body),)))
     return body, of if isinstance(of, str) else to_text(body.value)

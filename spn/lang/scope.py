@@ -420,7 +420,7 @@ def _has_rank(
     if star is not None and not stars:
         help = (
             "it is allowed in lists of arcs, after `resets` and after `over`; sum(… for i in 1..n) "
-            "goes over an index elsewhere"
+            "goes over an index elsewhere, and `time from` needs single transitions that all jobs pass"
         )
         report.error(
             "E0231",

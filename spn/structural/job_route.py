@@ -33,6 +33,11 @@ from spn.structural.gradient_arcs import collect_arcs, find_reachable
 from spn.structural.token_identity import may_leave_tokens
 from spn.structural.token_path import NoTokenPathError, find_token_path
 
+ONE_JOB_AT_A_TIME = (
+    "a net cannot say which parts belong together, so admit one job at a time to the parallel part; "
+    "for several jobs at once, make an array of such parts"
+)
+
 
 class JobRoute:
     """The way of jobs from the transition `first` to the transition `second`.
@@ -155,6 +160,9 @@ class JobRoute:
         alone = [t.name for t in self.takers[name] if others.isdisjoint(self.arcs[t.name].inputs)]
         if len(alone) == len(self.takers[name]) or any(self._leads_on(t, places) for t in alone):
             return False
+        # In a base-stock system, an order takes a stored part, and not the one that it has caused.
+        if place.initial and not any(p.initial for p in self.net.places if p.name in others):
+            return True
         if alone:  # Other jobs take its tokens too.
             is_resource = bool(place.initial) or self._is_always_copied(name, places)
         else:
@@ -220,6 +228,7 @@ class JobRoute:
 
     def check_order(self) -> None:
         """Raise UnsupportedError if the net does not say which job some firing takes."""
+        self._check_groups()
         for place in self.list_places():
             for t in self.takers[place.name]:
                 if place.name not in self.arcs[t.name].inputs:
@@ -228,6 +237,22 @@ class JobRoute:
                     self._check_choice(place, t)
                 if isinstance(t, Timed) and t.servers != 1 and is_ageing(t):
                     self._check_stopped_clocks(t)
+
+    def _check_groups(self) -> None:
+        """Check that tokens which enter and leave in equal groups cannot change their group."""
+        given = {n for p, n in self.arcs[self.first].outputs.items() if p in self.places}
+        taken = {n for p, n in self.arcs[self.second].inputs.items() if p in self.places}
+        if given != taken or ONE in given:
+            return
+        for place in self.list_places():
+            for t in self.takers[place.name]:
+                takes_one = self.arcs[t.name].inputs.get(place.name) == ONE
+                if isinstance(t, Timed) and t.servers != 1 and takes_one:
+                    raise UnsupportedError(
+                        f"tokens overtake each other in {t.name}, so {self.second} takes parts of "
+                        "different jobs",
+                        ONE_JOB_AT_A_TIME,
+                    )
 
     def _check_choice(self, place: Place, t: Transition) -> None:
         """Check a transition whose clocks, if it has any, do not belong to single tokens."""

@@ -44,6 +44,7 @@ from spn.structural.marked_graph import (
 )
 from spn.structural.restarts import check_restarted_races, check_restarted_steps
 from spn.structural.token_identity import (
+    check_abandoned_service,
     check_inherited_clocks,
     check_missing_order,
     check_queue_weights,
@@ -81,6 +82,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_tie_breakers(net)
     yield from check_token_order(net)
     yield from check_inherited_clocks(net)
+    yield from check_abandoned_service(net)
     yield from check_queue_weights(net)
     yield from check_missing_order(net)
     yield from check_timed_queues(net)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import product
+from itertools import permutations, product
 
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
+    INFINITE,
     INPUT,
     OUTPUT,
     ArcKind,
@@ -21,7 +22,13 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
-from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
+from spn.core.net.token_clocks import (
+    ClockedPlace,
+    chooses_tokens,
+    find_clocked_places,
+    find_identity_places,
+    is_ageing,
+)
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.gradient_arcs import name_arrays
 from spn.structural.incidence import constant
@@ -139,11 +146,11 @@ def describe_choices(net: Net) -> Iterator[str]:
     """Say which immediate transitions compete, and what decides between them."""
     queued = {t.name for pair in list_queue_rivals(net) for t in pair}
     if names := [t.name for t in net.transitions if t.name in queued]:
-        yield f"Served in order of arrival: {name_arrays(names)}."
+        yield f"These transitions serve in order of arrival: {name_arrays(names)}."
     for (resource, _), rivals in _group_by_resource(immediate_transitions(net)).items():
         names = [t.name for t in rivals]
         if not find_fifo_inputs(net).keys() >= set(names):
-            yield f"Served at random, by weight, when they compete for {resource}: {name_arrays(names)}."
+            yield f"These transitions compete for {resource} at random, by weight: {name_arrays(names)}."
 
 
 def _group_by_resource(
@@ -178,6 +185,33 @@ def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:
                     f"fires, so the new token continues the old one's clock of {inherited[0]}",
                     span=admit.span,
                     help=f"to start new clocks, make {admit.name} timed, with ~ det(0 s) servers 1",
+                    severity=Severity.WARNING,
+                )
+                break
+
+
+def check_abandoned_service(net: Net) -> Iterator[Diagnostic]:
+    """Warn if a job in service can leave its queue, so that the next job continues its clock."""
+    rivals = defaultdict(list)
+    for t in timed_transitions(net):
+        inputs = [a for a in t.arcs if a.kind is INPUT]
+        if (
+            len(inputs) == 1
+            and constant(inputs[0]) == 1
+            and chooses_tokens(net, t, inputs[0].place)
+        ):
+            rivals[inputs[0].place].append(t)
+    for place, group in rivals.items():
+        for t, u in permutations(group, 2):
+            is_inherited = u.servers != INFINITE and is_ageing(u) and u.name not in t.resets
+            if is_inherited and _may_exceed(net, place, 1):
+                yield Diagnostic(
+                    code="W0310",
+                    message=f"when {t.name} takes a token of {place}, the clock of {u.name} runs "
+                    "on for the next token",
+                    span=u.span,
+                    help="give the jobs in service a place of their own, and write `servers inf` on "
+                    f"both transitions; with one server, add `resets {u.name}` to {t.name} instead",
                     severity=Severity.WARNING,
                 )
                 break

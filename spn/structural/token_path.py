@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator
 from functools import reduce
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import Node, tokens
+from spn.core.expr.nodes import ONE, Node, tokens
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     ArcKind,
@@ -94,6 +94,8 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
         raise NoTokenPathError
     candidates.sort(key=lambda s: (len(s), sorted(s)))
     ((arrivals, departures),) = batches
+    if arrivals == departures != ONE and not _is_chain(net, candidates[0]):  # parts of one job
+        raise NoTokenPathError
     return TokenPath(net=net, branches=tuple(candidates), arrivals=arrivals, departures=departures)
 
 

@@ -48,6 +48,7 @@ def test_properties_as_json(machine: Run) -> None:
         "claim": "always #up + #down == n",
         "reason": "by the structure: up + down = 2",
         "obstacle": "",
+        "advice": "",
         "is_structural": True,
         "firings": [],
         "marking": None,

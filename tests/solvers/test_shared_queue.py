@@ -193,9 +193,9 @@ def test_warnings(changes, codes):
 
 def test_the_inferred_rule_is_shown():
     (ordered,) = describe_choices(spn.parse(TWO_KINDS).net)
-    assert ordered == "Served in order of arrival: take_a and take_b."
+    assert ordered == "These transitions serve in order of arrival: take_a and take_b."
     (random,) = describe_choices(edit(TWO_KINDS, (" order fifo", "")).net)
-    assert random.startswith("Served at random") and random.endswith("idle: take_a and take_b.")
+    assert random.endswith("compete for idle at random, by weight: take_a and take_b.")
 
 
 def test_a_diagram_shows_the_order_and_the_priority_in_an_array():

@@ -230,3 +230,21 @@ def test_a_timeout_that_outlives_its_request_is_reported(queue: str) -> None:
     corrected = parse(text + "resets give_up")
     assert not corrected.warnings
     assert spn.solve(corrected)["timed_out"] == pytest.approx(math.exp(-2))
+
+
+@pytest.mark.parametrize(
+    ("finish", "give_up", "codes"),
+    [
+        ("det(1 s) servers 1", "servers inf", ["W0310"]),
+        ("det(1 s) servers 2", "servers 2", ["W0310"]),
+        ("det(1 s) servers 1", "servers inf resets finish", []),
+        ("exp(mean = 1 s) servers 1", "servers inf", []),
+        ("det(1 s) servers inf", "servers inf", []),
+    ],
+)
+def test_a_timeout_during_service_leaves_its_clock_to_the_next_job(
+    finish: str, give_up: str, codes: list[str]
+) -> None:
+    text = f"""place queue order fifo  timed arrive : -> queue ~ exp(rate = 1/s)
+        timed finish : queue -> ~ {finish}  timed give_up : queue -> ~ det(2.5 s) {give_up}"""
+    assert [code for code, _ in lint_warnings(text)] == codes

@@ -18,7 +18,7 @@ from spn.core.net.token_clocks import clocked_input, is_ageing
 from spn.kernels import Pick
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine
-from spn.structural.job_route import JobRoute
+from spn.structural.job_route import ONE_JOB_AT_A_TIME, JobRoute
 
 
 def needs_clocks(route: JobRoute, compiled: CompiledNet, t: Transition) -> bool:
@@ -125,15 +125,17 @@ class JobTracker:
         except kernels.MixedJobsError as error:
             join = self._route.net.transitions[error.args[0]].name
             raise UnsupportedError(
-                f"{join} joins parts of different jobs, since parts overtake each other or get lost",
-                "use one server in each branch, or let only one job at a time into the branches",
+                f"{join} joins parts of different jobs, since parts get lost, or overtake each other "
+                "at several servers, branches or loops",
+                ONE_JOB_AT_A_TIME,
             ) from None
         except kernels.RepeatedJobError:
             second = self._route.second
             raise UnsupportedError(
                 f"{second} takes the same job twice, since a transition has given it to several "
                 "tokens",
-                f"join the copies before {second}, or give each kind of job its own last transition",
+                f"join the copies before {second}, or give each kind of job its own last transition; "
+                "if parts of different jobs are joined, admit one job at a time to the parallel part",
             ) from None
         return np.frombuffer(self._kernel.take_delays())
 

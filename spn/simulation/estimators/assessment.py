@@ -15,7 +15,7 @@ from dataclasses import replace
 from spn.core.expr.deficit import deficit
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node
-from spn.core.formatting import estimate
+from spn.core.formatting import estimate, number
 from spn.core.measure import (
     Average,
     Delay,
@@ -238,7 +238,10 @@ class Assessment:
         if isinstance(interval, QuantileInterval) and interval.half_width > 0:
             unit = self._units[name]
             width = interval.half_width / unit
-            low, high = (estimate(end / unit, width)[0] for end in (interval.low, interval.high))
+            low, high = (
+                number(float(estimate(end / unit, width)[0]))
+                for end in (interval.low, interval.high)
+            )
             return f"from {low} to {high}"
         absolute = self.options.absolute
         misses_absolute = absolute is None or interval.half_width > absolute

@@ -126,7 +126,7 @@ def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
                 message=f"{f'measure {m.name}' if m.span else 'an expectation'} combines terms "
                 "that need different kinds of run",
                 span=m.span or getattr(m.body, "span", None),
-                help="define a separate measure for each",
+                help="define a separate measure for each, and combine their results yourself",
             )
 
 

@@ -425,7 +425,8 @@ def _require_simulation(
         return
     if not chain_obstacles:
         raise NotApplicableError(*(reasons or unsupported))
-    if all(d.code in UNDEFINED_DELAY for d in unsupported):  # No method could answer this.
+    # Advice to simulate would not help, and no method can answer an undefined delay.
+    if joint.check_independence(model) or all(d.code in UNDEFINED_DELAY for d in unsupported):
         raise NotApplicableError(*unsupported)
     # An obstacle to both methods is the one that the user has to remove.
     causes = [(d.code, d.span) for d in unsupported]

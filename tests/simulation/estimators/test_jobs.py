@@ -160,6 +160,32 @@ def test_the_wait_of_one_worker_at_a_barrier() -> None:
     assert_close(result, "p90", 1 + math.log(5))
 
 
+def test_an_order_takes_a_part_from_the_stock() -> None:
+    """An order waits with probability 1/8, and then for an exponential time of mean 2 s."""
+    net = """place orders, making, stock = 3
+        timed demand : -> orders, making ~ exp(rate = 0.5/s)
+        timed make : making -> stock ~ exp(mean = 1 s) servers 1
+        immediate fill : orders, stock ->"""
+    result = measure_delay(net, "demand to fill", precision=0.1)
+    assert_close(result, "mean", 0.25)
+    assert_close(result, "p90", 2 * math.log(1.25))
+
+
+def test_an_array_of_slots_keeps_the_parts_of_jobs_together() -> None:
+    """This follows the advice for overtaking parts. Eight slots are almost never all in use."""
+    net = f"""place door, done  {ARRIVE}  immediate leave : done ->
+        for i in 1..8 {{
+          place free[i] = 1, a[i], b[i], a_done[i], b_done[i]
+          immediate fork[i] : door, free[i] -> a[i], b[i]
+          timed ask_a[i] : a[i] -> a_done[i] ~ exp(mean = 1 s)
+          timed ask_b[i] : b[i] -> b_done[i] ~ exp(mean = 1 s)
+          immediate combine[i] : a_done[i], b_done[i] -> done, free[i]
+        }}"""
+    result = measure_delay(net, "arrive to leave")
+    assert_close(result, "mean", 1.5)
+    assert_close(result, "p90", -math.log(1 - math.sqrt(0.9)))
+
+
 def test_a_server_that_the_job_needs_again_is_no_job() -> None:
     net = read_net("reentrant").replace("0.35/s", "0.25/s")
     way = "end1 to end2"
@@ -202,9 +228,15 @@ def test_verbose_output_lists_the_job_places(capsys: pytest.CaptureFixture[str])
     assert route in capsys.readouterr().out
 
 
-# The net, the measured way, and a part of the reason. The first two are only seen in a run.
+# The net, the measured way, and a part of the reason. Overtaking parts and copies are seen in a run.
 AMBIGUOUS = {
     "parts overtake": (read_net("fork_join_overtaking"), "arrive to finish", "different jobs"),
+    "tasks overtake": (
+        """place tasks, done  timed submit : -> 4*tasks ~ exp(rate = 1/s)
+        timed work : tasks -> done ~ exp(mean = 1 s) servers 8  immediate finish : 4*done ->""",
+        "submit to finish",
+        "different jobs",
+    ),
     "copies": (read_net("preempt_one_exit"), "new_routine to leave", "same job twice"),
     "overflow": (read_net("overflow"), "arrive to serve", "which job it takes"),
     "rate of reneging": (read_net("rate_reneging"), "arrive to serve", "which job it takes"),
