@@ -166,19 +166,17 @@ class JobRoute:
         if alone:  # Other jobs take its tokens too.
             is_resource = bool(place.initial) or self._is_always_copied(name, places)
         else:
-            outputs = [
-                p
-                for t in self.takers[name]
-                if self._passes_jobs(t.name)
-                for p in self.arcs[t.name].outputs
-            ]
-            is_resource = bool(place.initial and outputs) and name in self._find_onward(
-                places, outputs
-            )
+            is_resource = bool(place.initial) and self._lies_on_cycle(name, places)
         if not is_resource:
             return False
         onward = self._find_onward(others)
-        return self._find_partners(name, places) <= onward == self._find_between(others)
+        leaves_no_dead_end = onward == self._find_between(others)
+        return leaves_no_dead_end and self._find_partners(name, places) <= onward
+
+    def _lies_on_cycle(self, place: str, places: set[str]) -> bool:
+        passing = (t.name for t in self.takers[place] if self._passes_jobs(t.name))
+        following = [output for t in passing for output in self.arcs[t].outputs]
+        return bool(following) and place in self._find_onward(places, following)
 
     def _is_always_copied(self, place: str, places: set[str]) -> bool:
         """Return whether each firing that brings jobs to a place puts as many into another."""

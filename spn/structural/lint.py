@@ -50,6 +50,7 @@ from spn.structural.token_identity import (
     check_queue_weights,
     check_timed_queues,
     check_token_order,
+    find_arc_places,
 )
 
 MAX_STEPS = 20_000  # transitions examined per search
@@ -572,7 +573,7 @@ class _TriggerSearch:
                 return None
             if all(self._initial[p] >= n for p, n in _required_tokens(t).items()):
                 triggers.add("")
-            for place in sorted(_places(t, NEEDS) - visited_places):
+            for place in sorted(find_arc_places(t, *NEEDS) - visited_places):
                 visited_places.add(place)
                 pending += self._producers.get(place, ())
         return triggers
@@ -631,11 +632,11 @@ def _compete_for_lock(v: Immediate, w: Immediate, marked: Set[str]) -> bool:
 
 def _can_enable(u: Transition, w: Transition, *, beside: Transition) -> bool:
     """Return whether ``u`` supplies tokens that ``w`` can lack while ``beside`` stays enabled."""
-    outputs = _places(u, (ArcKind.OUTPUT,))
+    outputs = find_arc_places(u, ArcKind.OUTPUT)
     present = _required_tokens(beside)
     needed = _required_tokens(w)
     return all(enabling_limit(beside, p) != 0 for p in outputs) and any(
-        needed.get(p, math.inf) > present.get(p, 0) for p in outputs & _places(w, NEEDS)
+        needed.get(p, math.inf) > present.get(p, 0) for p in outputs & find_arc_places(w, *NEEDS)
     )
 
 
@@ -673,11 +674,10 @@ def _feeders(
 def _in_conflict(u: Transition, v: Transition) -> bool:
     """Return whether either transition consumes tokens that the other requires."""
     takes = ArcKind.INPUT, ArcKind.FLUSH
-    return bool(_places(u, takes) & _places(v, NEEDS) or _places(v, takes) & _places(u, NEEDS))
-
-
-def _places(t: Transition, kinds: tuple[ArcKind, ...]) -> set[str]:
-    return {a.place for a in t.arcs if a.kind in kinds}
+    return bool(
+        find_arc_places(u, *takes) & find_arc_places(v, *NEEDS)
+        or find_arc_places(v, *takes) & find_arc_places(u, *NEEDS)
+    )
 
 
 def _exclusive(u: Transition, v: Transition, token_bounds: Bounds) -> bool:
@@ -717,7 +717,7 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
             and t.speed == ONE
             and t.scale == ONE
         ):
-            for place in sorted(_places(t, (ArcKind.INPUT,))):
+            for place in sorted(find_arc_places(t, ArcKind.INPUT)):
                 racing.setdefault(place, []).append(t)
     reported: set[frozenset[str]] = set()
     for place, rivals in racing.items():

@@ -23,19 +23,11 @@ from functools import reduce
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Node, tokens
 from spn.core.immutable import immutable
-from spn.core.net.model import (
-    ArcKind,
-    Net,
-    Order,
-    Timed,
-    Transition,
-    initial_marking,
-    place_index,
-    transition_index,
-)
-from spn.structural.gradient_arcs import find_reachable
+from spn.core.net.model import ArcKind, Net, Order, Timed, transition_index
+from spn.structural.gradient_arcs import collect_arcs, find_reachable
 from spn.structural.incidence import Incidence, express_changes, incidence
 from spn.structural.proof import prove
+from spn.structural.token_identity import find_arc_places
 
 MAX_SETS = 2000  # sets of places looked at
 TAKING = (ArcKind.INPUT, ArcKind.FLUSH)
@@ -104,11 +96,10 @@ class _Finder:
         self.net = net
         self.first = first
         self.second = second
-        self.transitions = {t.name: t for t in net.transitions}
-        self.takes = {t.name: _places(t, *TAKING) for t in net.transitions}
-        self.gives = {t.name: _places(t, ArcKind.OUTPUT) for t in net.transitions}
-        index = place_index(net)
-        self.initial = {p: initial_marking(net)[i] for p, i in index.items()}
+        self.arcs = collect_arcs(net)
+        self.takes = {t: arcs.taken.keys() for t, arcs in self.arcs.items()}
+        self.gives = {t: arcs.outputs.keys() for t, arcs in self.arcs.items()}
+        self.initial = {place.name: place.initial for place in net.places}
         matrix = incidence(net)
         self.varying = _varying(matrix)
         self.columns = [
@@ -119,7 +110,7 @@ class _Finder:
 
     def _between(self) -> Places:
         """Return the places on paths between the two transitions that revisit neither."""
-        inner = [t for t in self.transitions if t not in (self.first, self.second)]
+        inner = [t for t in self.arcs if t not in (self.first, self.second)]
         onward = find_reachable(
             self.gives[self.first],
             lambda p: (q for t in inner if p in self.takes[t] for q in self.gives[t]),
@@ -175,10 +166,6 @@ class _Finder:
         return is_one_way and gains.keys() == {self.first, self.second}
 
 
-def _places(t: Transition, *kinds: ArcKind) -> Places:
-    return frozenset(a.place for a in t.arcs if a.kind in kinds)
-
-
 def _varying(matrix: Incidence) -> Places:
     """Return the places that some firing changes by a marking-dependent amount."""
     return frozenset(
@@ -216,12 +203,12 @@ def _count_tokens(places: Iterable[str]) -> Node:
 def _is_chain(net: Net, places: Places) -> bool:
     """Return whether tokens pass some places one after another, and never overtake each other."""
     for place in (p for p in net.places if p.name in places):
-        producers = [t for t in net.transitions if place.name in _places(t, ArcKind.OUTPUT)]
-        consumers = [t for t in net.transitions if place.name in _places(t, *TAKING)]
+        producers = [t for t in net.transitions if place.name in find_arc_places(t, ArcKind.OUTPUT)]
+        consumers = [t for t in net.transitions if place.name in find_arc_places(t, *TAKING)]
         if len(producers) > 1 or len(consumers) > 1 or place.order is Order.RANDOM:
             return False
         for t in consumers:
             has_several_servers = isinstance(t, Timed) and t.servers != 1
-            if has_several_servers or len(_places(t, *TAKING) & places) > 1:
+            if has_several_servers or len(find_arc_places(t, *TAKING) & places) > 1:
                 return False
     return True

@@ -42,6 +42,7 @@ from spn.core.net.model import (
     initial_marking,
 )
 from spn.core.source import Span
+from spn.structural.gradient_arcs import find_reachable
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0655"
@@ -298,13 +299,7 @@ class _RoutingGraph:
 
 def reachable(start: str, routes: Mapping[str, Sequence[str]]) -> set[str]:
     """Return the nodes reachable from ``start``, including itself."""
-    seen = {start}
-    waiting = [start]
-    while waiting:
-        new = set(routes[waiting.pop()]) - seen
-        seen |= new
-        waiting += new
-    return seen
+    return set(find_reachable([start], routes.__getitem__))
 
 
 def _hops(place: str, consumers: Sequence[Transition]) -> Iterator[Hop]:

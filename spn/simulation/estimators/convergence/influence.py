@@ -60,6 +60,7 @@ from spn.core.net.model import (
     initial_marking,
     timed_transitions,
 )
+from spn.structural.gradient_arcs import find_reachable
 from spn.structural.job_route import find_job_route
 
 Element = tuple[Literal["place", "transition", "link"], str]
@@ -216,13 +217,7 @@ class InfluenceGraph:
 
     def cone(self, elements: Iterable[Element]) -> set[Element]:
         """Return the cone of influence: the given elements and all that can affect them."""
-        reached = set(elements)
-        pending = list(reached)
-        while pending:
-            new = set(self._influences[pending.pop()]) - reached
-            reached |= new
-            pending += new
-        return reached
+        return set(find_reachable(list(elements), self._influences.__getitem__))
 
     def elements(self, transitions: Iterable[int]) -> list[Element]:
         """Return the transitions with the given indices."""
