@@ -156,13 +156,20 @@ class Carrier:
 @final
 @cclass
 class Move:
-    """An arc at a carrier. ``count`` is -1 if the multiplicity depends on the marking."""
+    """An arc at a carrier. ``count`` is -1 if the multiplicity depends on the marking.
+
+    In ``flush p -> #p*q``, both arcs have the same queue in ``moved``, which hands over the tokens of p.
+    """
 
     place: Carrier
     count: int64_t
     passes_stamps: bint
+    moved: list[TokenQueue]
 
-    def __init__(self, place: Carrier, count: int64_t, passes_stamps: bint) -> None:
+    def __init__(
+        self, place: Carrier, count: int64_t, passes_stamps: bint, moved: Any = ()
+    ) -> None:
+        self.moved = list(moved)
         self.place = place
         self.count = count
         self.passes_stamps = passes_stamps
@@ -264,6 +271,7 @@ class StampObserver(Observer):
     def fire(self, rule_object: Any, firing: pointer[Firing]) -> void:
         """Take the stamps of the inputs, apply or replace them, and give them to the outputs."""
         move: Move
+        moved: TokenQueue
         rule = cast(Rule, rule_object)
         self.take_inputs(rule, firing)
         stamps = self.taken.merge()
@@ -277,11 +285,18 @@ class StampObserver(Observer):
         may_split: bint = self.splits_batches and rule.worker < 0 and len(rule.updated) == 0
         for move in rule.outputs:
             count = self.count_tokens(move, ArcType.OUTPUT, firing)
-            if may_split and count > 1 and count == self.taken.size:
+            for moved in move.moved:
+                for token in moved.items[: moved.size]:
+                    self.put_tokens(move.place, token, 1)
+                count -= moved.size
+                moved.size = 0
+            if not move.passes_stamps:
+                self.put_tokens(move.place, NO_STAMPS, count)
+            elif may_split and count > 1 and count == self.taken.size:
                 for token in self.taken.items[:count]:
-                    self.put_tokens(move, token, 1)
+                    self.put_tokens(move.place, token, 1)
             else:
-                self.put_tokens(move, stamps, count)
+                self.put_tokens(move.place, stamps, count)
         self.taken.size = 0
 
     @cfunc
@@ -305,12 +320,9 @@ class StampObserver(Observer):
         return NO_STAMPS if latest is None else self.create_stamp(latest.start, latest.worker, True)
 
     @cfunc
-    def put_tokens(self, move: Move, stamps: Any, count: int64_t) -> void:
+    def put_tokens(self, place: Carrier, stamps: Any, count: int64_t) -> void:
         """Add tokens to a place. A gradient place finishes their stamps."""
-        place = move.place
-        if not (move.passes_stamps and count):
-            stamps = NO_STAMPS
-        elif place.parameters is not None:
+        if count > 0 and place.parameters is not None:
             # If all reads of a token have given a gradient already, the token is a further one.
             for stamp in stamps:
                 if type(stamp) is not Read or place not in cast(Read, stamp).entered:
@@ -336,6 +348,7 @@ class StampObserver(Observer):
     def take_inputs(self, rule: Rule, firing: pointer[Firing]) -> void:
         """Remove the tokens that a firing consumes, and collect their stamps in ``taken``."""
         move: Move
+        moved: TokenQueue
         # The places without a choice come first, because their stamps guide the other choices.
         for move in rule.inputs:
             if move.place.tokens.size == self.count_tokens(move, ArcType.INPUT, firing):
@@ -349,6 +362,9 @@ class StampObserver(Observer):
                     if token is not NO_STAMPS:
                         self.taken.append(token)
         for move in rule.flushes:
+            for moved in move.moved:
+                for token in move.place.tokens.items[: move.place.tokens.size]:
+                    moved.append(token)
             if move.passes_stamps:
                 self.taken.add_stamped(move.place.tokens)
             move.place.tokens.size = 0

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, KeysView
+from collections.abc import Callable, Collection, Iterable, Iterator, KeysView
 from itertools import permutations
 from typing import TypeVar
 
 from spn.core.expr.evaluate import fold
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Node, Tokens, as_node
 from spn.core.expr.symbols import ZERO, UnsupportedError, find_places
 from spn.core.formatting import join_names
@@ -25,7 +26,7 @@ _INDEX = re.compile(r"\[.*?\]")
 
 @immutable()
 class Arcs:
-    """The arcs of one transition. Parallel inputs and outputs are added up."""
+    """The arcs of one transition. Parallel inputs and outputs are added up, and ``#p*p`` is a flush."""
 
     inputs: dict[str, Node]
     flushed: list[str]
@@ -45,17 +46,31 @@ def collect_arcs(net: Net) -> dict[str, Arcs]:
     for t in net.transitions:
         collected[t.name] = arcs = Arcs({}, [], [], {})
         for arc in t.arcs:
-            if arc.kind is INPUT or arc.kind is OUTPUT:
+            if arc.kind is FLUSH or (arc.kind is INPUT and arc.multiplicity == Tokens(arc.place)):
+                arcs.flushed.append(arc.place)
+            elif arc.kind is INPUT or arc.kind is OUTPUT:
                 counts = arcs.inputs if arc.kind is INPUT else arcs.outputs
                 if arc.place in counts:
                     counts[arc.place] = fold(counts[arc.place] + arc.multiplicity)
                 else:
                     counts[arc.place] = arc.multiplicity
-            elif arc.kind is FLUSH:
-                arcs.flushed.append(arc.place)
             elif arc.kind is ArcKind.TEST:
                 arcs.tested.append(arc.place)
     return collected
+
+
+def find_counted_outputs(arcs: Arcs) -> Iterator[tuple[str, str]]:
+    """Yield each flushed place with each output that gets a token for each flushed token.
+
+    Examples are ``flush p -> #p*q``, ``flush p, flush q -> (#p + #q)*q`` and
+    ``p, flush p -> (#p - 1)*q``.
+    """
+    for target, count in arcs.outputs.items():
+        weights, offset = linear_form(count) or ({}, 0)
+        for place, weight in weights.items():
+            takes_rest = as_node(max(-offset, 0)) == arcs.inputs.get(place, ZERO)
+            if weight == 1 and takes_rest and place in arcs.flushed:
+                yield place, target
 
 
 def check_roles(roles: Roles) -> None:
@@ -123,7 +138,14 @@ def find_waiting_workers(net: Net) -> set[str]:
     empty = get_arrays(p.name for p in net.places if as_node(p.initial) == ZERO) - ends
 
     def follow(place: str) -> set[str]:
-        return empty & {q for t in relays if place in takes[t] for q in gives[t]}
+        # In `computed, flush fresh -> #fresh*old`, nothing leads from `computed` to `old`.
+        return empty & {
+            q
+            for t in relays
+            if place in takes[t]
+            for q, n in gives[t].items()
+            if place in (_list_counted(n) & takes[t].keys() or takes[t])
+        }
 
     later = find_reachable(ends, follow)
     # A transition with an output such as `(#age < 3)*buffer` is a rival of itself without it.

@@ -33,6 +33,7 @@ from spn.structural.gradient_arcs import (
     assign_local_updates,
     check_roles,
     collect_arcs,
+    find_counted_outputs,
     find_reachable,
     find_waiting_workers,
     get_array,
@@ -55,7 +56,10 @@ class GradientFlow:
     carriers : set of str
         The places that lie on a way from a read to an update. Only their tokens have stamps.
     cancelling : set of (str, str)
-        Each transition and place whose flush arc throws the stamps away.
+        Each transition and place whose flush arc throws the stamps away, unless it is in `moves`.
+    moves : dict of (str, str) to list of str
+        For each transition and place whose tokens it moves one by one, as in ``flush p -> #p*q``,
+        the places that get them.
     starts : set of str
         The transitions that start a gradient each time they fire.
     split_places : set of str
@@ -87,6 +91,7 @@ class GradientFlow:
             self._route_places = {p for route in self._routes.routes for p in route.places}
         self._resources = self._find_resources()
         self.cancelling = set(self._find_cancelling_flushes())
+        self.moves: dict[tuple[str, str], list[str]] = {}
         self._passes_updates = False
         self._stages = self._find_stages()
         # In a delayed exchange, an update applies the last gradient and sends the next on its way.
@@ -96,13 +101,17 @@ class GradientFlow:
         if collecting := self._find_collecting_flushes():
             self.cancelling -= collecting
             self._stages = self._find_stages()
+        # With local updates, a token that is given to a random worker could reach the wrong one.
+        if not net.roles.local_update:
+            self._follow_moves()
         self.carriers = {place for place, _ in self._stages}
         self._check_reads()
         self.copies = assign_local_updates(net)
         self._stores: set[str] = set()  # the places that keep parameters for later steps
         self.split_places: set[str] = set()
-        self.starts = self._find_starts()
         self.pools = self._find_pools()
+        self._check_pool_moves()
+        self.starts = self._find_starts()
 
     # --- the rules
 
@@ -166,6 +175,65 @@ class GradientFlow:
             if is_only_way(t, place) or is_moved_on(t, place, True) or is_moved_on(t, place, False)
         }
 
+    def _follow_moves(self) -> None:
+        """Find the `moves`, and update the stages and the cancelling flush arcs accordingly."""
+        for t, arcs in self.arcs.items():
+            # Without a gradient of its own, an update applies those that it collects.
+            applies_flushed = t in self.updates and not self._has_carrier(arcs.inputs)
+            for place, target in find_counted_outputs(arcs) if arcs.flushed else ():
+                is_collected = (place, True) in self._stages and (t, place) not in self.cancelling
+                if not (
+                    t in self.reads
+                    or target in self._resources
+                    or (applies_flushed and is_collected)
+                ):
+                    self.moves.setdefault((t, place), []).append(target)
+        if not self.moves:
+            return
+        self._stages = stages = self._find_stages()
+        for (t, place), targets in self.moves.items():
+            arcs = self.arcs[t]
+            # Workers that go back to work, as in `parameters, flush waiting -> #waiting*busy`, leave
+            # their finished gradients behind.
+            targets[:] = [
+                q
+                for q in targets
+                if self._has_carrier([q])
+                and self._has_carrier([place])
+                and ((place, False) in stages or (q, False) not in stages)
+            ]
+            # The other outputs are meant for the other tokens that the firing takes, if any.
+            if targets and self._has_carrier(p for p in arcs.flushed if p != place):
+                self.cancelling.add((t, place))
+            # A gradient of its own is joined neither by moved tokens nor by those of the last age.
+            if targets and self._has_carrier(arcs.inputs):
+                self.cancelling |= {(t, p) for p in (place, *targets) if p in arcs.flushed}
+        self._stages = self._find_stages()
+
+    def _has_carrier(self, places: Iterable[str]) -> bool:
+        return any((p, False) in self._stages or (p, True) in self._stages for p in places)
+
+    def _list_moved_stages(self, t: str, stage: Stage) -> list[Stage]:
+        place, is_finished = stage
+        return [
+            (q, is_finished or q in self.gradient_places) for q in self.moves.get((t, place), ())
+        ]
+
+    def _check_pool_moves(self) -> None:
+        """Refuse to merge the running gradients of a pool, as ``min(#p, 2)*q`` would."""
+        served = {p for t in self._timed for p in self.arcs[t].inputs}
+        for t, arcs in self.arcs.items():
+            for target in sorted(served.intersection(arcs.outputs) - self._resources):
+                for place in sorted(
+                    self.pools.intersection(find_places(arcs.outputs[target]), arcs.flushed)
+                ):
+                    if t not in self.reads and (t, place) not in self.moves:
+                        raise UnsupportedError(
+                            f"it is unclear which tokens of {place} {t} moves to {target}",
+                            f"move all of them, as in `flush {place} -> #{place}*{target}`, or one "
+                            "in each firing",
+                        )
+
     def _list_sources(self, t: str, cancelling: Collection[tuple[str, str]]) -> list[str]:
         """List the places from which a transition gets stamps."""
         arcs = self.arcs[t]
@@ -208,6 +276,9 @@ class GradientFlow:
                 firing = ("firing", t, is_finished)
                 links += (((p, is_finished), firing) for p in sources)
                 links += ((firing, x) for x in self._list_next_stages(t, is_finished=is_finished))
+        for t, place in self.moves:
+            for stage in ((place, False), (place, True)):
+                links += ((stage, x) for x in self._list_moved_stages(t, stage))
         return links
 
     def _search_forwards(self, links: Iterable[tuple[object, object]]) -> KeysView[Any]:
@@ -297,6 +368,9 @@ class GradientFlow:
             for place in unfinished | self.gradient_places
             for t in producers[place]
         }
+        for (t, place), targets in self.moves.items():
+            if targets and place in unfinished and t in sources:
+                sources[t].add(place)
 
         def list_earlier(t: str) -> list[str]:
             return [u for place in sources[t] for u in producers[place]]
@@ -346,14 +420,18 @@ class GradientFlow:
             *(n for t in sources for p, n in self.arcs[t].taken.items() if p in sources[t]),
         }
         roles = self.net.roles
-        # A read that several workers share gives each of them a copy.
-        is_broadcast = roles.update and len(roles.read) < len(roles.compute or roles.gradient)
+        # A read that several workers share gives each of them a copy, in a place of its own.
+        is_shared = roles.update and len(roles.read) < len(roles.compute or roles.gradient)
+        broadcasts = set()
+        for t in self.reads if is_shared else ():
+            outputs = self.carriers.intersection(self.arcs[t].outputs)
+            if not any(outputs <= places for places in sources.values()):
+                broadcasts.add(t)
         return {
             place
             for t, arcs in self.arcs.items()
             for place, n in arcs.outputs.items()
-            if (t in self.reads and is_broadcast)
-            or (n not in joined and (t in self.reads or constant(n)))
+            if t in broadcasts or (n not in joined and (t in self.reads or constant(n)))
         }
 
     # --- discarded gradients
@@ -381,7 +459,11 @@ class GradientFlow:
     def _delivers(self, t: str, stage: Stage, safe: Collection[Stage]) -> bool:
         """Return whether every firing applies the stamps of a stage, or puts them in a safe one."""
         place, is_finished = stage
-        if (t, place) in self.cancelling:
+        if any(x in safe for x in self._list_moved_stages(t, stage)):
+            # In `p, flush p -> (#p - 1)*q`, one token is not moved.
+            if place not in self.arcs[t].inputs:
+                return True
+        elif (t, place) in self.cancelling:
             return False
         if t in self.updates and is_finished:
             return True
@@ -420,6 +502,8 @@ class GradientFlow:
         """Return whether a gradient that `t` takes from its place is applied; None if it varies."""
         if self._delivers(t, (place, True), self._safe_stages):
             return True
+        if self.moves.get((t, place)):
+            return None
         if place not in self._list_sources(t, self.cancelling):
             return False
         following = self._list_next_stages(t, is_finished=True)

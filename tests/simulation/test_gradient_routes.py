@@ -257,6 +257,83 @@ def test_unclear_mechanisms_are_refused(body, reason):
         simulate(spn.parse(WORKER.format(body) + STATISTICS))
 
 
+AGED_POOL = """units none
+place idle = 8, age0, age1, age2, computed, between
+immediate start : idle -> age0
+timed train0 : age0 -> computed ~ exp(mean = 1) servers inf
+timed train1 : age1 -> computed ~ exp(mean = 1) servers inf
+timed train2 : age2 -> computed ~ exp(mean = 1) servers inf
+role read : start  role gradient : computed  role update : optimize
+"""
+COMPUTE = "role compute : train0, train1, train2  role step : train0, train1, train2\n"
+FLUSHES = "flush age0, flush age1, flush age2"
+SHIFT = "#age0*age1, #age1*age2, #age2*idle"
+
+
+@pytest.mark.parametrize("roles", ["", COMPUTE], ids=["plain", "compute"])
+@pytest.mark.parametrize(
+    "ageing",
+    [
+        f"optimize : computed -> between  immediate shift : between, {FLUSHES} -> {SHIFT}, idle",
+        f"shift : computed, {FLUSHES} -> {SHIFT}, between  immediate optimize : between -> idle",
+        f"optimize : computed, {FLUSHES} -> {SHIFT}, idle",
+        f"optimize : computed, #age0*age0, #age1*age1, #age2*age2 -> {SHIFT}, idle",
+    ],
+    ids=["after", "before", "update", "inputs"],
+)
+def test_a_pool_with_a_place_for_each_age(ageing, roles):
+    """Each update comes from a given worker with probability 1/8, so staleness is geometric."""
+    # Stopped workers read again only after the update.
+    text = AGED_POOL.replace("idle -> age0", "idle, !between -> age0")
+    model = spn.parse(f"{text} {roles} immediate {ageing} {STATISTICS}")
+    result = simulate(model)
+    passed = 7 / 8
+    total = 1 + passed + passed**2
+    mean = (passed + 2 * passed**2) / total
+    square = (passed + 4 * passed**2) / total
+    for name, value in {
+        "mean": mean,
+        "staleness": mean,
+        "square": square,
+        "lost": passed**3,
+    }.items():
+        assert abs(result[name] - value) <= 5 * get_error(result, name) + 1e-9, name
+    assert "is started by" not in next(describe_gradients(model))
+
+
+def test_a_pool_whose_highest_age_is_kept():
+    """Nothing is stopped, so a gradient is passed by 7 others on average."""
+    ageing = f"immediate optimize : computed, {FLUSHES} -> #age0*age1, (#age1 + #age2)*age2, idle"
+    result = simulate(spn.parse(AGED_POOL + ageing + STATISTICS))
+    assert abs(result["mean"] - 7) <= 5 * get_error(result, "mean")
+    assert result["lost"] == 0
+
+
+def test_finished_gradients_age_in_their_queue():
+    """Of three gradients from the same parameters, two are applied in turn and one is dropped."""
+    model = spn.parse(
+        """units none
+        place idle = 3, busy, ready0, ready1, ready2
+        immediate start : 3*idle -> 3*busy
+        timed train : busy -> ready0 ~ det(1) servers inf
+        immediate first : ready0, flush ready0, !busy -> (#ready0 - 1)*ready1, serving
+        place serving
+        timed optimize : serving, flush ready1, flush ready2 -> #ready1*ready2, (#ready2 + 1)*idle ~ exp(mean = 1)
+        immediate second : ready2, !serving -> serving
+        role read : start  role gradient : ready0  role update : optimize"""
+        + STATISTICS
+    )
+    result = spn.simulate(model, seed=1, max_firings=3e4)
+    assert (result["mean"], result["lost"]) == pytest.approx((0.5, 1 / 3), abs=0.002)
+
+
+def test_moving_a_part_of_a_pool_is_refused():
+    ageing = f"""immediate optimize : computed -> between
+    immediate shift : between, {FLUSHES} -> #age0*age1, min(#age1, 2)*age2, idle"""
+    with pytest.raises(spn.SpnError, match="unclear which tokens of age1"):
+        simulate(spn.parse(AGED_POOL + ageing + STATISTICS))
+
+
 def test_means_that_disagree_are_an_error():
     """Little's law counts both tokens of a step, and the stamps only the one that is applied first."""
     model = spn.parse(

@@ -131,16 +131,20 @@ class GradientObserver:
         flow = self._flow
         arcs = flow.arcs[t.name]
         stamped = set(flow.list_stamped_outputs(t.name))
+        targets = {p: flow.moves.get((t.name, p), []) for p in arcs.flushed if p in carriers}
+        moved = {q: kernels.TokenQueue(0) for places in targets.values() for q in places}
         moves: tuple[list[Any], ...] = (
             [_create_move(carriers[p], n, True) for p, n in arcs.inputs.items() if p in carriers],
             [
-                kernels.Move(carriers[p], 0, (t.name, p) not in flow.cancelling)
-                for p in arcs.flushed
-                if p in carriers
+                kernels.Move(
+                    carriers[p], 0, (t.name, p) not in flow.cancelling, map(moved.get, targets[p])
+                )
+                # Tokens that stay in their place remain its oldest.
+                for p in sorted(targets, key=lambda p: p not in targets[p])
             ],
             [kernels.Move(carriers[p], 0, True) for p in flow.list_tested(t.name) if p in carriers],
             [
-                _create_move(carriers[p], n, p in stamped)
+                _create_move(carriers[p], n, p in stamped, [moved[p]] if p in moved else [])
                 for p, n in arcs.outputs.items()
                 if p in carriers
             ],
@@ -194,6 +198,6 @@ class GradientObserver:
         return totals
 
 
-def _create_move(carrier: Any, multiplicity: Node, passes_stamps: bool) -> Any:
+def _create_move(carrier: Any, multiplicity: Node, passes_stamps: bool, moved: Any = ()) -> Any:
     count = constant(multiplicity)
-    return kernels.Move(carrier, -1 if count is None else int(count), passes_stamps)
+    return kernels.Move(carrier, -1 if count is None else int(count), passes_stamps, moved)
