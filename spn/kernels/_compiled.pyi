@@ -34,6 +34,7 @@ from spn.kernels.stamps import Move as Move
 from spn.kernels.stamps import Parameters as Parameters
 from spn.kernels.stamps import Rule as Rule
 from spn.kernels.stamps import StampObserver as StampObserver
+from spn.kernels.stamps import TokenQueue as TokenQueue
 from spn.kernels.state_space import Explorer as Explorer
 from spn.kernels.state_table import fill_hash_table as fill_hash_table
 
