@@ -161,9 +161,11 @@ def _format_floats(table: Table, caption: str, label: str, notes: Sequence[str])
     title = title[0].upper() + title[1:]
     widths = _choose_widths(table)
     columns = ""
+    errors = []  # the columns that give the errors of the values to their left
     for k, column in enumerate(table.columns):
         if k and column.gap == 1:
             columns += "@{~}"
+            errors.append(k)
         if k in widths:
             columns += f"p{{{EM_PER_CHARACTER * widths[k]:g}em}}"
         else:
@@ -180,7 +182,7 @@ def _format_floats(table: Table, caption: str, label: str, notes: Sequence[str])
             r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
             rf"\begin{{tabular}}{{@{{}}{columns}@{{}}}}",
             r"\hline",
-            _format_row([column.name for column in table.columns], widths),
+            _format_row([column.name for column in table.columns], widths, errors),
             r"\hline",
             *(_format_row(row, widths) for row in rows),
             r"\hline",
@@ -221,10 +223,14 @@ def _split_rows(table: Table, widths: dict[int, int]) -> list[list[Sequence[str]
     return pages
 
 
-def _format_row(row: Sequence[str], widths: dict[int, int]) -> str:
+def _format_row(row: Sequence[str], widths: dict[int, int], joined: Sequence[int] = ()) -> str:
+    """Format a row. The empty cells `joined` are merged with the cells to their left."""
     cells = [format_text(cell) for cell in row]
     for k in widths:
         cells[k] = rf"\raggedright {cells[k]}"
+    for k in reversed(joined):
+        del cells[k]
+        cells[k - 1] = rf"\multicolumn{{2}}{{c}}{{{cells[k - 1]}}}"
     if cells[0].startswith("["):  # It would be an option of the previous line's end.
         cells[0] = "{}" + cells[0]
     return " & ".join(cells) + (r" \tabularnewline" if widths else r" \\")

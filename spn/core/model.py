@@ -52,7 +52,9 @@ class Parameter:
         return words[1:-1].split(",")[int(self.value)] if words.startswith("[") else ""
 
     def format_value(self, is_unitless: bool) -> str:
-        """Return the value as a word, or as a number with a suitable unit."""
+        """Return the value as a word, or as a number with the user's or else a suitable unit."""
+        if self.given and (written := re.fullmatch(r"([\d.]+) *([A-Za-z/]+)", self.text)):
+            return " ".join(written.groups())
         return self.word or quantity(self.value, NUMBER if is_unitless else self.dimension)
 
 

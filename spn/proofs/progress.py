@@ -293,7 +293,9 @@ def _find_background(prover: Prover, goal: Collection[str], *, may_stop: bool) -
         prover, [t for t in prover.net.transitions if t.name not in excluded]
     )
     if loop := _select_recurring(prover, [t for t in background if isinstance(t, Immediate)]):
-        raise UnsupportedError(f"{loop[0].name} may fire for ever without time passing")
+        raise UnsupportedError(
+            f"an endless loop of immediate firings that includes {loop[0].name} could not be ruled out"
+        )
     unreliable = {*roles.fault, *(roles.compute if may_stop else ())}
     while enablers := _find_enablers(prover, background, unreliable):
         background = _select_recurring(prover, [t for t in background if t.name not in enablers])

@@ -86,10 +86,6 @@ from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 # Comparisons that remain true if both sides are summed over the replicas.
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
 LEMMA_CLAIMS = ("always", "invariant")
-STALENESS_ADVICE = (
-    "If a place counts the updates since a worker's read, state the limit of that count in an "
-    "`always` property, which the proof can use as a lemma"
-)
 _STATE_EQUATION = "the state equation in integers"
 MARKED_GRAPH = "the net is a marked graph in which every circuit holds a token"
 # These limits are judgements. Higher ones find more or shorter proofs, but a search that fails then
@@ -146,7 +142,7 @@ class Prover:
         self.net = self.family.net
         self._may_guess = not self._is_from_file or len(self.net.places) <= MAX_GUESSED
         self._is_strengthened = False
-        self.first_guesses: list[Node] = []  # those of `strengthen`, which may need a lemma
+        self.first_guesses: list[Node] = []  # They are tried again with the lemmas.
         self._proofs: dict[Node, list[str]] = {}
         # For each search without a proof, the number of invariants that were known at its end.
         self._failures: dict[tuple[Node, bool], int] = {}
@@ -228,8 +224,6 @@ class Prover:
 
     def suggest_lemma(self, p: Property) -> str:
         """Say which lemma may complete the failed proof of a property, if there is such a hint."""
-        if p.claim == "max_staleness" and self.with_versions:
-            return STALENESS_ADVICE
         if p.claim in LEMMA_CLAIMS:
             for part in split_claim(self.get_condition(p)):
                 if part in self.breakers and part not in self.invariants:
@@ -319,7 +313,7 @@ class Prover:
             if (proof := self._deduce(condition)) is not None:
                 return proof
         if self.lemmas:
-            self.add_guesses(split_claim(condition))
+            self.add_lemmas(split_claim(condition))
             if (proof := self._deduce(condition)) is not None:
                 return proof
         if self._add_traps(condition):
@@ -469,13 +463,19 @@ class Prover:
             return []  # The equations would be the place invariants again.
         return [x for x in find_invariants(self.family, quantities, effects) if x not in proved]
 
-    @explain(None)
     def add_guesses(self, guesses: Sequence[Node]) -> None:
-        """Add those guesses and lemmas to the invariants that can be proved by induction together.
-
-        A lemma that is too hard for Z3 must not prevent a proof that does not need it.
-        """
+        """Add those guesses to the invariants that can be proved by induction together."""
         self.strengthen()
+        self._add_inductive(guesses)
+        self.first_guesses += guesses
+
+    @explain(None)
+    def add_lemmas(self, guesses: Sequence[Node] = ()) -> None:
+        """Add the lemmas that can be proved by induction together with new and earlier guesses.
+
+        This takes much work, so callers try without lemmas first. A lemma that is too hard for Z3
+        must not prevent a proof that does not need it.
+        """
         lemmas = []
         for lemma in self.lemmas:
             with suppress(UnsupportedError):

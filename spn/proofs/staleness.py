@@ -24,6 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import combinations, islice
 
 import z3
@@ -47,6 +48,10 @@ from spn.proofs.versions import (
 from spn.structural.gradients import FRESH, Gradients, Route
 
 _COUNTED = "the state equation limits the updates between a read and the use of its gradient"
+_COUNTER_ADVICE = (
+    "If a place counts the updates since a worker's read, state the limit of that count in an "
+    "`always` property, which the proof can use as a lemma"
+)
 _STAMPED = f"every update raises #{VERSION}, and a read copies it to its worker's #{STAMP}"
 
 
@@ -121,13 +126,38 @@ def _prove_all(
     return facts
 
 
+def advise_on_staleness(prover: Prover) -> str:
+    """Say what may complete a failed proof with version numbers; nothing if none was attempted."""
+    if not prover.with_versions:
+        return ""
+    if not prover.lemmas:
+        return _COUNTER_ADVICE
+    gradients = Gradients(prover.net)
+    failure = "No proof was found with the file's `always` properties as lemmas. "
+    for route in gradients.routes:
+        for t in route.exits:
+            if t not in gradients.list_takers(route):
+                return (
+                    f"{failure}If {t.replace('[*]', '[i]')} can fire for a worker whose gradient is "
+                    "already accepted, prevent that with an inhibitor arc, such as `!waiting[i]`"
+                )
+    return (
+        f"{failure}Check that they are proved themselves, and that one of them limits the number "
+        "of updates since a worker's read"
+    )
+
+
 def guess_staleness(provers: Sequence[Prover], names: Sequence[str]) -> list[Node]:
     """Return candidates for the least b in ``max_staleness(b)``, as formulas in `names`.
 
     There is at most one from counting and one from version numbers. The caller must prove them.
     """
     guesses = []
-    for observe in (_observe_counts, _observe_versions):
+    for observe in (
+        _observe_counts,
+        _observe_versions,
+        partial(_observe_versions, with_lemmas=True),
+    ):
         with suppress(UnsupportedError):
             cases = [quantity for prover in provers for quantity in observe(prover)]
             guess = find_upper_bound(cases, names) if cases else ZERO
@@ -135,6 +165,8 @@ def guess_staleness(provers: Sequence[Prover], names: Sequence[str]) -> list[Nod
                 return [ZERO]
             if guess is not None:
                 guesses.append(guess)
+                if observe is _observe_versions:  # Lemmas would use up work that the proof needs.
+                    break
     return guesses
 
 
@@ -155,13 +187,15 @@ def _observe_counts(prover: Prover) -> Iterator[Quantity]:
             yield _observe_age(prover, gradients, route)
 
 
-def _observe_versions(prover: Prover) -> Iterator[Quantity]:
+def _observe_versions(prover: Prover, *, with_lemmas: bool = False) -> Iterator[Quantity]:
     """Yield for each route the age of a gradient at the time when it is taken."""
     gradients = Gradients(prover.net)
     for route in gradients.routes:
         if not may_track_age(prover, gradients, route):
             raise UnsupportedError("the net does not keep track of ages")
         versioned = _get_versioned_prover(prover, gradients, route)
+        if with_lemmas:
+            versioned.add_lemmas()
         if not versioned.implies(conjoin(_list_stamp_conditions(versioned, gradients, route))):
             raise UnsupportedError("a worker may have several gradients")
         yield observe_value(versioned, AGE, _may_take(versioned, gradients, route))

@@ -16,6 +16,7 @@ from tests.proofs.test_versions import generate_mechanism
 
 TEXTS = {name: (OWN / f"{name}.spn").read_text() for name in ("seafl", "admm")}
 TEXTS["safa"] = Path(__file__).with_name("safa.spn").read_text()
+STOPS = Path(__file__).with_name("ringmaster_stops.spn").read_text()
 # The limit of `level` is not inductive without the lemma. The workers only give the net a size.
 BUFFER = """param n : count = 2 in 1..1000  dist e = exp(mean = 1 s)
 place open = 1, closed, level
@@ -108,6 +109,19 @@ def test_the_guarantees_use_lemmas_and_ask_for_them():
     guarantees = derive_guarantees({"a": spn.parse(with_lemmas), "b": spn.parse(bare, workers=2)})
     assert guarantees.cells["a"]["max staleness"] == "≤ limit (all N)"
     assert any("lemma" in footnote for footnote in guarantees.footnotes)
+
+
+@pytest.mark.slow
+def test_a_lemma_that_is_not_needed_does_not_cost_a_guarantee():
+    cells = derive_guarantees({"a": spn.parse(STOPS, workers=8)}).cells["a"]
+    assert cells["max staleness"].startswith("≤ R - 1 (all N)")
+    assert cells["limited"] == cells["young"] == "yes (all N)"
+
+
+@pytest.mark.slow
+def test_the_advice_changes_once_a_lemma_is_stated():
+    verdict = prove_in_general(STOPS.replace(", !waiting[i]", ""), only=["limited"])["limited"]
+    assert verdict.holds is None and "If stop[i] can fire" in verdict.advice
 
 
 @pytest.mark.slow

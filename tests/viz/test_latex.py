@@ -100,3 +100,16 @@ def test_the_caption_gives_the_settings_that_have_an_effect():
     models = {"a": spn.parse(text, workers=2), "b": spn.parse(text, workers=1)}
     latex = spn.compare(models, guarantees=False, seed=1, n_jobs=1, precision=0.1).to_latex()
     assert "slowdown[i] = i" in latex and "slowest" not in latex
+
+
+@pytest.mark.parametrize(
+    ("given", "shown"), [("2000ms", "2000 ms"), ("0.5 s", "0.5 s"), ("2 * 1 s", "2 s"), (2, "2 s")]
+)
+def test_a_value_keeps_the_unit_in_which_it_was_set(given, shown):
+    assert f"Parameters: work = {shown}." in spn.solve(spn.parse(LOOP, work=given)).to_latex()
+
+
+def test_a_heading_spans_the_value_and_its_error():
+    models = {name: spn.parse(LOOP, name=name) for name in "ab"}
+    latex = spn.compare(models, method="simulation", precision=0.1, seed=1, n_jobs=1).to_latex()
+    assert r"model & \multicolumn{2}{c}{rate [1/s]} \\" in latex

@@ -43,9 +43,9 @@ from spn.core.table import Column, Table
 from spn.lang.bundled import is_from_library
 from spn.proofs import Z3_LOCK
 from spn.proofs.progress import exclude_timeouts, guess_survived, needs_every_worker, prove_progress
-from spn.proofs.prover import STALENESS_ADVICE, Prover, create_provers, find_property
+from spn.proofs.prover import Prover, create_provers, find_property
 from spn.proofs.smt import list_values
-from spn.proofs.staleness import guess_staleness
+from spn.proofs.staleness import advise_on_staleness, guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
 from spn.solvers.verification.verdicts import (
     ALL_TECHNIQUES,
@@ -629,8 +629,8 @@ class _Row:
         if limit and own.is_decided:
             notes.append(f"Other sizes are undecided: {_describe_limit(limit)}")
         claim, _ = self._questions[heading]
-        if claim == "max_staleness" and any(x.with_versions for x in self._general_provers):
-            notes.append(STALENESS_ADVICE)
+        if claim == "max_staleness":
+            notes += filter(None, map(advise_on_staleness, self._general_provers))
         return Finding(text, tuple(dict.fromkeys(notes)))
 
     def _add_sizes(self, finding: Finding, sizes: Sequence[int]) -> Finding:

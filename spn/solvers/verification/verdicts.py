@@ -558,7 +558,7 @@ class ProofSearch(Exploration):
         """Return a proof that covers all cases or None, or raise UnsupportedError."""
         from spn.proofs.progress import prove_progress
         from spn.proofs.prover import Prover
-        from spn.proofs.staleness import prove_staleness
+        from spn.proofs.staleness import advise_on_staleness, prove_staleness
 
         if not provers:
             return None
@@ -570,7 +570,12 @@ class ProofSearch(Exploration):
         for prover in provers:
             used = prove(prover, p, is_quick=is_quick)
             if used is None:
-                if advice := prover.suggest_lemma(p):
+                is_staleness = p.claim == "max_staleness"
+                if (
+                    advice := advise_on_staleness(prover)
+                    if is_staleness
+                    else prover.suggest_lemma(p)
+                ):
                     self._advice[i] = advice
                 return None
             if used and len(prover.family.classes) > 1:
