@@ -48,10 +48,6 @@ from spn.proofs.versions import (
 from spn.structural.gradients import FRESH, Gradients, Route
 
 _COUNTED = "the state equation limits the updates between a read and the use of its gradient"
-_COUNTER_ADVICE = (
-    "If a place counts the updates since a worker's read, state the limit of that count in an "
-    "`always` property, which the proof can use as a lemma"
-)
 _STAMPED = f"every update raises #{VERSION}, and a read copies it to its worker's #{STAMP}"
 
 
@@ -111,6 +107,8 @@ def _prove_by_versions(
     conditions += _list_stamp_conditions(versioned, gradients, route)
     if gradients.waiting_places:
         conditions += _list_waiting_conditions(versioned, gradients)
+    if versioned.lemmas and not versioned.implies(conjoin(conditions)):
+        versioned.add_lemmas()
     return _prove_all(versioned, conditions, [_STAMPED], is_quick=is_quick)
 
 
@@ -131,18 +129,22 @@ def advise_on_staleness(prover: Prover) -> str:
     if not prover.with_versions:
         return ""
     if not prover.lemmas:
-        return _COUNTER_ADVICE
+        return (
+            "If a place counts the updates since a worker's read, state the limit of that count in an "
+            "`always` property, which the proof can use as a lemma"
+        )
     gradients = Gradients(prover.net)
-    failure = "No proof was found with the file's `always` properties as lemmas. "
     for route in gradients.routes:
         for t in route.exits:
             if t not in gradients.list_takers(route):
                 return (
-                    f"{failure}If {t.replace('[*]', '[i]')} can fire for a worker whose gradient is "
+                    "No proof was found with the file's `always` properties as lemmas. "
+                    f"If {t.replace('[*]', '[i]')} can fire for a worker whose gradient is "
                     "already accepted, prevent that with an inhibitor arc, such as `!waiting[i]`"
                 )
     return (
-        f"{failure}Check that they are proved themselves, and that one of them limits the number "
+        "No proof was found with the file's `always` properties as lemmas. "
+        "Check that they are proved themselves, and that one of them limits the number "
         "of updates since a worker's read"
     )
 

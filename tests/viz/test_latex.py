@@ -111,5 +111,5 @@ def test_a_value_keeps_the_unit_in_which_it_was_set(given, shown):
 
 def test_a_heading_spans_the_value_and_its_error():
     models = {name: spn.parse(LOOP, name=name) for name in "ab"}
-    latex = spn.compare(models, method="simulation", precision=0.1, seed=1, n_jobs=1).to_latex()
+    latex = spn.compare(models, method="simulate", precision=0.1, seed=1, n_jobs=1).to_latex()
     assert r"model & \multicolumn{2}{c}{rate [1/s]} \\" in latex

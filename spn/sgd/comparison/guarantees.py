@@ -43,7 +43,7 @@ from spn.core.table import Column, Table
 from spn.lang.bundled import is_from_library
 from spn.proofs import Z3_LOCK
 from spn.proofs.progress import exclude_timeouts, guess_survived, needs_every_worker, prove_progress
-from spn.proofs.prover import Prover, create_provers, find_property
+from spn.proofs.prover import LEMMA_CLAIMS, Prover, create_provers, find_property
 from spn.proofs.smt import list_values
 from spn.proofs.staleness import advise_on_staleness, guess_staleness
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
@@ -495,6 +495,12 @@ class _Row:
         """List the cells that may hold for other sizes, in the widest scope."""
         return [(heading, _Extent.WIDEST) for heading in self._list_open_cells()]
 
+    def list_resumed_attempts(self) -> Attempts:
+        """List the widest attempts again if there are lemmas, which are tried in a second pass."""
+        if any(p.claim in LEMMA_CLAIMS for p in self.properties):
+            return self.list_widest_attempts()
+        return []
+
     def list_small_attempts(self) -> Attempts:
         """List the cells that may hold for other sizes, at each small size."""
         sizes = [n for n in SMALL_SIZES if n != get_size(self.model)]
@@ -688,6 +694,7 @@ def _counts_tokens(model: Model, name: str) -> bool:
 # declared limit precedes the columns, because it need not be guessed and can fill one of them.
 _ROUNDS = (
     (_Row.list_widest_attempts, True),
+    (_Row.list_resumed_attempts, True),
     (_Row.list_small_attempts, True),
     (_Row.list_declared_attempts, True),
     (_Row.list_column_attempts, True),
