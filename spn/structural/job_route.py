@@ -157,6 +157,10 @@ class JobRoute:
         """Return whether a place is used like a resource, and no job needs it to reach the end."""
         name = place.name
         others = places - {name}
+        # In `idle, flush queue -> batch`, the server has no partner, but returns from the batch.
+        flushed = {p for t in self.takers[name] for p in self.arcs[t.name].flushed} & others
+        if flushed and name not in self._find_onward(places - flushed):
+            return self._lies_on_cycle(name, places) and bool(self._find_between(others))
         alone = [t.name for t in self.takers[name] if others.isdisjoint(self.arcs[t.name].inputs)]
         if len(alone) == len(self.takers[name]) or any(self._leads_on(t, places) for t in alone):
             return False

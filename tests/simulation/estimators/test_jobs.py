@@ -126,6 +126,10 @@ EXPONENTIAL = {
         timed board : docked, flush door -> sailing, #door*deck ~ exp(mean = 1 s)
         immediate leave : deck, sailing -> sailing
         immediate dock : sailing, !deck -> docked""",
+    "a server takes everyone as one batch": f"""place idle = 1, batch, done  {ARRIVE}
+        timed collect : idle, flush door -> batch ~ exp(mean = 1 s)
+        immediate run : batch -> idle, done
+        immediate leave : done ->""",
     "full and partial batches": f"""place running  {ARRIVE}
         immediate full : 50*door -> running
         timed partial : min(#door, 50)*door -> running ~ exp(mean = 1 s) servers 1 when #door > 0
