@@ -210,8 +210,9 @@ def check_abandoned_service(net: Net) -> Iterator[Diagnostic]:
                     message=f"when {t.name} takes a token of {place}, the clock of {u.name} runs "
                     "on for the next token",
                     span=u.span,
-                    help="give the jobs in service a place of their own, and write `servers inf` on "
-                    f"both transitions; with one server, add `resets {u.name}` to {t.name} instead",
+                    help="move the jobs in service to a place of their own by a transition with "
+                    "~ det(0 s) servers 1, and write `servers inf` on both transitions; with one "
+                    f"server, add `resets {u.name}` to {t.name} instead",
                     severity=Severity.WARNING,
                 )
                 break
