@@ -4,7 +4,7 @@ import spn
 from tests.bench.workloads import timed
 from tests.datasets import DATA
 
-FIRINGS = 20_000_000
+FIRINGS = 10_000_000
 # Each net with its first and last transition.
 NETS = {
     "M/M/1": ("ordinary/mm1-p99/model.spn", "arrive", "serve"),
