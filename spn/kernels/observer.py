@@ -57,7 +57,7 @@ class Observer:
     @cfunc
     def fire(self, rule: Any, firing: pointer[Firing]) -> void:
         """Move the tokens of one firing."""
-        raise NotImplementedError
+        raise NotImplementedError  # each observer overrides this
 
     @cfunc
     @exceptval(check=False)

@@ -1,4 +1,4 @@
-"""Where the identity of tokens matters, given the structural bounds of places."""
+"""Where the clocks or the order of single tokens matter, and the warnings about such places."""
 
 from __future__ import annotations
 

@@ -3,7 +3,8 @@
 A set S of places is a *token path* from t1 to t2 if t1 adds one token to S, t2 removes one, and no
 other transition changes the total. Candidates lie on directed paths from t1 to t2. Only minimal
 sets count, which excludes resources that are acquired and released in between. If several remain,
-their initial token counts must agree, or the path is ambiguous.
+their initial token counts must agree, or the path is ambiguous. There is no path either if a join may
+take parts of different jobs.
 
 If there is no such set, t1 and t2 may add and remove *batches*: any number of tokens, which may
 depend on the marking. Each token of a batch has its own delay.
@@ -36,7 +37,7 @@ Places = frozenset[str]
 
 @immutable(kw_only=True)
 class TokenPath:
-    """The places of a path in net order. A fork has a set of places for each of its ``branches``."""
+    """A token path. If it forks, ``branches`` has one set of places for each way through it."""
 
     net: Net
     branches: tuple[Places, ...]  # the shortest first
@@ -76,7 +77,8 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     finder = _Finder(net, first, second)
     candidates = _minimal_sets(finder.sets(batches=False) or finder.sets(batches=True))
     if len({sum(finder.initial[p] for p in s) for s in candidates}) > 1:
-        # Beside a worker's own places, a way leads through a barrier and all other workers.
+        # At a barrier, one set holds a worker's own places, and another the cycles of all other
+        # workers, with their initial tokens. Only the first is a chain, and it is the one meant.
         candidates = [s for s in candidates if _is_chain(net, s)]
     held = {sum(finder.initial[p] for p in s) for s in candidates}
     batches = {(finder.count_added(first, s), finder.count_removed(second, s)) for s in candidates}
@@ -86,7 +88,8 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
         raise NoTokenPathError
     candidates.sort(key=lambda s: (len(s), sorted(s)))
     ((arrivals, departures),) = batches
-    if arrivals == departures != ONE and not _is_chain(net, candidates[0]):  # parts of one job
+    # Tokens that enter and leave in equal groups are parts of one job, and must stay together.
+    if arrivals == departures != ONE and not _is_chain(net, candidates[0]):
         raise NoTokenPathError
     return TokenPath(net=net, branches=tuple(candidates), arrivals=arrivals, departures=departures)
 
