@@ -15,7 +15,6 @@ from matplotlib.figure import Figure
 import spn
 
 HERE = Path(__file__).parent
-HELD_OUT = "resnet50"  # recorded after the model of the link was fixed
 COLUMNS = 4
 STYLES = {
     "fine model": {"color": "#0072b2"},
@@ -55,12 +54,12 @@ def analyse_mean_values(profile, workers):
     return throughput
 
 
-def predict_job(job, mechanism, runs, folder=HERE / "traces"):
+def predict_job(job, mechanism, runs, folder=HERE / "traces", params=None):
     """Return the measured and the predicted steps per second, as one record for each size."""
     profile = spn.read_profile(folder / f"{job}.tar.gz")
     options = {"mechanism": mechanism, "workers": sorted(runs), "explain": False, "seed": 1}
-    fine = spn.predict(profile, **options)
-    coarse = spn.predict(profile, detail="coarse", **options)
+    fine = spn.predict(profile, params=params, **options)
+    coarse = spn.predict(profile, params=params, detail="coarse", **options)
     points = []
     for row, coarse_steps in zip(fine.to_dict()["rows"], coarse["steps"], strict=True):
         workers = row["workers"]
@@ -78,15 +77,18 @@ def list_errors(points, method):
     return np.array([p[method] / np.mean(p["runs"]) - 1 for p in points if method in p])
 
 
-def tabulate_errors(jobs, architectures=ARCHITECTURES):
-    """Return a Markdown table of the mean and the worst errors for several workers."""
+def group_by_architecture(jobs, architectures=ARCHITECTURES):
+    """Return the points with several workers, for each architecture and for all."""
     points = [point for job in jobs for point in job if point["workers"] > 1]
     groups = {}
     for name in architectures:
-        label = f"{name} (held out)" if name.lower() == HELD_OUT else name
-        groups[label] = [p for p in points if p["job"].startswith(name.lower())]
-    groups["all"] = points
-    rows = [["architecture", *STYLES, "in the interval", "median half-width"]]
+        groups[name] = [p for p in points if p["job"].startswith(name.lower())]
+    return groups | {"all": points}
+
+
+def tabulate_errors(groups, title="architecture"):
+    """Return a Markdown table of the mean and the worst error in each group of points."""
+    rows = [[title, *STYLES, "in the interval", "median half-width"]]
     rows.append(["---"] * len(rows[0]))
     for name, group in groups.items():
         cells = []
@@ -107,8 +109,6 @@ def describe_job(job, mechanism):
     details += [variant.replace("first_use", "enforced order") for variant in variants]
     if mechanism == "sync-ps":
         details.append("synchronous")
-    if model == HELD_OUT:
-        details.append("held out")
     return f"{name}, {rate.removesuffix('mbit')} Mbit/s\n{', '.join(details)}"
 
 
@@ -140,7 +140,7 @@ def reproduce(path):
     figure.supxlabel("workers")
     figure.supylabel("steps per second")
     figure.savefig(path)
-    return tabulate_errors(jobs)
+    return tabulate_errors(group_by_architecture(jobs))
 
 
 if __name__ == "__main__":

@@ -25,6 +25,11 @@ UNITS = {  # nanoseconds
 }
 STEP = r"(?:steps?|iter(?:ation)?s?|its?|batch(?:es)?|updates)"
 SAMPLES = r"(?:examples|samples|images|imgs?)"
+# A rate of work, such as tok/s, samples_per_second or torchtitan's tps.
+WORK_RATE = (
+    rf"(?<![a-z])(?:(?:(?P<samples>{SAMPLES})|tok(?:en)?s?)[ _]?(?:/|per)[ _]?s(?:ec(?:ond)?)?|tps)"
+    r"(?![a-z])"
+)
 _UNIT = "|".join(name for name in UNITS if name not in ("min", "h"))  # a minimum, a height
 _TIME = "time|timing|dur|duration|latency|elapsed|took|dt|runtime"
 _MEAN = "avg|average|mean|median|overall|smoothed|ema|running"

@@ -27,6 +27,8 @@ INPUT_GRADIENTS = "gradients with the shape of a layer's input, not counted as p
 DISPATCH_MARKS = "step marks that end before their work, ignored"
 NEGATIVE_DURATION = "negative duration"
 TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "training log"})
+# In these formats, each step is one run of a TensorFlow graph, and nothing between runs is recorded.
+GRAPH_RUN_FORMATS = frozenset({"TensorFlow RunMetadata", "TensorFlow timeline"})
 CENSORING_IGNORED = "censored durations, read as complete"
 ZERO_DURATION = "duration of 0"
 POOLED_GROUPS = "column whose groups differ but are pooled"

@@ -19,7 +19,8 @@ file of a trace, and a *rank* is one process of the job. All times are in nanose
 2. `_select_complete` drops warm-up steps, and a last step that the end of the recording cut off.
    Steps whose kernels the profiler lost are dropped too.
 3. `_measure_step` measures the phases and the bytes of each remaining step.
-4. `_check_transfers` drops steps that have fewer bytes than nearly all others.
+4. `_find_missing_transfers` drops steps that have fewer bytes than nearly all others, or in which TensorFlow
+   did not record what a server received.
 
 Steps that are dropped for these reasons are reported in ``Steps.problems``.
 """
@@ -40,7 +41,16 @@ from spn.traces.classify import GRADIENT, TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
 from spn.traces.kernels import find_incomplete_steps, launch_times
 from spn.traces.periodicity import first_of_period
-from spn.traces.records import NO_TIME, WARMUP_STEP, Collective, Kind, Layer, Problem, Trace
+from spn.traces.records import (
+    GRAPH_RUN_FORMATS,
+    NO_TIME,
+    WARMUP_STEP,
+    Collective,
+    Kind,
+    Layer,
+    Problem,
+    Trace,
+)
 
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
 # Values of `Steps.marked_by`. The name of the operation follows PERIODIC.
@@ -55,6 +65,7 @@ MIN_AGREEMENT = 0.8
 # excess may be ordinary variation, which a model should keep.
 WARMUP_RATIO = 2.0
 MISSING_KERNELS = "step that lacks kernels, left out"
+MISSING_TRANSFERS = "step that lacks transfers, left out"
 # If no mark ends the last step, it may lack its end. It needs this fraction of the shortest other step.
 MIN_LAST_STEP = 0.9
 
@@ -246,10 +257,14 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
         dtype=np.int64,
     ).reshape(-1, 8)
     if not simulated:
-        complete, transfer_problems = _check_transfers(rows[:, 5], boundaries.number[kept])
-        kept = kept[complete]
-        rows = rows[complete]
-        problems += transfer_problems
+        is_lacking = _find_missing_transfers(trace, rows[:, 5], [by_step[i] for i in kept])
+        if is_lacking.any():
+            example = f"step {boundaries.number[kept][is_lacking][0]}"
+            problems += (
+                Problem(what=MISSING_TRANSFERS, count=int(is_lacking.sum()), example=example),
+            )
+        kept = kept[~is_lacking]
+        rows = rows[~is_lacking]
     compute, communication, exposed, update, wait, sent, device_start, device_end = rows.T
     return Steps(
         number=boundaries.number[kept],
@@ -643,29 +658,21 @@ def count_warmup(duration: Ints) -> int:
     return limit
 
 
-def _check_transfers(sent: Ints, number: Ints) -> tuple[Flags, tuple[Problem, ...]]:
-    """Return which steps to keep, given their bytes, and a problem that describes the others.
+def _find_missing_transfers(trace: Trace, sent: Ints, records: list[_Records]) -> Flags:
+    """Return which steps lack transfers, given the bytes and the records of each.
 
     A step lacks transfers if the recording stopped before they ended. See `MIN_AGREEMENT`.
     """
-    keep_all = np.ones(len(sent), dtype=bool)
+    is_lacking = np.zeros(len(sent), dtype=bool)
+    if trace.origin.format in GRAPH_RUN_FORMATS:
+        # TensorFlow can lose all that a server received in a step, and the step still takes as long
+        # as the others (tf1_variants/inceptionv3-step-without-pushes).
+        receivers = np.array([len(set(r.node[r.collective == Collective.RECV])) for r in records])
+        is_lacking = receivers < receivers.max(initial=0)
     values, counts = np.unique(sent, return_counts=True)
-    if (
-        len(sent) < MIN_STEPS
-        or counts.max() < MIN_AGREEMENT * len(sent)
-        or values[counts.argmax()] <= 0
-    ):
-        return keep_all, ()
-    typical = int(values[counts.argmax()])
-    is_lacking = sent < typical
-    if not is_lacking.any():
-        return keep_all, ()
-    example = f"step {int(number[is_lacking][0])}, {int(sent[is_lacking][0])} of {typical} bytes"
-    return ~is_lacking, (
-        Problem(
-            what="step that lacks transfers, left out", count=int(is_lacking.sum()), example=example
-        ),
-    )
+    if len(sent) >= MIN_STEPS and counts.max() >= MIN_AGREEMENT * len(sent):
+        is_lacking |= sent < values[counts.argmax()]
+    return is_lacking
 
 
 def unknown_operation(trace: Trace, name: str) -> SpnError:

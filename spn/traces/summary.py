@@ -12,7 +12,7 @@ from spn.traces.collectives import collectives
 from spn.traces.intervals import union
 from spn.traces.records import NO_TIME, WARMUP_STEP, Kind, Layer, Trace
 from spn.traces.steps import PHASES, Steps, busy, steps, transferred_bytes
-from spn.traces.table_steps import TableSteps, read_table_steps
+from spn.traces.table_steps import TableSteps, format_sum, read_table_steps
 from spn.traces.transfers import Phases, phases, receptions
 
 NS = 1e9
@@ -38,8 +38,17 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
     DataError
         If ``mark`` is not a timed operation of the trace (E0804).
     """
-    table = read_table_steps(trace) if trace.is_table() and mark is None else None
-    complete_steps, reason = (None, "") if table else _try_steps(trace, mark)
+    table = complete_steps = None
+    reason = ""
+    try:
+        if trace.is_table() and mark is None:
+            table = read_table_steps(trace)
+        if table is None:
+            complete_steps = steps(trace, mark)
+    except DataError as error:
+        if mark is not None:
+            raise
+        reason = error.diagnostics[0].message
     return {
         "format": trace.origin.format,
         "files": [
@@ -113,15 +122,6 @@ def _busy_time(trace: Trace, among: Flags) -> int:
     return total
 
 
-def _try_steps(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
-    try:
-        return steps(trace, mark), ""
-    except DataError as error:
-        if mark is not None:
-            raise
-        return None, error.diagnostics[0].message
-
-
 def _row_steps(table: TableSteps | None, reason: str) -> dict[str, Any]:
     """Summarise the rows of a table that a prediction reads as steps, or say why there are none."""
     empty = {"count": 0, "phases": [], "device_period": None, "bytes": None, "left_out": []}
@@ -132,7 +132,7 @@ def _row_steps(table: TableSteps | None, reason: str) -> dict[str, Any]:
     skipped = sum(run.skipped for run in table.runs)
     return empty | {
         "count": len(compute),
-        "marked_by": f"the rows of {' + '.join(table.operations)}",
+        "marked_by": f"the rows of {format_sum(table.operations)}",
         "on_device": False,
         "numbers": [],
         "phases": [_phase(name, values) for name, values in times.items() if values.any()],

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from textwrap import shorten
 from typing import NamedTuple
 
 import numpy as np
 
 from spn.core.arrays import Flags, Ints
+from spn.core.errors import DataError, make_error
 from spn.core.formatting import duration, join_names
 from spn.traces.classify import by_name
 from spn.traces.labels import is_step_time
@@ -18,6 +20,11 @@ from spn.traces.steps import count_warmup
 _EVALUATION = re.compile(r"(?i)(?<![a-z])(eval|val|test)")
 RARE_PHASE = 2  # times fewer rows than the typical one
 _INPUT = re.compile(r"(?i)data|load|input|batch")
+# These limits are judgements. A training loop times a few phases besides its passes, such as the
+# loss and the logging, whereas a profiler lists dozens of operators that call each other.
+MAX_UNKNOWN_PHASES = 10
+MAX_EXCESS = 0.1  # share by which the phases may exceed a whole step, as their timers differ
+MAX_LISTED = 160  # characters of a list of operations in a message
 
 
 class Run(NamedTuple):
@@ -49,6 +56,7 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
 
     A step is one operation that denotes whole steps, or the sum of its local phases. Slow steps
     that recur, as at the start of each epoch, are kept. See :func:`spn.traces.steps` for `warmup`.
+    Raises DataError (E0805) if the phases may contain each other.
     """
     sums = np.zeros(len(trace.operations), dtype=np.int64)
     np.add.at(sums, trace.operation, trace.duration_ns.clip(min=0))
@@ -61,6 +69,7 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     names, warnings = _choose_operations(totals)
     if not names:
         return None
+    _reject_nesting(totals, names, trace.origin.path)
     is_local = len(names) > 1 or names == ["compute"]
     counts = {name: int(trace.select(name).sum()) for name in names}
     # A rare phase, such as a checkpoint, can take most of the time.
@@ -74,8 +83,8 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     if len(totals) > 1 and totals.keys() != {"compute", "update"}:
         unused = [name for name in totals if name not in names]
         warnings.append(
-            f"a step is taken to be {' + '.join(names)}"
-            + (f", without {join_names(unused[:8])}" if unused else "")
+            f"a step is taken to be {format_sum(names)}"
+            + (f", without {shorten(join_names(unused), MAX_LISTED)}" if unused else "")
         )
     rest = max(filter(is_step_time, totals), key=totals.__getitem__, default="")
     rest_ns = 2 * totals.get(rest, 0) - sum(totals.values())
@@ -91,14 +100,51 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
             f"the run had {workers} workers, but no operation is communication: if these times "
             "contain it or the wait for peers, give the time of whole steps instead, so that it is subtracted"
         )
-    if len(names) > 1 and not len(trace.mark_number):
-        warnings += [
-            f"{name} has {rows} rows for {steps} steps, so its time is spread over them: number "
-            "the rows in a column step"
-            for name in names
-            if (rows := int(trace.select(name).sum())) != steps
-        ]
+    uneven = [name for name in names if counts[name] != steps]
+    if uneven and len(names) > 1 and not len(trace.mark_number):
+        warnings.append(
+            f"{uneven[0]} has {counts[uneven[0]]} rows for {steps} steps, so its time is spread "
+            "over them: number the rows in a column step"
+        )
     return TableSteps(names, runs, is_local, warnings)
+
+
+def format_sum(names: list[str]) -> str:
+    """Write operations as a sum, which is cut off if it is long."""
+    return shorten(" + ".join(names), MAX_LISTED)
+
+
+def _reject_nesting(totals: dict[str, int], names: list[str], path: str) -> None:
+    """Raise DataError if the operations that would be added up may contain each other.
+
+    Without start times, only the names and the total times of the operations can show that.
+    """
+    unknown = [name for name in names if by_name(name) is Kind.OTHER]
+    # Megatron has optimizer and optimizer-inner-step, and DeepSpeed has bwd and bwd_inner.
+    nested = [
+        (name[: separator.start()], name)
+        for name in names
+        for separator in re.finditer(r"[\W_]", name)
+        if name[: separator.start()] in names and totals[name[: separator.start()]] >= totals[name]
+    ]
+    whole = max((totals[name] for name in totals if is_step_time(name)), default=0)
+    largest = max(totals[name] for name in names)
+    if len(unknown) > MAX_UNKNOWN_PHASES:
+        reason = (
+            f"{len(unknown)} of them are not known phases of a step, such as {unknown[0]!r:.60}"
+        )
+    elif nested:
+        reason = "{!r:.60} seems to contain {!r:.60}".format(*nested[0])
+    elif largest < whole < (1 - MAX_EXCESS) * sum(totals[name] for name in names):
+        reason = "together they take longer than a whole step"
+    else:
+        return
+    message = f"the operations of {path} may overlap, so they cannot be added up: {reason}"
+    help = (
+        "keep only the rows of whole steps or of phases that follow each other, or add a column "
+        "such as start_ms. For a profiler's operators, give its trace instead of a table"
+    )
+    raise make_error(DataError, "E0805", message, help=help)
 
 
 def _choose_operations(totals: dict[str, int]) -> tuple[list[str], list[str]]:

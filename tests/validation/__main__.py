@@ -6,7 +6,9 @@ A section whose third-party data is missing keeps its text.
 import re
 import runpy
 import sys
+from collections import defaultdict
 from dataclasses import replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 
@@ -178,7 +180,25 @@ def later():
     folder = study["HERE"] / "later"
     runs = study["read_runs"](folder)
     jobs = [study["predict_job"](*key, runs[key], folder) for key in runs]
-    return study["tabulate_errors"](jobs, ["Xception", "EfficientNetB0"])
+    groups = study["group_by_architecture"](jobs, ["Xception", "EfficientNetB0"])
+    return study["tabulate_errors"](groups)
+
+
+def slow_links():
+    study = runpy.run_path(str(HERE.parents[1] / "examples/papers/reproduce.py"))
+    folder = study["HERE"] / "slow"
+    buffers = {"5ms": "225 kB", "40ms": "881 kB"}  # by the end of a job's name
+    groups = defaultdict(list)
+    for (job, mechanism), runs in study["read_runs"](folder).items():
+        runs.pop(1, None)
+        predict = partial(study["predict_job"], job, mechanism, runs, folder)
+        variant = job.rpartition("-")[2]
+        if variant in buffers:
+            groups["shallow queue, with `buffer`"] += predict({"buffer": buffers[variant]})
+            groups["shallow queue, without `buffer`"] += predict()
+        else:
+            groups["deep queue, BBR" if variant == "bbr" else "deep queue"] += predict()
+    return study["tabulate_errors"](dict(sorted(groups.items())), "link")
 
 
 SECTIONS = {
@@ -187,6 +207,7 @@ SECTIONS = {
 }
 SECTIONS["rank_zero"] = rank_zero
 SECTIONS["later"] = later
+SECTIONS["slow_links"] = slow_links
 SECTIONS["scaling"] = lambda: table(scaling.TITLES, scaling.tabulate())
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))

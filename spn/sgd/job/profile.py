@@ -108,12 +108,6 @@ class Recording:
         """Whether the recorder counted whole steps and their samples, which spn 0.3 did not."""
         return "format" in self.facts
 
-    @property
-    def is_batch_confirmed(self) -> bool:
-        """Whether the model's input has the batch that a data loader or the framework reports."""
-        has_second_source = not self.facts.keys().isdisjoint({"dataset_size", "batch_size"})
-        return has_second_source and self.batch == self.facts.get("input_size", 0)
-
     def list_facts(self) -> Iterator[tuple[str, float | str, str, str]]:
         """Yield the name, value in base units, text and note of each fact."""
         if self.step_time and self.profiled_time:
@@ -200,6 +194,9 @@ class Profile:
     logged_workers : int
         For a log or table of whole steps, the number of workers in its run, and otherwise 0. Such
         steps do not show their communication, so ``workers`` is 1.
+    logged_rates : dict
+        The median ``tokens`` and ``samples`` per second that a log or table states, each as a list
+        with a value for every such column.
     machine_devices : int
         The GPUs of the recorded machine, or 0 if unknown.
     process_devices, process_replicas : int
@@ -239,6 +236,7 @@ class Profile:
     mechanism: str = "all-reduce"
     layout: Layout = field(default_factory=Layout)
     logged_workers: int = 0
+    logged_rates: dict[str, list[float]] = field(default_factory=dict)
     machine_devices: int = 0
     process_devices: int = 1
     process_replicas: int = 1
@@ -298,6 +296,11 @@ class Profile:
     def replicas(self) -> int:
         """The batches that the recorded run processed side by side."""
         return (self.logged_workers or self.layout.replicas) * self.process_replicas
+
+    def has_batch(self, batch: float) -> bool:
+        """Return whether a pass had this batch, by the framework's settings or the recorder's count."""
+        counted = self.recording.samples / self.settings["accumulation"]
+        return batch == self.recording.batch or math.isclose(batch, counted, rel_tol=1e-3)
 
     @property
     def uses_gpu(self) -> bool:

@@ -31,8 +31,9 @@ from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, 
 from spn.sgd.prediction.result import Assumption, format_time
 from spn.traces.fitting.independence import independence
 
-# Both values are judgements, and change no estimate. The bandwidth is 100 Gbit/s.
+# These values are judgements, and change no estimate. The bandwidth is 100 Gbit/s.
 USUAL_BANDWIDTH = 12.5e9  # bytes/s between machines, only for ranking a warning
+USUAL_NODE = 4  # GPUs; a machine with fewer is more likely a workstation than a node of a cluster
 MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
 
 
@@ -130,11 +131,17 @@ def _check_network(
 ) -> Iterator[Note]:
     """Warn if the rate between nodes, or the number of devices that share it, is a guess."""
     job = inputs.job
-    has_nodes = inputs.cluster.name or inputs.per_node > 1 or "per_node" in inputs.params
-    has_network = "bandwidth" in inputs.params or (job and not job.link and inputs.cluster.network)
-    if job and job.uses_gpu and workers > 1 and has_network and not has_nodes:
-        message = "each device is assumed to be a node with a link of its own: give -p per_node=N"
-        yield make_caveat(message, "W0803", exposed)
+    if job and job.uses_gpu and not inputs.cluster.name and "per_node" not in inputs.params:
+        has_network = "bandwidth" in inputs.params or (not job.link and inputs.cluster.network)
+        if inputs.per_node == 1 < workers and has_network:
+            message = "each device is assumed to be a node with a link of its own"
+            yield make_caveat(f"{message}: give -p per_node=N", "W0803", exposed)
+        elif inputs.per_node == job.machine_devices < min(workers, USUAL_NODE):
+            message = (
+                f"the recorded machine has only {count(inputs.per_node, 'GPU')}, and every node is "
+                "assumed to be as small: give -p per_node=N"
+            )
+            yield make_caveat(message, "W0803", exposed)
     if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
         message = (
             f"the network was not measured, so the estimate assumes {assumed['bandwidth']}: give "

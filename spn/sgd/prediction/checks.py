@@ -182,7 +182,7 @@ def _warn_unused(
         names.pop("size", None)  # It also scales the recorded collectives.
         if is_traced_bucket(job, inputs.settings):
             names.pop("bucket", None)
-        if "accumulation" in names and not job.shows_passes:
+        if "accumulation" in names and "compute" not in names and not job.shows_passes:
             yield make_caveat(
                 "the recording does not show its passes, so accumulation multiplies the whole "
                 "recorded step: leave it out if that step already includes all passes"

@@ -163,13 +163,9 @@ def check_count(
     else:
         traced, plan = _as_traced(inputs, job)
         step_time = plan.workers / evaluate(traced, [plan], context).rows[0].measures["steps"].value
-    # A given batch alone claims to be the recorded one, and is checked. Together with another time,
-    # it describes another job.
-    is_restated = inputs.settings.compute is None and not inputs.terms.counts_tokens
-    # A confirmed batch needs no correction, so a fitted time belongs to another job too.
-    if fits_time and recording.is_batch_confirmed:
-        is_restated = False
-    batch = inputs.batch if is_restated else recording.batch
+    # Another batch comes with a time of its own, and describes another job.
+    batch = inputs.batch if job.has_batch(inputs.batch) else recording.batch
+    is_restated = batch == inputs.batch and inputs.settings.compute is None
     passes = job.settings["accumulation"]
     samples = recording.samples or recording.batch * passes
     replicas = job.replicas
@@ -192,18 +188,12 @@ def check_count(
             )
             return replace(check, disagreement=message)
         return check
-    # The cause is the given batch, the framework's batch or the step time. If the error is split
-    # between batch and time, one of them has at least about half of it.
-    counted = f"a worker consumed {samples:.4g} samples in a step of {passes:g} × {batch:g}"
-    if batch != recording.batch:
+    # The cause is the framework's batch or the step time. If the error is split between batch and
+    # time, one of them has at least about half of it.
+    if abs(batch * passes / samples - 1) > COUNT_TOLERANCE / 2:
         reason = (
-            f"{counted}. The given batch is used with the recorded times and memory: if it is meant as "
-            "another batch, record that, or give its time as -p compute=TIME"
-        )
-    elif abs(batch * passes / samples - 1) > COUNT_TOLERANCE / 2:
-        reason = (
-            f"{counted} by the framework's settings: if the count is right, give -p "
-            f"batch={samples / passes:.4g}"
+            f"a worker consumed {samples:.4g} samples in a step of {passes:g} × {batch:g} by the "
+            f"framework's settings: if the count is right, give -p batch={samples / passes:.4g}"
         )
     elif fits_time:  # The user has already followed the advice below.
         return check

@@ -9,14 +9,17 @@ and its hardware for any number of workers. No net is built here.
 from __future__ import annotations
 
 import inspect
+import math
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 from spn.core.errors import DataError, ModelError, make_error, require, suggest
+from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.experiments.runner import Context
@@ -45,6 +48,9 @@ Mechanisms = MechanismSource | Iterable[MechanismSource]
 
 FIT = "fit"  # as a parameter value, marks the parameter as unknown
 EXACT = "exact"  # as a parameter name, lists the inputs that are certain
+# A logged rate and a logged step time can be averages over different steps. The value is a
+# judgement, well below the factor of 2 by which a forgotten pass or worker changes the rate.
+RATE_TOLERANCE = 0.2
 _READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 
 
@@ -201,9 +207,10 @@ def read_request(
     inputs = _read_sources(request, sources, cluster, values)
     inputs = _adopt_declared(inputs, mechanisms)
     check_terms(inputs.given_terms, inputs.terms)
+    inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
     if "compute" not in request.params:
         _require_recorded_batch(inputs)
-    inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
+        inputs = _match_logged_rate(inputs)
     if not _is_unknown(request.params.get("compute")):
         inputs = _divide_logged_step(inputs, has_layout=bool(request.reader_options.get("layout")))
     tensor = inputs.given_terms.tensor or inputs.tensor
@@ -216,19 +223,15 @@ def read_request(
 
 
 def _require_recorded_batch(inputs: Inputs) -> None:
-    """Ask for the time of a pass if the given batch is certainly not the recorded one.
-
-    A batch without a time corrects the recorder's count, and keeps the recorded times and memory.
-    If two sources agree on that count, the user must mean another job, whose time is unknown.
-    """
-    recording = inputs.recording
+    """Ask for the time of a pass if the given batch is not the recorded one."""
+    job = inputs.job
     batch = inputs.given_terms.batch
-    if batch in (None, recording.batch) or inputs.terms.counts_tokens:
+    if not (job and job.recording.batch and batch) or inputs.terms.counts_tokens:
         return
-    if recording.is_batch_confirmed:
+    if not job.has_batch(batch):
         message = (
-            f"the job was recorded with a batch of {recording.batch:g} per device and pass, so its "
-            f"speed with a batch of {batch:g} is unknown"
+            f"the job was recorded with a batch of {job.recording.batch:g} per device and pass, so "
+            f"its speed with a batch of {batch:g} is unknown"
         )
         help = (
             "record the job with that batch, or give the time of its forward and backward pass as "
@@ -236,6 +239,56 @@ def _require_recorded_batch(inputs: Inputs) -> None:
             "estimate does not depend on that time"
         )
         raise make_error(DataError, "E0840", message, help=help)
+
+
+def _match_logged_rate(inputs: Inputs) -> Inputs:
+    """Check the given batch against the tokens or samples per second that a log states.
+
+    A log of 524,000 tokens/s and steps of 1 s has 512 samples of 1,024 tokens in a step. With a batch
+    of 64, the user has to say whether 8 passes or 8 workers account for them. If the accumulation
+    does, the logged step is divided among its passes.
+    """
+    job = inputs.job
+    terms = inputs.terms
+    if not (job and terms.batch):
+        return inputs
+    step_time = median(step.duration for step in job.steps)
+    units = {"samples": 1, "tokens": terms.sequence}
+    if terms.counts_tokens:
+        units = {"tokens": 1}
+    logged = [
+        (rate * step_time / size, rate, unit)
+        for unit, size in units.items()
+        if size
+        for rate in job.logged_rates.get(unit, [])
+    ]
+
+    def is_logged(global_batch: float) -> bool:
+        # The rate may be that of the whole job, of a replica or of a device.
+        return any(
+            math.isclose(samples * parts, global_batch, rel_tol=RATE_TOLERANCE)
+            for samples, _, _ in logged
+            for parts in (1, job.replicas, job.devices)
+        )
+
+    global_batch = terms.global_batch or terms.batch * job.replicas
+    passes = inputs.settings.accumulation
+    if not logged or is_logged(global_batch):
+        return inputs
+    if passes and is_logged(global_batch * passes):
+        if job.replicas > 1:  # The fit of `compute` to the logged run allows for its passes.
+            return inputs
+        return inputs.with_params({"compute": job.step_time / passes})
+    samples, rate, unit = max(logged)
+    message = (
+        f"{job.path} states {rate:,.0f} {unit}/s, so a step has about {samples:,.3g} samples, but the "
+        f"given batch implies {global_batch * (passes or 1):,g} on {count(job.replicas, 'worker')}"
+    )
+    help = (
+        "give the passes of a logged step as -p accumulation=N, and the workers of the logged run "
+        "as --layout data=N. If the log leaves out padding, give the mean length as -p sequence=N"
+    )
+    raise make_error(DataError, "E0840", message, help=help)
 
 
 def _read_sources(

@@ -39,11 +39,12 @@ _MEMORY_DETAILS = (*_VERDICTS.values(), "memory_largest_part")
 ChangeKind = Literal["fault", "setting", "optimisation"]
 # Only --verbose lists the defaults of these details of the nets, which few users could check.
 _TECHNICAL_INPUTS = (
-    "algorithm", "sharing", "order", "switch_buffer", "round_trips", "node_sum", "layers",
+    "algorithm", "sharing", "order", "round_trips", "node_sum", "layers",
     "scaling_loss", "fixed_share", "mechanism", "backend", "prefetch",
 )  # fmt: skip
 _INPUT_PHRASES = {
     "delay 0 s": "no network latency",
+    "switch_buffer deep": "a deep switch buffer (give -p buffer=SIZE if it is under 3 MB)",
     "update 0 s": "no separate optimizer time",
     "no_sync() true": "gradients are exchanged only in the last pass",
     "overlap true": "communication overlaps computation",
@@ -170,6 +171,8 @@ class Prediction(ResultTable):
     The measures are ``steps`` (worker steps per second, with a 90 % prediction interval),
     ``step_time`` (seconds), ``efficiency`` (a single worker's step time divided by this) and, if
     the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
+    Unless the mechanism is asynchronous, ``iterations_per_second`` is the rate of optimizer steps,
+    which a progress bar would show.
     As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
     ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device). That is the
     larger of ``backward_memory`` and ``update_memory``. ``to_pandas()`` and ``to_dict()`` add its
@@ -317,6 +320,8 @@ class Prediction(ResultTable):
         cells[unit] = format_amount(rate.value)
         cells[_INTERVAL_COLUMN] = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
         cells["step time"] = format_time(row.result["step_time"])
+        if name == "steps" and "iterations_per_second" in row.measures:
+            cells["it/s"] = format_amount(row.result["iterations_per_second"])
         cells["efficiency"] = _format_percent(row.result["efficiency"])
         if "duration" in row.measures:
             cells["run time"] = format_duration(row.result["duration"])

@@ -264,6 +264,9 @@ def suggest_measurement(
 
 def _format_suggestion(calibrated: CalibratedInputs, prior: Prior, advice: str) -> str:
     cause = describe_cause(calibrated, prior)
+    if prior.name == QUEUE:  # Runs of one job fall into different patterns, too.
+        purpose = "A run hardly narrows it, but can correct the estimate on a slow link"
+        return f"The interval is wide because {cause}. {purpose}: {advice}."
     return f"The interval is wide because {cause}. To narrow it, {advice}."
 
 

@@ -28,6 +28,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
 from spn.sgd.job.profile import Profile
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import estimate_memory
@@ -173,6 +174,8 @@ def add_interval(basis: Basis, plan: TrainingPlan, result: Result, effects: Effe
         "step_time": estimate(value=outcome.step_time, interval=(shortest, longest), unit="s"),
         "efficiency": approximate(value=efficiency or math.nan),
     }
+    if Trait.ASYNCHRONOUS not in plan.mechanism.traits:
+        measures["iterations_per_second"] = measures["steps"].scaled(1 / plan.workers)
     if result.measures.keys() & LINK_LOADS:
         measures["link_load"] = approximate(value=outcome.load)
     values = parameter_values(result)
@@ -382,6 +385,12 @@ def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
         f"in total (90 % interval {format_amount(rate.low)} to {format_amount(rate.high)}), "
         f"{format_time(workers / steps.value)} per step."
     )
+    if (
+        name == "steps"
+        and workers > 1
+        and (iterations := row.measures.get("iterations_per_second"))
+    ):
+        summary += f" A progress bar would show {format_amount(iterations.value)} it/s."
     if "memory" in row.measures and row.measures["memory"].value > inputs.capacity:
         return f"{summary} It {_describe_excess(row.measures['memory'], inputs)}."
     if "duration" in row.measures:

@@ -112,9 +112,12 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
             "passes: set -p accumulation=N, or call profiler.step() once per optimizer step"
         )
     elif not has_times and steps < 3:
+        advice = "record ten or more"
+        if trace.origin.format == "Kineto":
+            advice += ", with schedule(wait=1, warmup=2, active=10)"
         warnings.append(
             "fewer than three steps were recorded, so warm-up and variation between steps are "
-            "unknown: record ten or more, with schedule(wait=1, warmup=2, active=10)"
+            f"unknown: {advice}"
         )
     if lacks_backward(trace):
         message = "the trace shows no backward pass: record CPU activity of a training loop"

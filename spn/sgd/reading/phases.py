@@ -27,7 +27,7 @@ from spn.sgd.job.steps import POINT_TO_POINT, merge_gradients
 from spn.sgd.reading.timeline import Computation, Timeline
 from spn.traces.classify import GRADIENT
 from spn.traces.intervals import Intervals, covers
-from spn.traces.records import Kind
+from spn.traces.records import GRAPH_RUN_FORMATS, Kind
 from spn.traces.steps import Steps
 
 # These values are judgements.
@@ -103,11 +103,10 @@ def list_windows(
     # belongs to the step, unless the profiler paused there.
     gaps = begins[1:] - ends[:-1]
     is_adjacent = (np.diff(numbers) == 1) & (np.diff(marks.part[rows]) == 0)
-    # Marks in different files, such as the timelines of tf1_ps, are adjacent if they are close.
-    # Between runs with RunMetadata, however, TensorFlow collects the records from all tasks, which
-    # would add 20 ms to a step of tf1_branches/wide.
-    if timeline.trace.origin.format != "TensorFlow RunMetadata":
-        is_adjacent |= gaps < MAX_MARK_GAP * lengths[:-1]
+    is_adjacent |= gaps < MAX_MARK_GAP * lengths[:-1]  # even in different files
+    # Between two traced runs of a graph, TensorFlow collects the records from all tasks, and the
+    # program saves them. That would add 20 ms to a step of tf1_branches/wide.
+    is_adjacent &= timeline.trace.origin.format not in GRAPH_RUN_FORMATS
     ends[:-1] = np.where(is_adjacent, begins[1:], ends[:-1])
     windows = list(map(Window, numbers.tolist(), begins.tolist(), ends.tolist()))
     if gaps[is_adjacent].sum() > MAX_LENGTH_ERROR * (ends - begins).sum():

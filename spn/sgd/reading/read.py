@@ -25,6 +25,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, make_error
+from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
 from spn.sgd.job.layout import Layout, parse_degrees
@@ -73,6 +74,7 @@ from spn.traces.files import list_files
 from spn.traces.fitting import durations
 from spn.traces.kernels import count_process_devices
 from spn.traces.records import (
+    GRAPH_RUN_FORMATS,
     OVERLAPPING_MARKS,
     TABLE_FORMATS,
     WARMUP_STEP,
@@ -80,7 +82,7 @@ from spn.traces.records import (
     Kind,
     Trace,
 )
-from spn.traces.steps import PERIODIC, Steps, members
+from spn.traces.steps import MISSING_TRANSFERS, PERIODIC, Steps, members
 from spn.traces.table_steps import read_table_steps
 
 Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
@@ -278,7 +280,13 @@ def _read_steps(
         workers = groups.complete().devices if groups.degrees else count_logged_workers(trace)
         logged = 0 if table.is_local else workers
         source = describe_source(trace, table)
-        job = Profile(steps=steps, logged_workers=logged, source=source, notes=tuple(warnings))
+        job = Profile(
+            steps=steps,
+            logged_workers=logged,
+            logged_rates=trace.parts[0].about.get("rates", {}),
+            source=source,
+            notes=tuple(warnings),
+        )
         return job, groups
     if not (len(trace) or len(trace.mark_number)):
         durations(trace)  # raises the error that lists the invalid records
@@ -286,6 +294,13 @@ def _read_steps(
     if not len(complete):
         return Profile(steps=[]), groups
     warnings = _check_marks(trace, complete, mark)
+    for problem in complete.problems:
+        # Other profilers routinely lose the transfers of their last step, which needs no warning.
+        if problem.what == MISSING_TRANSFERS and trace.origin.format in GRAPH_RUN_FORMATS:
+            message = (
+                f"left out {count(problem.count, 'step')} whose transfers were not all recorded"
+            )
+            warnings.append(doubt_recording(f"{message}, such as {problem.example}"))
     if not has_times:
         warnings = [*_check_drift(trace, complete, warmup), *warnings]
     if not trace.timed().any():

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
-from pathlib import Path
 
 import numpy as np
 
@@ -62,9 +61,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
     job = _add_sizes(replace(job, steps=steps, layout=Layout(data=workers)))
     size = job.size or given_size
     if not size:
-        message = (
-            f"{Path(trace.origin.path).name} does not record the bytes that its worker receives"
-        )
+        message = f"the bytes that the worker receives are not recorded in {trace.origin.path}"
         raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
     rate = _rate_while_receiving(job, size)
     if any(t.name.startswith("gloo:") for t in job.steps[0].transfers):

@@ -21,7 +21,7 @@ from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.readers.table_roles import GROUP_RATIO
 from spn.traces.records import Trace
-from spn.traces.table_steps import Run, TableSteps
+from spn.traces.table_steps import Run, TableSteps, format_sum
 
 # Standard errors by which an offset must raise the correlation of two ranks. The value is a
 # judgement, and high because a false offset would make shared slow steps seem independent.
@@ -78,7 +78,7 @@ def _align_ranks(runs: Sequence[Run]) -> tuple[list[tuple[int, int]], list[str]]
 def describe_source(trace: Trace, table: TableSteps) -> str:
     """Say what was read as a step."""
     steps = count(sum(len(run.number) for run in table.runs), "step")
-    return f"{steps} from {trace.parts[0].about.get('matched', ' + '.join(table.operations))}"
+    return f"{steps} from {trace.parts[0].about.get('matched', format_sum(table.operations))}"
 
 
 def count_logged_workers(trace: Trace) -> int:

@@ -28,7 +28,7 @@ import numpy as np
 
 from spn.core.arrays import Flags, Ints
 from spn.traces.intervals import Intervals, covers, length_before, union, without
-from spn.traces.records import NO_TIME, Collective, Kind, Layer, Trace
+from spn.traces.records import GRAPH_RUN_FORMATS, NO_TIME, Collective, Kind, Layer, Trace
 
 # These three times are judgements of an order of magnitude. If they are too strict, the traced
 # network's delay counts as computation. If they are too lax, a slow host counts as a slow network.
@@ -305,11 +305,16 @@ def _find_blocking(
     np.maximum.at(last_end_in_gap, gap, end)
     released = last_end_in_gap[gap]
     resumed = np.append(busy.start, last_end_in_gap[-1])[gap]
+    if trace.origin.format in GRAPH_RUN_FORMATS:
+        # The work that follows a push belongs to the next step, which is usually not traced
+        # (tf1_variants/mobilenet-every-second-step). The end of the step stands in for it.
+        step_ends = trace.mark_start_ns + trace.mark_duration_ns
+        resumed = np.minimum(resumed, step_ends[trace.step[causes]])
 
     is_blocking = end - began > MIN_BLOCKED_NS
-    # If work resumes much later than its release, it was waiting for something else (23 ms per step
-    # in tf1_branches/wide). After a long wait, up to half its length is tolerated, since the
-    # transfer still explains most of the gap (30 of 160 ms in layouts/data_pipeline).
+    # If work resumes much later than its release, it was waiting for something else. After a long
+    # wait, up to half its length is tolerated, since the transfer still explains most of the gap
+    # (30 of 160 ms in layouts/data_pipeline).
     is_prompt = resumed - released < np.maximum(MAX_RESUME_NS, (released - began) // 2)
     if are_kernels:
         # A GPU also idles beside NCCL's kernels if its host is slow (param_dlrm8), so one of three

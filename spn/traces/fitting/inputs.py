@@ -16,7 +16,7 @@ from spn.traces.readers.registry import read
 from spn.traces.readers.table_columns import parse_column
 from spn.traces.records import ENTRIES_PER_PART, ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
-from spn.traces.table_steps import read_table_steps
+from spn.traces.table_steps import format_sum, read_table_steps
 
 # Seconds. A phase accumulates the nanosecond rounding of several records.
 RESOLUTION = 4e-9
@@ -102,7 +102,7 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
         and (table := read_table_steps(trace, 0))
     ):
         times = np.concatenate([run.compute + run.update for run in table.runs])
-        return times / 1e9, " + ".join(table.operations)
+        return times / 1e9, format_sum(table.operations)
     if name is None:
         name = trace.operations[0] if len(trace.operations) == 1 else "step"
     chosen = trace.select(name)

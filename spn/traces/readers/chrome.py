@@ -875,21 +875,15 @@ def _tensorflow_marks(table: Table, columns: Columns) -> Marks:
     """
     sources = [i for i, label in enumerate(table.labels) if label[0] == "_SOURCE"]
     at = np.flatnonzero(np.isin(columns.label, sources))
-    end = int((columns.start_ns + columns.duration_ns).max()) if len(columns.start_ns) else 0
-    starts = (
-        columns.start_ns[at[columns.thread[at] == columns.thread[at[0]]]].tolist()
-        if len(at)
-        else columns.start_ns[:1].tolist()
-    )
-    if len(starts) == 1:
-        starts = columns.start_ns[:1].tolist()
-    ends = [*starts[1:], end][: len(starts)]
-    return marks_of(
-        [
-            (a, i if len(starts) > 1 else -1, b - a)
-            for i, (a, b) in enumerate(zip(starts, ends, strict=True))
-        ]
-    )
+    starts = columns.start_ns[at[columns.thread[at] == columns.thread[at[:1]]]]
+    if len(starts) < 2:
+        starts = columns.start_ns[:1]
+    # A merged timeline also spans the time in which the program saved each execution, or ran
+    # others without tracing them. An execution therefore ends with its own last record.
+    first_records = np.searchsorted(columns.start_ns, starts)
+    ends = np.maximum.reduceat(columns.start_ns + columns.duration_ns, first_records)
+    numbers = np.arange(len(starts)) if len(starts) > 1 else np.full(len(starts), -1)
+    return Marks(number=numbers, start_ns=starts, duration_ns=ends - starts)
 
 
 def _input_dependencies(events: Events, columns: Columns) -> Ints:

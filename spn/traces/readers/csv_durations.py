@@ -166,7 +166,12 @@ def build_trace(
             entry,
         )
         ranks_and_steps.extend((rank, step))
-    about = {"workers": layout.workers, "matched": layout.source, "positions": positions}
+    about = {
+        "workers": layout.workers,
+        "matched": layout.source,
+        "positions": positions,
+        "rates": layout.rates,
+    }
     origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest(), about=about)
     return with_ranks_and_steps(
         table, np.array(ranks_and_steps, dtype=np.int64).reshape(-1, 2), origin

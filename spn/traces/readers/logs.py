@@ -16,7 +16,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import UTF16, Source
-from spn.traces.labels import UNITS
+from spn.traces.labels import UNITS, WORK_RATE
 from spn.traces.readers.log_formats import (
     TIMESTAMPS,
     Timer,
@@ -27,6 +27,8 @@ from spn.traces.readers.log_formats import (
 )
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.table_columns import parse_unit
+from spn.traces.readers.table_meaning import EXAMINED_ROWS
+from spn.traces.readers.table_roles import find_work_rates
 from spn.traces.records import NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 
@@ -52,6 +54,12 @@ _GPU_LIST: Final = compile_pattern(r"\b(?:using gpus |gpus=')(\d+(?:, ?\d+)+)")
 _BATCH: Final = compile_pattern(
     r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?(?:\W+value)?[\"' .:=]+"
     r"(\d{1,3}(?:,\d{3})+|\d{1,12})\b(?!,\d{3}| ?tokens| per )"
+)
+# A rate can follow its name, as in "tok/sec: 524,131", or precede it, as in "5.2e5 tokens/s".
+_NUMBER = r"(?P<value>\d[\d,.]*(?:e[+-]?\d+)?[kM]?)"
+_WORK_RATES = (
+    re.compile(rf"(?P<name>{WORK_RATE}[\w/]*)[\"' :=]+{_NUMBER}", re.IGNORECASE),
+    re.compile(rf"{_NUMBER} ?(?P<name>{WORK_RATE}[\w/]*)(?![\w/]*[\"' ]*[:=])", re.IGNORECASE),
 )
 
 
@@ -134,11 +142,25 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         if is_rival and not (other.question or other.agrees(chosen)):
             example = f"{other.median:.4g} s from {other}"
             table.problem("line of another timer, left out", example, len(other.lines))
-    about = {"matched": str(chosen), "workers": workers}
+    about = {"matched": str(chosen), "workers": workers, "rates": _read_rates(chosen)}
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
     )
     return _build_trace(table, chosen, origin)
+
+
+def _read_rates(series: Series) -> dict[str, list[float]]:
+    """Return the tokens and samples per second that the lines of a timer state.
+
+    In "loss 2.3 tok/s 5000", either number could be the rate, so both are returned.
+    """
+    cells = defaultdict(list)
+    for line in series.lines[:EXAMINED_ROWS]:
+        for side, pattern in enumerate(_WORK_RATES):
+            for match in pattern.finditer(line.text):
+                value = parse_number(match["value"].rstrip(",."))
+                cells[f"{match['name']} {side}"].append(str(value))
+    return find_work_rates(cells)
 
 
 def _collect(

@@ -60,6 +60,7 @@ class Layout:
     position: dict[str, Column] = field(default_factory=dict)  # of a rank, by axis
     source: str = ""  # the columns that are read, for display
     workers: int = 1  # of the run that the table describes
+    rates: dict[str, list[float]] = field(default_factory=dict)  # see find_work_rates
 
 
 def has_operation_column(header: Sequence[Column]) -> bool:

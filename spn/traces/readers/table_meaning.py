@@ -31,6 +31,7 @@ from spn.traces.readers.table_roles import (
     count_workers,
     find_durations,
     find_roles,
+    find_work_rates,
     is_clock,
     select_first_rank,
 )
@@ -65,7 +66,8 @@ def interpret(
     duration = durations[0]
     layout = find_roles(cells, duration, minus, scales[duration])
     source = f"{duration.text} - {minus.text}" if minus else " + ".join(c.text for c in durations)
-    layout = replace(layout, workers=count_workers(cells, report), source=source)
+    rates = find_work_rates({column.text: texts for column, texts in cells.items()})
+    layout = replace(layout, workers=count_workers(cells, report), source=source, rates=rates)
     _check_units(cells, layout, path)
     rows = _mark_missing(chain(sample, rows), durations)
     if not (minus or layout.bytes) and is_clock(duration, cells):

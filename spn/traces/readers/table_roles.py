@@ -15,7 +15,7 @@ import numpy as np
 
 from spn.core.arrays import Flags
 from spn.core.errors import DataError, make_error
-from spn.traces.labels import Role, is_step_time, parse_label, rank_counter, split_words
+from spn.traces.labels import WORK_RATE, Role, is_step_time, parse_label, rank_counter, split_words
 from spn.traces.ranks import AXES
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, Report, is_number
 from spn.traces.readers.table_columns import (
@@ -94,6 +94,18 @@ def count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
         example = f"{column.text} is {min(counts)} to {max(counts)}; give one run per file"
         report("runs of different sizes, all read as the largest", example)
     return max(counts, default=1)
+
+
+def find_work_rates(cells: Mapping[str, list[str]]) -> dict[str, list[float]]:
+    """Return the median of each column of tokens or samples per second, by that unit."""
+    rates: dict[str, list[float]] = {}
+    for name, texts in cells.items():
+        if match := re.search(WORK_RATE, name, re.IGNORECASE):
+            values = parse_floats(texts)
+            if (values > 0).any():
+                unit = "samples" if match["samples"] else "tokens"
+                rates.setdefault(unit, []).append(float(np.median(values[values > 0])))
+    return rates
 
 
 def find_roles(

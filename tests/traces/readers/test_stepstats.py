@@ -225,6 +225,6 @@ def test_the_timeline_of_the_same_step(tmp_path: Path) -> None:
     trace = read(path)
     assert trace.origin.format == "TensorFlow timeline"
     assert trace.counts() == {"_SOURCE": 3, "a": 3, "b": 3}
-    assert steps(trace).step.tolist() == [200_000, 200_000, 90_000]
+    assert steps(trace).step.tolist() == [90_000] * 3  # without the gaps between runs
     name = [trace.operations[o] for o in trace.operation.tolist()]
     assert [(name[a], name[b]) for a, b in trace.dependencies.tolist()] == [("b", "a")] * 3
