@@ -140,8 +140,9 @@ def test_the_profile_may_hide_the_pause_after_the_first_epoch(tmp_path, untimed,
     assert f"one every {300 * 5 // pauses} steps" in str(prediction)
 
 
-def test_another_batch_than_the_confirmed_one_needs_its_time(tmp_path):
-    ask = count_steps(tmp_path, [0.1] * 30, input_size=8, dataset_size=640)
+@pytest.mark.parametrize("facts", [{}, {"input_size": 8}, {"input_size": 8, "dataset_size": 640}])
+def test_another_batch_than_the_recorded_one_needs_its_time(tmp_path, facts):
+    ask = count_steps(tmp_path, [0.1] * 30, **facts)
     with pytest.raises(DataError, match="recorded with a batch of 8"):
         ask(params={"batch": 32})
     assert ask(params={"batch": 8})["global_batch"] == [16]
@@ -150,9 +151,6 @@ def test_another_batch_than_the_confirmed_one_needs_its_time(tmp_path):
     fitted = ask(params={"batch": 32, "compute": "fit"}, measured="1=0.4s")
     assert fitted["tokens_per_second"] == pytest.approx([2 * 32 * 10 / 0.4], rel=0.01)
     assert not fitted.count.disagreement
-    # Without a loader, the first dimension of the input may be the time instead of the batch.
-    ask = count_steps(tmp_path, [0.1] * 30, input_size=8)
-    assert ask(params={"batch": 32})["global_batch"] == [64]
 
 
 def test_the_explanation_names_its_bandwidth():

@@ -13,7 +13,11 @@ FOLDER = Path(os.environ.get("SPN_JOB_CASES", Path(__file__).parents[3] / "share
 CASES = sorted({file.parent.name for file in FOLDER.glob("*/case.json")})
 CASES += sorted(f"../planning/{f.parent.name}" for f in FOLDER.glob("../planning/*/case.json"))
 # These leave a value open, for which the error must ask.
-AMBIGUOUS = ("../planning/global-batch-in-tokens", "../planning/log-with-global-batch")
+AMBIGUOUS = {
+    "../planning/global-batch-in-tokens": [],
+    "../planning/log-with-global-batch": ["--layout=data=8"],
+    "../planning/log-of-accumulated-steps": ["-p", "accumulation=8"],
+}
 
 
 def list_strings(data):
@@ -34,7 +38,7 @@ def test_case(name, monkeypatch, capsys):
         assert main(command) == 2
         assert re.search(case["or_warned"], "".join(capsys.readouterr()), re.I)
         command = [word.replace("=4M", "=4Mtokens") for word in command]
-        command += ["--layout=data=8"] if "train.log" in command else []
+        command += AMBIGUOUS[name]
     assert main(command) == 0
     data = json.loads(capsys.readouterr().out)
     text = "\n".join(list_strings(data))

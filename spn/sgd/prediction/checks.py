@@ -182,10 +182,12 @@ def _warn_unused(
         names.pop("size", None)  # It also scales the recorded collectives.
         if is_traced_bucket(job, inputs.settings):
             names.pop("bucket", None)
-        if "accumulation" in names and "compute" not in names and not job.shows_passes:
+        has_own_time = "compute" in names or (job.logged_workers > 1 and not job.link)
+        if "accumulation" in names and not (has_own_time or job.shows_passes):
             yield make_caveat(
                 "the recording does not show its passes, so accumulation multiplies the whole "
-                "recorded step: leave it out if that step already includes all passes"
+                "recorded step: if that step already includes all passes, give its samples as -p "
+                "global_batch=N instead"
             )
 
     # The standard mechanisms share their parameters, so an effect on one of them is enough. A

@@ -272,17 +272,17 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
         )
 
     global_batch = terms.global_batch or terms.batch * job.replicas
-    passes = inputs.settings.accumulation
-    if not logged or is_logged(global_batch):
+    passes = inputs.get_count("accumulation")
+    # With several workers, `compute` is fitted to the logged run, which then has the given passes.
+    is_single = job.replicas == 1
+    if not logged or is_logged(global_batch if is_single else global_batch * passes):
         return inputs
-    if passes and is_logged(global_batch * passes):
-        if job.replicas > 1:  # The fit of `compute` to the logged run allows for its passes.
-            return inputs
+    if is_single and is_logged(global_batch * passes):
         return inputs.with_params({"compute": job.step_time / passes})
     samples, rate, unit = max(logged)
     message = (
         f"{job.path} states {rate:,.0f} {unit}/s, so a step has about {samples:,.3g} samples, but the "
-        f"given batch implies {global_batch * (passes or 1):,g} on {count(job.replicas, 'worker')}"
+        f"given batch implies {global_batch * passes:,g} on {count(job.replicas, 'worker')}"
     )
     help = (
         "give the passes of a logged step as -p accumulation=N, and the workers of the logged run "

@@ -200,3 +200,13 @@ def test_sharding_divides_the_update_but_the_measured_one_is_listed(tmp_path):
 def test_a_misplaced_option_gets_advice(options: dict[str, Any], advice: str) -> None:
     with pytest.raises(spn.SpnError, match=advice):
         spn.predict(**{"params": {"compute": "300 ms", "size": "1 MB"}, **options})
+
+
+def test_synchronous_jobs_also_get_the_rate_of_a_progress_bar():
+    """Four workers compute for 250 ms, and exchange next to nothing."""
+    params = {"compute": "250 ms", "spread": 0, "size": "1 B"}
+    prediction = predict(mechanism="all-reduce,async-ps", workers=4, params=params)
+    synchronous, asynchronous = prediction.to_dict()["rows"]
+    assert (synchronous["value"], synchronous["iterations_per_second"]) == pytest.approx((16, 4))
+    assert "iterations_per_second" not in asynchronous
+    assert str(prediction).count("A progress bar would show 4.00 it/s") == 1

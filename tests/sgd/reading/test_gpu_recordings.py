@@ -91,6 +91,17 @@ def test_one_gpu_is_not_a_node(tmp_path, visible, facts, params, rate, asks):
     assert ("give -p per_node" in str(prediction)) == asks
 
 
+@pytest.mark.parametrize(
+    ("devices", "workers", "params", "asks"),
+    [(2, 8, {}, True), (2, 2, {}, False), (2, 8, {"per_node": 2}, False), (4, 8, {}, False)],
+)
+def test_a_small_machine_is_a_doubtful_node(tmp_path, events, devices, workers, params, asks):
+    write_trace(tmp_path, events)
+    write_recording(tmp_path, machine_devices=devices)
+    prediction = predict(tmp_path, workers=workers, params=params)
+    assert ("every node is assumed to be as small" in str(prediction)) == asks
+
+
 @pytest.mark.heavy
 @pytest.mark.parametrize(("world", "per_node"), [(2, 8), (4, 2)])
 def test_only_a_job_on_one_machine_fills_it(tmp_path, world, per_node):

@@ -151,3 +151,83 @@ def test_exports_of_tensorboard_and_wandb_are_in_seconds(tmp_path, header):
     rows = "".join(f"{100 + 0.4 * step:.1f},{step},2.1\n" for step in range(10, 300, 10))
     (path := tmp_path / "run.csv").write_text(f"{header}\n{rows}")
     assert read_values(path)["compute"] == pytest.approx(0.4)
+
+
+# Steps of 1 s with 512 samples of 1,024 tokens, as several programs print them.
+RATES = {
+    "JSON": ("log.jsonl", "", '{{"step": {i}, "dt_s": 1.0, "tokens_per_s": 524288}}'),
+    "CSV": ("log.csv", "step,step_time_s,perf/samples_per_second", "{i},1.0,512"),
+    "llm.c": ("log", "", "step {i}/90 | loss 3.1 | 1000.00 ms | 40.1% bf16 MFU | 524288 tok/s"),
+    "build-nanogpt": ("log", "", "step {i} | loss: 3.1 | dt: 1000.00ms | tok/sec: 524288.00"),
+    "no separators": ("log", "", "step {i} time 1.000 s loss 3.1 tok/s 524,288"),
+}
+
+
+def predict_logged(tmp_path, name, layout=None, **params):
+    file, header, line = RATES[name]
+    lines = [header, *(line.format(i=i) for i in range(1, 21))]
+    (tmp_path / file).write_text("\n".join(lines).strip())
+    params |= {"sequence": 1024, "size": "1 B"}
+    return predict(tmp_path / file, workers=8, bandwidth="1 GB/s", layout=layout, params=params)
+
+
+@pytest.mark.parametrize("name", RATES)
+def test_a_batch_must_agree_with_the_rate_in_the_log(tmp_path, name):
+    with pytest.raises(spn.DataError, match=r"about 512 samples.*implies 64 on 1 worker"):
+        predict_logged(tmp_path, name, batch=64)
+    whole = predict_logged(tmp_path, name, batch=512)
+    assert whole["tokens_per_second"] == pytest.approx([8 * 524_288], rel=0.01)
+
+
+@pytest.mark.parametrize(
+    ("layout", "params", "logged_workers"),
+    [
+        (None, {"batch": 64, "accumulation": 8}, 1),
+        ("data=1", {"batch": 64, "global_batch": 512}, 1),
+        ("data=8", {"batch": 64}, 8),
+        ("data=2", {"batch": 64, "accumulation": 4}, 2),
+    ],
+)
+def test_passes_and_workers_explain_the_rate_in_a_log(tmp_path, layout, params, logged_workers):
+    prediction = predict_logged(tmp_path, "JSON", layout, **params)
+    expected = 524_288 * 8 / logged_workers
+    assert prediction["tokens_per_second"] == pytest.approx([expected], rel=0.02)
+    assert "multiplies the whole" not in str(prediction)
+
+
+def write_operations(tmp_path, milliseconds):
+    rows = [f'{i},"{name}",{time}' for i in range(8) for name, time in milliseconds.items()]
+    (path := tmp_path / "operations.csv").write_text("\n".join(["step,name,duration_ms", *rows]))
+    return path
+
+
+OPERATORS = "linear addmm t transpose as_strided relu clamp_min mm sum view add_ copy_ empty"
+NESTED = {
+    "profiler": {f"aten::{name}": 2 for name in OPERATORS.split()}
+    | {"autograd::engine::evaluate_function: AddmmBackward0": 9},
+    "Megatron": {"forward-compute": 30, "backward-compute": 60, "optimizer": 9, "optimizer-inner-step": 7},
+    "modules": {"forward": 30, "forward/attention": 12, "forward/mlp": 15, "backward": 60},
+    "longer than a step": {"total": 100, "forward": 30, "attention": 25, "backward": 60, "all_reduce": 9},
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", NESTED)
+def test_nested_operations_are_not_added_up(tmp_path, name):
+    path = write_operations(tmp_path, NESTED[name])
+    with pytest.raises(spn.DataError, match="cannot be added up") as error:
+        spn.read_profile(path)
+    assert len(str(error.value)) < 600
+    assert "cannot be added up" in summary(spn.read_trace(path))["steps"]["why"]
+
+
+@pytest.mark.parametrize(
+    "milliseconds",
+    [
+        {"data": 5, "forward": 30, "loss": 2, "loss_backward": 60, "optimizer": 3},
+        {f"{phase}_{layer}": 0.25 for phase in ("forward", "backward") for layer in range(200)},
+    ],
+)
+def test_consecutive_phases_are_added_up_in_a_short_message(tmp_path, milliseconds):
+    job = spn.read_profile(write_operations(tmp_path, milliseconds))
+    assert job.step_time == pytest.approx(0.1)
+    assert len(f"{job.source}{job.warnings}") < 600

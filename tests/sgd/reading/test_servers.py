@@ -171,3 +171,43 @@ def test_a_mechanism_keeps_its_own_buffer():
     job = {"buffer": 2, "size": "1 MB", "bandwidth": "1 MB/s"}
     prediction = predict((), 1, mechanism=spn.parse(text), params=job)
     assert prediction["step_time"][0] == pytest.approx(4, rel=0.01)
+
+
+VARIANTS = DATA / "traces/tf1_variants"
+SLOW = TRACES.parent / "slow"
+
+
+def test_a_step_is_read_alike_whether_the_next_is_traced_or_not():
+    sampled = spn.read_profile(VARIANTS / "mobilenet-every-second-step.tar.gz")
+    complete = spn.read_profile(SLOW / "mobilenet-1ps-150mbit-cubic.tar.gz")
+    expected = [step.local for step in complete.steps[::2]]
+    assert [step.local for step in sampled.steps] == pytest.approx(expected)
+    assert max(expected) < 0.24  # the CPU time of worker and server together, in measured.csv
+
+
+def test_a_step_without_its_pushes_is_left_out():
+    job = spn.read_profile(VARIANTS / "inceptionv3-step-without-pushes.tar.gz")
+    assert job.size == pytest.approx(87_155_368, abs=8)  # as Keras counts the trainable weights
+    assert [step.number for step in job.steps] == [0, 2]
+    assert "left out 1 step" in str(job.warnings)
+
+
+def test_the_gap_between_timelines_is_not_work():
+    """The two formats record the same two steps, which are 4 ms apart."""
+    folder = DATA / "traces/tf1_ps"
+    timelines = spn.read_profile(sorted(folder.glob("*.timeline.json")), size=2**23)
+    metadata = spn.read_profile(sorted(folder.glob("*.RunMetadata.pb")))
+    expected = [step.duration for step in metadata.steps]
+    assert [step.duration for step in timelines.steps] == pytest.approx(expected, abs=2e-4)
+
+
+@pytest.mark.heavy
+def test_two_workers_behind_a_shallow_queue():
+    """They were measured at 2.06 s per step, and at 2.86 s behind a deep queue."""
+    job = SLOW / "mobilenet-1ps-150mbit-cubic-5ms.tar.gz"
+    shallow = predict(job, 2, params={"buffer": "225 kB"})
+    deep = predict(job, 2)
+    assert shallow["step_time"] == pytest.approx([2.06], rel=0.15)
+    assert deep["step_time"] == pytest.approx([2.86], rel=0.15)
+    assert "a deep switch buffer" in str(deep)
+    assert "a deep switch buffer" not in str(shallow)
