@@ -33,7 +33,6 @@ from .io.analyses import states as states
 from .io.analyses import structure as structure
 from .io.loading import load as load
 from .io.loading import parse as parse
-from .io.writing import export as export
 from .sgd.comparison.run import compare as compare
 from .sgd.hardware.cluster import Cluster as Cluster
 from .sgd.hardware.cluster import read_cluster as read_cluster
@@ -58,6 +57,7 @@ from .traces.readers.registry import read_trace as read_trace
 from .traces.records import Trace as Trace
 from .viz.diagram.draw import Drawing as Drawing
 from .viz.diagram.draw import draw as draw
+from .viz.export import export as export
 from .viz.notebook.play import play as play
 from .viz.output import save as save
 from .viz.plot import Plot as Plot

@@ -51,7 +51,10 @@ class Draw(ModelCommand):
     with_values: Annotated[bool, flag("--values", "Label with values instead of expressions.")] = (
         False
     )
-    unfold: Annotated[bool, flag("--unfold", "Draw every node of every replica.")] = False
+    unfold: Annotated[bool, flag("--unfold", "Draw every node of every replica or colour.")] = False
+    positions: Annotated[
+        bool, option("Keep the positions that an imported file stores, or compute a layout.")
+    ] = True
     gantt: Annotated[
         bool | None,
         option("Draw only a Gantt chart, or none. A pipeline has both by default."),
@@ -95,6 +98,7 @@ class Draw(ModelCommand):
                 open=[name.strip() for names in self.open or () for name in names.split(",")],
                 values=self.with_values,
                 unfold=self.unfold,
+                positions=self.positions,
                 results=solver,
                 route=self.route,
                 gantt=self.gantt,

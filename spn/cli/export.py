@@ -33,9 +33,12 @@ class Export(ModelCommand):
     def run(self) -> int:
         from spn.io.loading import warn_needless_lossy
         from spn.io.writing import serialize_model
+        from spn.viz.export import find_points
 
         model = self.load(self.file, warn=False)
-        exported = serialize_model(model, self.to or "", self.output, lossy=self.lossy)
+        exported = serialize_model(
+            model, self.to or "", self.output, lossy=self.lossy, locate=find_points
+        )
         # --lossy is not without effect on a .spn file if the export needs it.
         needless = warn_needless_lossy(model) if exported.losses else None
         own = (warning for warning in model.warnings if warning != needless)

@@ -15,6 +15,7 @@ from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, mak
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node, Tokens
 from spn.core.expr.text import name as quote
+from spn.core.figure import Figure
 from spn.core.formatting import join_names, quantity
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
@@ -143,6 +144,8 @@ class Model(NotebookDisplay):
     fixed_fits : tuple of str
         The given values that were fitted to data which the model does not read, and
         ``recorded_steps`` if the file declares it. They cannot be resampled.
+    figures : dict of int to Figure
+        How the file of another tool draws each node and arc, by the start of its span.
 
     Examples
     --------
@@ -172,6 +175,7 @@ class Model(NotebookDisplay):
     definition: Definition | None = field(default=None, compare=False, repr=False)
     overridable: tuple[str, ...] = field(default=(), compare=False, repr=False)
     fixed_fits: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    figures: Mapping[int, Figure] = field(default_factory=dict, compare=False, repr=False)
     _original: tuple[object, ...] = field(default=(), compare=False, repr=False)
 
     def __post_init__(self) -> None:

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from spn.core.errors import Diagnostic, ModelError, closest_match, make_error
-from spn.core.files import write
-from spn.core.keywords import strict_keywords
-from spn.core.model import Model, check_overrides
+from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.figure import NetPoints
+from spn.core.model import Model
 from spn.core.source import Source
 from spn.io.definitions import ModelText
 from spn.io.files import Files
 from spn.io.formats import TARGETS, target_of
 from spn.io.formats.plain import ExportedModel, describe_loss, export_warning, omission_warnings
-from spn.io.loading import ModelSource, load_if_path
 from spn.io.sources import open_source
 from spn.lang.overrides import Setting
 from spn.lang.syntax.parse import parse as parse_text
@@ -51,10 +49,16 @@ def unroll_model(
 
 
 def serialize_model(
-    model: Model, to: str = "", path: str = "", *, lossy: bool = False
+    model: Model,
+    to: str = "",
+    path: str = "",
+    *,
+    lossy: bool = False,
+    locate: Callable[[Model], NetPoints] | None = None,
 ) -> ExportedModel:
     """Convert a model to the format ``to``, or to that implied by the suffix of ``path``.
 
+    ``locate`` gives the positions for a format that stores a drawing.
     Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
     """
     model.net.unfold()
@@ -82,7 +86,7 @@ def serialize_model(
             help=(f"did you mean {suggestion}? " if suggestion else "")
             + f"formats for --format: {', '.join(formats)}",
         )
-    exported = target.write(model)
+    exported = target.write(model, locate)
     if places := find_shared_queue(drop_hidden_order(model, model.net.folded).net):
         ordered = [p for p in model.net.places if p.name in places]
         losses = describe_loss(target.key, "common order of arrival", ordered)
@@ -94,45 +98,3 @@ def serialize_model(
         for d in exported.losses
     )
     return replace(exported, warnings=(*exported.warnings, *omitted))
-
-
-@strict_keywords
-def export(
-    model: ModelSource, path: str | os.PathLike[str], /, *, to: str = "", lossy: bool = False
-) -> tuple[Diagnostic, ...]:
-    """Write a model in another format.
-
-    Parameters
-    ----------
-    model : Model or path
-        Model to export.
-    path : str or path-like
-        Output file. Formats with several files write the others next to it.
-    to : {"spn", "pnpro", "pnml", "tra", "drn", "mtx", "prism", "jani"}, optional
-        Output format; by default inferred from the suffix.
-    lossy : bool, default False
-        Leave out timing that the format cannot express, with a warning instead of an error.
-
-    Returns
-    -------
-    tuple of Diagnostic
-        The warnings of the model, and those (W0504) about information that the format omits.
-
-    Raises
-    ------
-    ModelError
-        If the format is unknown (E0850) or cannot express the model (E0851).
-    DataError
-        If a file cannot be written.
-
-    Examples
-    --------
-    >>> warnings = spn.export(spn.load("basics/mm1k.spn"), "queue.pnml")
-    >>> len(spn.load("queue.pnml").net.places)
-    2
-    """
-    model = load_if_path(model)
-    exported = serialize_model(model, to, os.fspath(path), lossy=lossy)
-    for file, text in exported.placed(Path(path)).items():
-        write(text.encode(), file)
-    return (*check_overrides(model).warnings, *exported.warnings)

@@ -21,7 +21,7 @@ def simulate(workers, window, buffer, unfairness, steps):
         rates = []
         for p, w in zip(phase, weight, strict=True):
             if p == REQUEST:
-                rates.append(1 / queue)
+                rates.append(1 / (2 * queue))  # A push of over 0.8 s doubles the wait.
             elif p == PULL:
                 rates.append(w / sum(pulls) * min(1, len(pulls) * window / queue))
             else:
@@ -32,7 +32,7 @@ def simulate(workers, window, buffer, unfairness, steps):
         phase[i] = (phase[i] + 1) % 5
         work[i] = [1, 1, rng.expovariate(2), 0.5, 0.5][phase[i]]
         if phase[i] == SECOND_HALF:
-            weight[i] *= math.exp(0.5)
+            weight[i] *= math.exp(0.5 * min(1, buffer / window))
         else:
             weight[i] = math.exp(rng.choice([-unfairness, unfairness]))
         if phase[i] == REQUEST:

@@ -8,6 +8,7 @@ from importlib import import_module
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
+from spn.core.figure import NetPoints
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.io.formats.choice import Choice
@@ -81,64 +82,34 @@ def as_bytes(text: str) -> bytes:
 
 @immutable(kw_only=True)
 class Target:
-    """A writable format, selected by ``key`` or by one of its file ``suffixes``."""
+    """A writable format, selected by ``key`` or by one of its file ``suffixes``.
+
+    ``function`` names the module and the function that convert a model, which are loaded on demand.
+    If the format ``has_drawing``, that function also takes the positions.
+    """
 
     key: str
-    name: str
     suffixes: tuple[str, ...]
-    write: Callable[[Model], ExportedModel]
+    function: str
+    has_drawing: bool = False
 
-
-def _write_greatspn(model: Model) -> ExportedModel:
-    from spn.io.formats.greatspn import write
-
-    return write(model)
-
-
-def _write_pnml(model: Model) -> ExportedModel:
-    from spn.io.formats.pnml_out import write
-
-    return write(model)
-
-
-def _write_explicit(model: Model) -> ExportedModel:
-    from spn.io.formats.chain import write_prism
-
-    return write_prism(model)
-
-
-def _write_drn(model: Model) -> ExportedModel:
-    from spn.io.formats.chain import write_drn
-
-    return write_drn(model)
-
-
-def _write_matrix(model: Model) -> ExportedModel:
-    from spn.io.formats.chain import write_matrix
-
-    return write_matrix(model)
-
-
-def _write_prism(model: Model) -> ExportedModel:
-    from spn.io.formats.prism import write
-
-    return write(model)
-
-
-def _write_jani(model: Model) -> ExportedModel:
-    from spn.io.formats.jani import write
-
-    return write(model)
+    def write(self, model: Model, locate: Callable[[Model], NetPoints] | None) -> ExportedModel:
+        """Convert a model. ``locate`` is called only if the format stores positions."""
+        module, name = self.function.split(".")
+        convert: Callable[..., ExportedModel] = getattr(import_module(f"{__name__}.{module}"), name)
+        if self.has_drawing and locate:
+            return convert(model, locate(model))
+        return convert(model)
 
 
 TARGETS = (
-    Target(key="pnpro", name="GreatSPN (PNPRO)", suffixes=(".pnpro",), write=_write_greatspn),
-    Target(key="pnml", name="PNML", suffixes=(".pnml",), write=_write_pnml),
-    Target(key="tra", name="explicit chain of PRISM", suffixes=(".tra",), write=_write_explicit),
-    Target(key="drn", name="explicit chain of Storm", suffixes=(".drn",), write=_write_drn),
-    Target(key="prism", name="PRISM language", suffixes=(".prism", ".sm"), write=_write_prism),
-    Target(key="jani", name="JANI", suffixes=(".jani",), write=_write_jani),
-    Target(key="mtx", name="MatrixMarket", suffixes=(".mtx",), write=_write_matrix),
+    Target(key="pnpro", suffixes=(".pnpro",), function="greatspn.write", has_drawing=True),
+    Target(key="pnml", suffixes=(".pnml",), function="pnml_out.write", has_drawing=True),
+    Target(key="tra", suffixes=(".tra",), function="chain.write_prism"),
+    Target(key="drn", suffixes=(".drn",), function="chain.write_drn"),
+    Target(key="prism", suffixes=(".prism", ".sm"), function="prism.write"),
+    Target(key="jani", suffixes=(".jani",), function="jani.write"),
+    Target(key="mtx", suffixes=(".mtx",), function="chain.write_matrix"),
 )
 
 

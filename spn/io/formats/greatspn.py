@@ -8,14 +8,14 @@ General transitions default to one server and support ``I[d]`` (constant), ``Uni
 ``Triangular[a, b]`` (symmetric), ``Erlang[rate, stages]``, ``Pareto[scale, alpha]`` and
 ``TruncatedExp[rate, cap]``, as defined by alphaFactory
 (E. G. Amparore, https://github.com/amparore/alphaFactory). Weighted sums of these are mixtures.
-Other distributions and fluid nets are rejected. Coloured nets are unfolded. Graphics are ignored.
+Other distributions and fluid nets are rejected. Coloured nets are unfolded.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 from xml.sax.saxutils import quoteattr
@@ -47,11 +47,13 @@ from spn.core.expr.nodes import (
     walk,
 )
 from spn.core.expr.text import decimal, to_text
+from spn.core.figure import Figure, NetPoints, Point
 from spn.core.model import Model
 from spn.core.net.model import (
     INFINITE,
     ArcKind,
     Immediate,
+    Net,
     Place,
     Servers,
     Timed,
@@ -68,6 +70,7 @@ from spn.io.formats.importer import (
     exponential,
     index_by,
     make_arcs,
+    read_points,
     require_integer,
     select_net,
     suggest,
@@ -97,6 +100,8 @@ _DRAWING = (
     "x|y|.*-[xyk]|.*magnets?|rotation|width|height|broken|text-size|alt-name-fn|shown-as|partition"
     "|superposition-tags"
 )
+# GreatSPN stores the upper left corner of a node. All nodes are 2 high, and a place is 2 wide.
+_HALF_WIDTHS = {"EXP": 0.45, "GEN": 0.45, "IMM": 0.15}
 _ATTRIBUTES = {
     "place": "name|type|marking|domain",
     "transition": "name|type|delay|nservers|priority|weight|guard",
@@ -150,6 +155,13 @@ def _declarations(net: Element) -> dict[str, Element]:
     )
 
 
+def _read_figure(e: Element) -> Figure:
+    if e.name == "arc":
+        return Figure(e.get("mult") or e.get("multiplicity"), points=read_points(e.all("point")))
+    centre = read_points([e], _HALF_WIDTHS.get(e.get("type").upper(), 1), 1)
+    return Figure(e.get("name"), e.get("domain") or e.get("guard"), centre)
+
+
 class _Reader(Importer):
     """Unfolds one net. An uncoloured node has a single instance, without colours."""
 
@@ -170,6 +182,7 @@ class _Reader(Importer):
             )
             for e in group.children:
                 self.allow(e, "point", f"{_DRAWING}|{_ATTRIBUTES.get(e.name, '.*')}")
+                self.figures[e.span.start] = _read_figure(e)
 
     def _all(self, *kinds: str) -> list[Element]:
         return [e for e in self.net.inside("nodes") if e.name in kinds]
@@ -412,10 +425,11 @@ _DISTRIBUTIONS: Mapping[str, tuple[int, Callable[[list[Exact]], Distribution]]] 
 # --- writing --------------------------------------------------------------------------------------
 
 NAME = "GreatSPN"
-COLUMNS = 10  # nodes per row in the exported drawing
+COLUMNS = 10  # nodes per row, if the net has no layout
+UNIT = 14  # points in a unit of GreatSPN, whose labels are larger than ours
 
 
-def write(model: Model) -> ExportedModel:
+def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     """Export a model as a project with one net.
 
     Raises ModelError (E0851) for guards, flush arcs, marking-dependent multiplicities, transfers,
@@ -433,24 +447,22 @@ def write(model: Model) -> ExportedModel:
             "rename one of them",
         )
     names = identifiers(x.name for x in (*net.places, *net.transitions))
+    points = points or _arrange_in_rows(net)
     lines = [
         _line(
-            "place", name=names[p.name], marking=str(p.initial), x=_x(i), y=_y(2 * (i // COLUMNS))
+            "place",
+            name=names[p.name],
+            marking=str(p.initial),
+            **_locate(*points["place", p.name], 1, 1),
         )
-        for i, p in enumerate(net.places)
+        for p in net.places
     ]
     edges: list[str] = []
-    for i, t in enumerate(net.transitions):
-        lines.append(
-            _line(
-                "transition",
-                name=names[t.name],
-                **_attributes(t, names),
-                x=_x(i),
-                y=_y(2 * (i // COLUMNS) + 1),
-            )
-        )
-        edges += _edges(t, place_capacities, names)
+    for t in net.transitions:
+        attributes = _attributes(t, names)
+        corner = _locate(*points["transition", t.name], _HALF_WIDTHS[attributes["type"]], 1)
+        lines.append(_line("transition", name=names[t.name], **attributes, **corner))
+        edges += _edges(t, place_capacities, names, points)
     # GreatSPN gives one server to a general delay, and to a rate that depends on the marking.
     single = [
         t
@@ -482,35 +494,37 @@ def write(model: Model) -> ExportedModel:
     )
 
 
-def _x(i: int) -> str:
-    return f"{6.0 * (i % COLUMNS) + 3.0}"
+def _arrange_in_rows(net: Net) -> NetPoints:
+    """Return positions on a grid, whose rows hold places and transitions in turn."""
+    return {
+        (kind, node.name): [(6 * UNIT * (i % COLUMNS + 1), 5 * UNIT * (i // COLUMNS * 2 + row))]
+        for kind, nodes, row in (("place", net.places, 1), ("transition", net.transitions, 2))
+        for i, node in enumerate(nodes)
+    }
 
 
-def _y(row: int) -> str:
-    return f"{5.0 * row + 3.0}"
+def _locate(point: Point, left: float = 0, up: float = 0) -> dict[str, str]:
+    """Return the attributes of a position, which is moved to the corner of a node."""
+    return {"x": f"{point[0] / UNIT - left:.2f}", "y": f"{point[1] / UNIT - up:.2f}"}
 
 
-def _line(element: str, **attributes: str) -> str:
-    return f"      <{element} {' '.join(f'{k}={quoteattr(v)}' for k, v in attributes.items())}/>"
+def _line(element: str, inside: str = "", **attributes: str) -> str:
+    start = f"      <{element} {' '.join(f'{k}={quoteattr(v)}' for k, v in attributes.items())}"
+    return f"{start}>{inside}</{element}>" if inside else f"{start}/>"
 
 
 def _edges(
-    t: Transition, place_capacities: Mapping[str, int], names: Mapping[str, str]
-) -> list[str]:
+    t: Transition, place_capacities: Mapping[str, int], names: Mapping[str, str], points: NetPoints
+) -> Iterator[str]:
     arcs = without_tests(constant_arcs(t, place_capacities, NAME), t, NAME)
-    transition_id = names[t.name]
-    lines = [
-        _line("arc", kind="INPUT", tail=names[p], head=transition_id, mult=str(n))
-        for p, n in arcs.takes.items()
-    ]
-    lines += [
-        _line("arc", kind="OUTPUT", tail=transition_id, head=names[p], mult=str(n))
-        for p, n in arcs.gives.items()
-    ]
-    return lines + [
-        _line("arc", kind="INHIBITOR", tail=names[p], head=transition_id, mult=str(n))
-        for p, n in arcs.below.items()
-    ]
+    for word, weights in zip(KINDS, (arcs.takes, arcs.gives, arcs.below), strict=True):
+        for place, weight in weights.items():
+            tail, head = (t.name, place) if word == "OUTPUT" else (place, t.name)
+            bends = points.get((KINDS[word], t.name, place), ())
+            inside = "".join(_line("point", **_locate(bend)).strip() for bend in bends)
+            yield _line(
+                "arc", inside, kind=word, tail=names[tail], head=names[head], mult=str(weight)
+            )
 
 
 def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:

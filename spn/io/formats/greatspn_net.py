@@ -20,6 +20,7 @@ from pathlib import Path
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Number, Tokens, constant
+from spn.core.figure import Figure, Point
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, Transition
 from spn.core.source import Source, Span
@@ -112,6 +113,9 @@ class _Scanner:
             )
         return int(value)
 
+    def points(self, count: int) -> tuple[Point, ...]:
+        return tuple((self.real("a coordinate"), self.real("a coordinate")) for _ in range(count))
+
     def layers(self) -> str:
         """Skip a zero-terminated layer list and return any colour annotation after it."""
         while self.integer("a layer"):
@@ -172,8 +176,7 @@ class _Reader(Importer):
         name = w.word("the name of a place").partition("|")[0]
         span = w.span
         initial = w.integer(f"the initial marking of {name}")
-        for _ in range(4):
-            w.real("a coordinate")
+        self.figures[span.start] = Figure(points=w.points(2)[:1])  # The second is of the name.
         if colour := w.layers():
             raise make_error(
                 ModelError,
@@ -203,8 +206,7 @@ class _Reader(Importer):
 
     def _group(self) -> int:
         self.words.word("the name of a group")
-        self.words.real("a coordinate")
-        self.words.real("a coordinate")
+        self.words.points(1)
         priority = self.words.integer("a priority", 1)
         self.words.rest()
         return priority
@@ -217,8 +219,8 @@ class _Reader(Importer):
         servers = w.integer(f"the servers of {name}")
         group = w.integer(f"the group of {name}", 0)
         inputs = w.integer(f"the number of arcs to {name}", 0)
-        for _ in range(7):  # rotation and three positions
-            w.real("a coordinate")
+        w.real("a rotation")
+        self.figures[span.start] = Figure(points=w.points(3)[:1])  # The others are of labels.
         if guard := w.layers():
             raise make_error(
                 ModelError,
@@ -307,8 +309,7 @@ class _Reader(Importer):
                         f"the net is coloured (an arc of {name}: {colour.split()[-1]})",
                         span=span,
                     )
-                for _ in range(2 * points):
-                    w.real("a coordinate")
+                self.figures[span.start] = Figure(points=w.points(points))
                 yield Arc(
                     kind=kind,
                     place=self.places[place - 1].name,

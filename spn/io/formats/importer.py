@@ -25,6 +25,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.core.expr.nodes import ONE, Exact, Node, Number, Tokens, constant, places_of
+from spn.core.figure import Figure, Point
 from spn.core.measure import Measure
 from spn.core.model import Model, Parameter
 from spn.core.net.check import check
@@ -33,6 +34,8 @@ from spn.core.source import Source, Span
 from spn.io.formats.arithmetic import Names, number, parse
 from spn.io.formats.choice import Choice
 from spn.io.formats.xml import Element
+
+MAX_COORDINATE = 1e7  # in a drawing; this also excludes NaN
 
 
 class Importer:
@@ -46,6 +49,7 @@ class Importer:
         self.transitions: list[Transition] = []
         self.measures: list[Measure] = []
         self.warnings: list[Diagnostic] = []
+        self.figures: dict[int, Figure] = {}
 
     def build(self, name: str, source: Source, span: Span | None = None) -> Model:
         """Validate the net and return the model."""
@@ -62,6 +66,7 @@ class Importer:
             unitless=True,
             warnings=tuple({w.message: w for w in self.warnings}.values()),
             source=source,
+            figures=self.figures,
         )
 
     def warn(self, message: str, span: Span | None, code: str = "W0503", help: str = "") -> None:
@@ -257,6 +262,18 @@ def index_by(key: str, elements: Iterable[Element]) -> dict[str, Element]:
         if index.setdefault(e.get(key), e) is not e:
             raise element_error("E0824", f"the {key} {e.get(key)} is used twice", e)
     return index
+
+
+def read_points(elements: Iterable[Element], x: float = 0, y: float = 0) -> tuple[Point, ...]:
+    """Return the positions of elements, moved by x and y, or none if any is invalid.
+
+    A drawing cannot change a result, so a damaged one is no error.
+    """
+    try:
+        points = tuple((float(e.get("x")) + x, float(e.get("y")) + y) for e in elements)
+    except ValueError:
+        return ()
+    return points if all(math.hypot(*point) < MAX_COORDINATE for point in points) else ()
 
 
 def suggest(name: str, candidates: Collection[str]) -> str:

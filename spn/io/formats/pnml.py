@@ -21,6 +21,7 @@ from typing import Any
 from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, closest_match, make_error
 from spn.core.expr.nodes import ONE, Node, Tokens, call, constant
+from spn.core.figure import Figure
 from spn.core.formatting import count
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
@@ -32,6 +33,7 @@ from spn.io.formats.importer import (
     exponential,
     index_by,
     make_arcs,
+    read_points,
     require_integer,
     select_net,
 )
@@ -115,12 +117,26 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
         net = unfold(members)
     reader = _Reader(net, choice)
     reader.read_nodes()
+    # The positions on different pages have nothing to do with each other.
+    has_one_page = sum(any(x.name in NODES for x in e.children) for e in members) == 1
+    reader.figures = {e.span.start: _read_figure(e, has_one_page) for e in members}
     return reader.build(_label(net, "name") or net.get("id") or title, net.span.source, net.span)
 
 
 def settable(data: bytes, name: str, net: str) -> tuple[str, ...]:
     """Return the names of PIPE's parameters."""
     return tuple(_definitions(_select_net(parse_xml(data, name), net)))
+
+
+def _read_figure(e: Element, has_points: bool) -> Figure:
+    # PIPE stores the corner of a node, which lies 12 pixels above and to the left of its arcs' ends.
+    points = read_points(e.all("arcpath"), -12, -12)[1:-1]
+    points += read_points(x for x in e.inside("graphics") if x.name == "position")
+    label = _label(e, "name") or e.get("id")
+    if e.name == "arc":
+        label = _label(e, "hlinscription") or _label(e, "inscription") or ""
+    note = _label(e, "type") or _label(e, "condition") or ""
+    return Figure(label, note, points if has_points else ())
 
 
 def _select_net(root: Element, name: str) -> Element:

@@ -12,8 +12,9 @@ from xml.sax.saxutils import escape, quoteattr
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
+from spn.core.figure import NetPoints
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, Immediate, Net, Transition
+from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Transition
 from spn.io.formats.plain import (
     ExportedModel,
     capacities,
@@ -30,9 +31,10 @@ from spn.io.formats.plain import (
 NAME = "PNML"
 NAMESPACE = "http://www.pnml.org/version-2009/grammar/pnml"
 NET_TYPE = "http://www.pnml.org/version-2009/grammar/ptnet"
+_KINDS = (ArcKind.INPUT, ArcKind.INHIBITOR, ArcKind.OUTPUT)
 
 
-def write(model: Model) -> ExportedModel:
+def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     """Export a model as a single-page net.
 
     Raises ModelError (E0851) for guards, flush arcs, marking-dependent multiplicities and
@@ -40,6 +42,7 @@ def write(model: Model) -> ExportedModel:
     """
     net = model.net
     reject_transfers(net, NAME)
+    points = points or {}
     places = identifiers(p.name for p in net.places)
     transitions = identifiers((t.name for t in net.transitions), taken=places.values())
     lines = [
@@ -50,13 +53,12 @@ def write(model: Model) -> ExportedModel:
     lines += [f"    {_name_element(model.name or 'net')}", '    <page id="page">']
     for p in net.places:
         marking = f"<initialMarking><text>{p.initial}</text></initialMarking>" if p.initial else ""
-        lines.append(f'      <place id="{places[p.name]}">{_name_element(p.name)}{marking}</place>')
+        inside = _name_element(p.name) + _graphics(points, "place", p.name) + marking
+        lines.append(f'      <place id="{places[p.name]}">{inside}</place>')
     for t in net.transitions:
-        lines.append(
-            f'      <transition id="{transitions[t.name]}">{_name_element(t.name)}'
-            f"{_labels(t)}</transition>"
-        )
-    lines += _arcs(net, places, transitions)
+        inside = _name_element(t.name) + _graphics(points, "transition", t.name) + _labels(t)
+        lines.append(f'      <transition id="{transitions[t.name]}">{inside}</transition>')
+    lines += _arcs(net, places, transitions, points)
     lines += ["    </page>", "  </net>", "</pnml>", ""]
     return ExportedModel(
         files={"": "\n".join(lines)},
@@ -74,7 +76,14 @@ def _name_element(name: str) -> str:
     return f"<name><text>{escape(name)}</text></name>"
 
 
-def _arcs(net: Net, places: dict[str, str], transitions: dict[str, str]) -> list[str]:
+def _graphics(points: NetPoints, *key: str) -> str:
+    inside = "".join(f'<position x="{x:.0f}" y="{y:.0f}"/>' for x, y in points.get(key, ()))
+    return inside and f"<graphics>{inside}</graphics>"
+
+
+def _arcs(
+    net: Net, places: dict[str, str], transitions: dict[str, str], points: NetPoints
+) -> list[str]:
     used = {*places.values(), *transitions.values(), "net", "page"}
     lines: list[str] = []
     prefix = "a"
@@ -83,23 +92,21 @@ def _arcs(net: Net, places: dict[str, str], transitions: dict[str, str]) -> list
     place_capacities = capacities(net)
     for t in net.transitions:
         arcs = without_tests(constant_arcs(t, place_capacities, NAME), t, NAME)
-        transition_id = transitions[t.name]
-        for kind, side in (("", arcs.takes), ("inhibitor", arcs.below)):
-            lines += [
-                _arc(f"{prefix}{len(lines) + k}", places[p], transition_id, n, kind)
-                for k, (p, n) in enumerate(side.items())
-            ]
-        lines += [
-            _arc(f"{prefix}{len(lines) + k}", transition_id, places[p], n, "")
-            for k, (p, n) in enumerate(arcs.gives.items())
-        ]
+        for kind, weights in zip(_KINDS, (arcs.takes, arcs.below, arcs.gives), strict=True):
+            for place, weight in weights.items():
+                source, target = places[place], transitions[t.name]
+                if kind is ArcKind.OUTPUT:
+                    source, target = target, source
+                inside = _graphics(points, kind, t.name, place)
+                if weight != 1:
+                    inside += f"<inscription><text>{weight}</text></inscription>"
+                if kind is ArcKind.INHIBITOR:
+                    inside += '<type value="inhibitor"/>'
+                lines.append(
+                    f'      <arc id="{prefix}{len(lines)}" source="{source}" target="{target}">'
+                    f"{inside}</arc>"
+                )
     return lines
-
-
-def _arc(arc_id: str, source: str, target: str, n: int, kind: str) -> str:
-    inside = f"<inscription><text>{n}</text></inscription>" if n != 1 else ""
-    inside += f'<type value="{kind}"/>' if kind else ""
-    return f'      <arc id="{arc_id}" source="{source}" target="{target}">{inside}</arc>'
 
 
 def _rate(t: Transition) -> Exact | None:

@@ -12,6 +12,7 @@ replaced by cells sized by :mod:`spn.viz.diagram.metrics`, so the result is inde
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from html import escape
 from textwrap import wrap
 from typing import Final
@@ -134,6 +135,8 @@ def measure_shape(node: Node, *, is_arranged: bool = False) -> tuple[float, floa
     height = OVERVIEW_HEIGHT if is_arranged else HEIGHT
     if node.look is Look.PLACE:
         return height, height
+    if node.is_turned:
+        return measure_shape(replace(node, is_turned=False))[::-1]
     if node.look is Look.IMMEDIATE:
         return (BAR_WIDTH + 2 if is_arranged else BAR_WIDTH), height
     if not is_arranged:

@@ -162,6 +162,10 @@ def _lay_out(diagram: Diagram) -> Scene:
     from spn.viz.diagram.placement import find_overlaps, place_labels
     from spn.viz.diagram.scene import build_scene
 
+    if diagram.centres:
+        from spn.viz.diagram.imported import draw_at_positions
+
+        return draw_at_positions(diagram)
     if not diagram.cycle:
         return place_labels(build_scene(diagram, compute_layout(diagram)))
     if diagram.is_flat:  # Layers show its symmetries better, if they fit a page.
@@ -196,6 +200,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     open: str | Collection[str] = (),  # noqa: A002 (as in --open)
     values: bool = False,
     unfold: bool = False,
+    positions: bool = True,
     results: Solver | None = None,
     route: bool = False,
     gantt: bool | None = None,
@@ -224,7 +229,9 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     values : bool, optional
         Label with the values of the expressions.
     unfold : bool, optional
-        Draw every node of every replica, with values.
+        Draw every node of every replica or colour, with values.
+    positions : bool, default True
+        Keep the positions that a PNML or GreatSPN file stores. If false, compute a layout.
     results : callable, optional
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
@@ -289,7 +296,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         schedule = record_schedule(subject, 1 if seed is None else seed, horizon, steady=steady)
         drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
     else:
-        diagram = _describe_model(subject, opened, values, unfold, results)
+        diagram = _describe_model(subject, opened, values, unfold, positions, results)
         if route:
             from spn.viz.diagram.overlay import with_route
 
@@ -312,11 +319,30 @@ def _reject(where: str, **options: object) -> None:
             raise make_error(AnalysisError, "E0705", f"{name} has no effect {where}")
 
 
+def _follows_figures(model: Model, unfold: bool) -> bool:
+    """Return whether an imported file has a figure for each node that is to be drawn."""
+    if not model.figures:
+        return False
+    keys = [x.span and x.span.start for x in (*model.net.places, *model.net.transitions)]
+    has_colours = len(set(keys)) < len(keys)
+    return model.figures.keys() >= set(keys) and not (unfold and has_colours)
+
+
 def _describe_model(
-    model: Model, opened: Collection[str], values: bool, unfold: bool, results: Solver | None
+    model: Model,
+    opened: Collection[str],
+    values: bool,
+    unfold: bool,
+    positions: bool,
+    results: Solver | None,
 ) -> Diagram:
     net = model.net
-    if unfold or model.text_definition is None or model.has_edited_net:
+    if _follows_figures(model, unfold):
+        from spn.viz.diagram.imported import describe_imported
+
+        _reject("in an imported net", open=set(opened) - {"all"})
+        content = describe_imported(model, positions=positions)
+    elif unfold or model.text_definition is None or model.has_edited_net:
         _reject("when every node is drawn", open=set(opened) - {"all"})
         content = describe_net(
             net.unfold(), UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc

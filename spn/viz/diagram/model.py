@@ -105,6 +105,7 @@ class Node:
     is_added: bool = False
     added_notes: tuple[str, ...] = ()
     heat: float | None = None
+    is_turned: bool = False  # whether a bar is horizontal
 
     @property
     def kind(self) -> str:
@@ -146,6 +147,7 @@ class Line:
     region: tuple[int, ...] = ()
     is_added: bool = False
     flow: float | None = None
+    bends: tuple[complex, ...] = ()  # as an imported file stores them
 
     @property
     def ends(self) -> tuple[int, int]:
@@ -190,6 +192,9 @@ class Diagram:
     # Hints for a layered layout: the node to start from, and the column at which to turn back.
     root: int | None = None
     turn: int | None = None
+    # The positions of the nodes in an imported file as x + iy, and the points in a unit of them.
+    centres: tuple[complex, ...] = ()
+    scale: float = 1.0
 
     @property
     def is_flat(self) -> bool:

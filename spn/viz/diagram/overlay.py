@@ -151,13 +151,15 @@ def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], M
     for node in diagram.nodes:
         copies = (node.transitions or node.places)[0]  # A box shows its first timed transition.
         n = len(copies)
+        replicas = 1 if model.figures else n  # The colours of an imported node are added up.
         if node.kind == "place":
-            expressions["tokens", node.name] = Average(_sum([Tokens(name) for name in copies]) / n)
+            tokens = _sum([Tokens(name) for name in copies])
+            expressions["tokens", node.name] = Average(tokens / replicas)
             continue
         if node.is_closed and "." in node.name:
             n = len({name.rpartition(".")[0] for name in copies})  # instances
         if n == len(copies):  # An array inside a box has no single throughput.
-            expressions["throughput", node.name] = _sum([Throughput(name) for name in copies]) / n
+            expressions["throughput", node.name] = _sum(list(map(Throughput, copies))) / replicas
         if node.name in single:
             parts = [name for names in node.transitions for name in names if name in single]
             expressions["use", node.name] = _sum([Utilisation(name) for name in parts]) / n

@@ -63,9 +63,7 @@ class _Pinning:
         }
         self.regions = list(dict.fromkeys(line.region for line in diagram.lines if line.region))
         # These boxes are relative to the centre of their node.
-        self.shapes = [
-            _centre_box(*measure_shape(node, is_arranged=True)) for node in diagram.nodes
-        ]
+        self.shapes = [centre_box(*measure_shape(node, is_arranged=True)) for node in diagram.nodes]
         self.ports = self._spread_ports()
         self.texts = [self._choose_side(n) for n in range(len(diagram.nodes))]
         self.y = self._place_rows()
@@ -150,7 +148,7 @@ class _Pinning:
                 ports[pair, n] = offsets[pair] - middle if port else 0.0
             if gap:
                 needed = 2 * (max(middle, total - middle) + gap)
-                self.shapes[n] = _centre_box(
+                self.shapes[n] = centre_box(
                     max(needed, self.shapes[n].width), self.shapes[n].height
                 )
         return ports
@@ -175,7 +173,7 @@ class _Pinning:
                 port = self.ports[pair, n]
                 end = (port + (x1 - x0) * TYPICAL_CELL[0], (y1 - y0) * TYPICAL_CELL[1])
                 rays.append(((port, 0.0), end))
-        sides = [_centre_box(width, height).move(x, y) for x, y in offsets]
+        sides = [centre_box(width, height).move(x, y) for x, y in offsets]
         return min(sides, key=lambda box: sum(_crosses(*ray, box.grow(2)) for ray in rays))
 
     def _place_rows(self) -> dict[float, float]:
@@ -313,7 +311,7 @@ class _Pinning:
             if line.region and node == line.place:
                 box = regions[line.region]
                 is_round = False
-            points[end] = _find_border(points[end], points[inner], box, is_round)
+            points[end] = find_border(points[end], points[inner], box, is_round)
         return [(point.real, point.imag) for point in points]
 
     def _place_label(self, n: int, path: Sequence[Point]) -> Box:
@@ -325,7 +323,7 @@ class _Pinning:
             normal *= math.copysign(1, offset)
         elif (normal.imag, -normal.real) > (0, 0):
             normal = -normal
-        label = _centre_box(*measure_text(self.diagram.lines[n].label.splitlines(), NOTE_SIZE))
+        label = centre_box(*measure_text(self.diagram.lines[n].label.splitlines(), NOTE_SIZE))
         distance = abs(normal.real) * (label.right + CLEARANCE) + abs(normal.imag) * (
             label.bottom + 2
         )
@@ -351,7 +349,7 @@ class _Pinning:
             )
         for n, (line, path) in enumerate(zip(self.diagram.lines, paths, strict=True)):
             tail, head = line.ends
-            guide = _format_points(_to_spline(path if tail < head else path[::-1]))
+            guide = _format_points(to_spline(path if tail < head else path[::-1]))
             is_free = line.region or not _is_obstructed(line, path, shapes)
             graph.edge(str(tail), str(head), id=str(n), pos=guide if is_free else None)
         positions = run_graphviz(graph.source, engine="nop2")
@@ -369,7 +367,8 @@ def _measure_label(node: Node) -> tuple[float, float]:
     return max(widths), sum(heights)
 
 
-def _centre_box(width: float, height: float) -> Box:
+def centre_box(width: float, height: float) -> Box:
+    """Return a box around the origin."""
     return Box(-width / 2, -height / 2, width / 2, height / 2)
 
 
@@ -391,7 +390,7 @@ def _is_obstructed(line: Line, path: Sequence[Point], shapes: Sequence[Box]) -> 
     return any(_crosses(start, end, box) for start, end in pairwise(path) for box in others)
 
 
-def _find_border(inside: complex, outside: complex, box: Box, is_round: bool) -> complex:
+def find_border(inside: complex, outside: complex, box: Box, is_round: bool) -> complex:
     """Bisect a segment for the point at which it leaves a box, or the circle within it."""
     area = box.grow(max(0.0, PARALLEL - box.width) if inside.real == outside.real else 0.0)
     for _ in range(16):
@@ -405,7 +404,7 @@ def _find_border(inside: complex, outside: complex, box: Box, is_round: bool) ->
     return outside
 
 
-def _to_spline(path: Sequence[Point]) -> list[Point]:
+def to_spline(path: Sequence[Point]) -> list[Point]:
     """Return the control points of straight cubic segments."""
     points = [path[0]]
     for (x0, y0), (x1, y1) in pairwise(path):
