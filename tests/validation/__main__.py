@@ -197,7 +197,7 @@ def slow_links():
             groups["shallow queue, with `buffer`"] += predict({"buffer": buffers[variant]})
             groups["shallow queue, without `buffer`"] += predict()
         else:
-            groups["deep queue, BBR" if variant == "bbr" else "deep queue"] += predict()
+            groups["deep queue"] += predict()
     return study["tabulate_errors"](dict(sorted(groups.items())), "link")
 
 
