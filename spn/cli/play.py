@@ -8,21 +8,18 @@ from typing import Annotated
 
 from spn.cli.codes import Code
 from spn.cli.command import Lossy, ModelCommand, ModelFile, Seed, option
-from spn.cli.serving import PageCommand
+from spn.cli.inputs import model_file
 from spn.cli.terminal import echo
+from spn.cli.watch import PageCommand
 from spn.core.files import write
-from spn.simulation.history_reader import read_path
 from spn.simulation.streams import fresh_seed
-from spn.viz.tokengame.frames import View
-from spn.viz.tokengame.games import Games
-from spn.viz.tokengame.page import describe_game, page
-from spn.viz.tokengame.recordings import MAX_FIRINGS, Recording, counterexample, trajectory
-from spn.viz.tokengame.standalone import standalone
 
 
 @dataclass(kw_only=True)
 class Play(ModelCommand, PageCommand):
     """Play the token game: fire transitions and watch tokens, clocks and estimates.
+
+    Without -o, this opens the page of `spn watch` with the game in its diagram.
 
     Examples:
       spn play net.spn --property deadlock_free
@@ -46,28 +43,22 @@ class Play(ModelCommand, PageCommand):
     lossy: Lossy = False
 
     def run(self) -> int:
-        if self.output:
-            self.reject("with -o", "port", "no_browser")
-        else:
-            self.reject("without -o", "firings")
-        view = View(self.load(self.file))
-        seed = fresh_seed() if self.seed is None else self.seed
-        recording = self._recording(view)
-        if self.output:
-            write(
-                standalone(view, seed, firings=self.firings, recording=recording).encode(),
-                self.output,
-            )
-            echo(f"wrote {self.output}")
-            return Code.OK
-        html = page({**describe_game(view, seed=seed, recording=recording), "live": True})
-        return self.serve(view.model.name, html, {"play": Games(view.model).respond})
-
-    def _recording(self, view: View) -> Recording | None:
         if self.property:
             self.reject("with --property", "path")
-            return counterexample(view, self.property)
-        if self.path:
-            history = read_path(view.model, self.path, most=MAX_FIRINGS + 1)
-            return trajectory(view, history, f"The trajectory of {Path(self.path).name}.")
-        return None
+        follow = Path(self.path) if self.path else self.property
+        seed = fresh_seed() if self.seed is None else self.seed
+        if not self.output:
+            self.reject("without -o", "firings")
+            settings = self.overrides(model_file(self.file))
+            return self.serve([self.file], settings, seed, self.lossy, game=(0, follow))
+
+        from spn.viz.tokengame.frames import View
+        from spn.viz.tokengame.recordings import find_recording
+        from spn.viz.tokengame.standalone import standalone
+
+        self.reject("with -o", "port", "no_browser")
+        view = View(self.load(self.file))
+        page = standalone(view, seed, firings=self.firings, recording=find_recording(view, follow))
+        write(page.encode(), self.output)
+        echo(f"wrote {self.output}")
+        return Code.OK

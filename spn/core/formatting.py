@@ -96,12 +96,13 @@ def estimate(value: float, half_width: float | None, digits: int = DIGITS) -> tu
     """Format a half-width to two significant digits and its value to the same decimals.
 
     Returns (value, half-width). Without a half-width, the value has ``digits`` significant digits
-    and the second string is empty.
+    and the second string is empty. An infinite half-width, which means that no bound on the error
+    is known, becomes "?".
     """
     if half_width is None:
         return number(value, digits), ""
     if not (math.isfinite(half_width) and math.isfinite(value)):
-        return number(value, digits), number(half_width, 2)
+        return number(value, digits), "?"
     if half_width == 0:
         return number(value, digits), "0"
     decimals = 1 - math.floor(math.log10(abs(half_width)))

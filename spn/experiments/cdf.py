@@ -11,15 +11,14 @@ from typing import Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, make_error, require
-from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import Node, exact
-from spn.core.formatting import common_unit, number
+from spn.core.formatting import number
 from spn.core.measure import Delay, Measure, Passage
 from spn.core.model import validate_model
 from spn.core.note import GROWTH_KINDS
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
-from spn.experiments.transient import merge_point_notes
+from spn.experiments.transient import choose_time_unit, merge_point_notes, round_up
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
 from spn.solvers import Simulation, solve
@@ -51,7 +50,8 @@ def cdf(
     of : str
         A delay such as ``"time from push to update"``, or ``"time until #queue == 0"``.
     until : float, optional
-        Last time in seconds; by default a little beyond the 99th percentile.
+        Last time in seconds; by default beyond the 99th percentile, and such that the times are
+        round numbers. They are shown in the unit of the model's first measure that is a time.
     points : int
         Number of equally spaced times.
     method, **options
@@ -89,13 +89,15 @@ def cdf(
         measures = tuple(Measure(name=name, body=body) for name, body in bodies.items())
         return solve(replace(model, measures=measures, properties=(), sweeps=()), method, **chosen)
 
+    is_automatic = until is None
     if until is None:
         with budget.share(0.5):
             until = _choose_end(query, of, evaluate)
-    times = {
-        f"P(T <= {number(float(t))} s)": t
-        for t in (exact(until) * k / (points - 1) for k in range(points))
-    }
+    unit, size = choose_time_unit(model, until)
+    step = exact(until) / (points - 1)
+    if is_automatic:
+        step = round_up(step / size) * exact(size)
+    times = {f"P(T <= {number(float(k * step))} s)": k * step for k in range(points)}
     bodies = {name: replace(query, within=t) for name, t in times.items()}
     check_targets(options)
     # The curve starts at 0, where no run could reach a relative precision.
@@ -108,9 +110,7 @@ def cdf(
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}
     )
-    return replace(
-        table, units={"time": common_unit([until], NUMBER if model.unitless else TIME)}
-    ).annotate(
+    return replace(table, units={"time": (unit, size)}).annotate(
         f"Cumulative distribution of the {of}.",
         method=result.method,
         times=table["time"],

@@ -163,6 +163,20 @@ def transient(
     )
 
 
+def choose_time_unit(model: Model, seconds: float) -> tuple[str, float]:
+    """Return the unit of the model's first measure of a time, or else one that suits `seconds`."""
+    for measure in model.measures:
+        if measure.dimension == TIME and measure.unit_factor != 1:  # Seconds are only the default.
+            return measure.unit, float(measure.unit_factor)
+    return common_unit([seconds], NUMBER if model.unitless else TIME)
+
+
+def round_up(value: float) -> Fraction:
+    """Round a positive number up to one significant digit, such as 0.3 for 0.214."""
+    place = Fraction(10) ** math.floor(math.log10(value))
+    return math.ceil(value / place) * place
+
+
 def merge_point_notes(result: Result, points: Sequence[str]) -> Result:
     """Replace the simulator's notes on single points, of which the foot of a curve gets dozens."""
     notes, on_points = separate_point_notes(result.notes, set(points))
@@ -182,10 +196,10 @@ def _may_solve_chain(model: Model, method: str) -> bool:
 
 def _select_measures(model: Model, of: str | Sequence[str] | None) -> list[Measure]:
     if of is None:
-        measures = [m for m in model.measures if _has_curve(m, model) and not _is_quotient(m.body)]
+        measures = [m for m in model.measures if has_curve(m, model) and not _is_quotient(m.body)]
     else:
         measures = [_find_measure(model, text) for text in dict.fromkeys(list_names(of))]
-    unsuitable = [m.name for m in measures if not _has_curve(m, model)]
+    unsuitable = [m.name for m in measures if not has_curve(m, model)]
     if unsuitable or not measures:
         names = join_names(unsuitable) if unsuitable else f"the measures of {model.name}"
         help = (
@@ -207,7 +221,7 @@ def _find_measure(model: Model, text: str) -> Measure:
     return model.text_definition.parse_measure(text)
 
 
-def _has_curve(measure: Measure, model: Model) -> bool:
+def has_curve(measure: Measure, model: Model) -> bool:
     """Return whether a measure has a value at each time.
 
     A measure with its own time must stand alone or as a complement. In a measure such as

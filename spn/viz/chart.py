@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from typing import Any, Literal
 
 from spn.core.formatting import estimate, number
@@ -58,6 +57,8 @@ class Series:
         "cumulative" (a distribution function) or "cells" (positions on a map, with ``labels``).
     colour : int, optional
         Index into the palette; by default the position in the chart.
+    unstable : tuple of float
+        The values of ``x`` at which the net had no steady state. Their range is shaded.
     """
 
     name: str
@@ -70,6 +71,7 @@ class Series:
     right: tuple[float, ...] = ()
     kind: Kind = "line"
     colour: int | None = None
+    unstable: tuple[float, ...] = ()
 
     def marked(self) -> list[int]:
         """Return the indices of the points that have a tooltip."""
@@ -101,6 +103,11 @@ class Chart:
     flat: bool = False
     origin: int | None = None
     note: str = ""
+
+    @property
+    def colours(self) -> list[int]:
+        """The index of each series into the palette."""
+        return [i if s.colour is None else s.colour for i, s in enumerate(self.series)]
 
 
 def table(chart: Chart) -> Table:
@@ -135,12 +142,7 @@ def table(chart: Chart) -> Table:
     keys = list(dict.fromkeys(x for s in series for x in s.x))
     if not chart.categories:
         keys.sort()
-    heads = [
-        Column(
-            chart.x.title if not chart.categories else "",
-            Align.LEFT if chart.categories else Align.RIGHT,
-        )
-    ]
+    head = Column("") if chart.categories else Column(chart.x.title, Align.RIGHT)
     cells = [dict(zip(s.x, _cells(s), strict=True)) for s in series]
     rows = tuple(
         (
@@ -150,7 +152,7 @@ def table(chart: Chart) -> Table:
         for x in keys
     )
     return Table(
-        (*heads, *(Column(s.name or chart.y.title, Align.RIGHT) for s in series)), rows, chart.title
+        (head, *(Column(s.name or chart.y.title, Align.RIGHT) for s in series)), rows, chart.title
     )
 
 
@@ -182,13 +184,6 @@ def _format_point(s: Series, i: int) -> str:
         low, high = (estimate(end[i], half_width, 5)[0] for end in (s.low, s.high))
         return f"{value} ({low} to {high})"
     return f"{value} ± {width}" if width else value
-
-
-def subsample_indices(count: int, limit: int) -> Sequence[int]:
-    """Return up to ``limit`` evenly spaced indices, including the first and last."""
-    if count <= limit:
-        return range(count)
-    return sorted({round(k * (count - 1) / (limit - 1)) for k in range(limit)})
 
 
 def _count_digits(values: tuple[float, ...]) -> int:

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import Literal
 
+from spn.core.display import ResultBlock
 from spn.core.immutable import immutable
-from spn.core.table import Table
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import Drawing
 
 
 @immutable()
 class Prose:
-    """Paragraphs, with blank lines between them."""
+    """Paragraphs, with blank lines between them, that stand out from plain text."""
 
     text: str
-    kind: Literal["", "lead", "note", "warning"] = ""
+    kind: Literal["lead", "note", "warning"]
 
 
 @immutable()
@@ -43,16 +43,16 @@ class Net:
     gantt: Drawing | None = None
 
 
-Block = Prose | Verbatim | Folded | Net | Table | Chart
+# A string is shown as plain prose, and a note as a warning.
+Block = ResultBlock | Prose | Verbatim | Folded | Net | Chart
 
 
 @immutable()
 class Section:
-    """A titled section. ``level`` is 3 for a subsection."""
+    """A titled section."""
 
     title: str
     blocks: tuple[Block, ...]
-    level: int = 2
 
 
 @immutable()

@@ -20,20 +20,20 @@ NO_FONT: Final = "Last Resort"
 
 def families(texts: Iterable[str]) -> tuple[str, ...]:
     """Return the font families needed for the texts, starting with the default."""
-    return (FONT, *_fallback_fonts(frozenset("".join(texts)) - _character_set(FONT))[0])
+    return (FONT, *_fallback_fonts(frozenset("".join(texts)))[0])
 
 
 def missing_glyphs(texts: Iterable[str]) -> str:
     """Return the characters that no installed font provides."""
-    return "".join(sorted(_fallback_fonts(frozenset("".join(texts)) - _character_set(FONT))[1]))
+    return "".join(sorted(_fallback_fonts(frozenset("".join(texts)))[1]))
 
 
 @cache
-def _fallback_fonts(missing: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
+def _fallback_fonts(characters: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
     """Select fallback fonts greedily; return them and the characters still missing."""
     from matplotlib.font_manager import fontManager
 
-    missing = frozenset(c for c in missing if c.isprintable())
+    missing = frozenset(filter(str.isprintable, characters)) - _character_set(FONT)
     fallbacks: list[str] = []
     upright = sorted({f.name for f in fontManager.ttflist if _is_regular(f)})
     while missing and upright:

@@ -26,6 +26,7 @@ from spn.viz.render_chart import render_charts
 
 _HERE: Final = Path(__file__).parent
 SHORT: Final = 24  # columns with at most this many characters do not wrap
+SMALL_CHART: Final = 0.66  # size of a chart on the live page, relative to one in a report
 _FIGURE_SPACE: Final = "\u2007"  # as wide as a digit
 
 
@@ -47,7 +48,7 @@ def render_page(template: str, assets: Sequence[str], **context: object) -> str:
 
 def render_blocks(blocks: Iterable[Block], prefix: str) -> str:
     """Render a part of a page. The `prefix` keeps the IDs of its figures apart from all others."""
-    return render_template("blocks.html", blocks=blocks, figures=_Figures(prefix))
+    return render_template("blocks.html", blocks=blocks, figures=_Figures(prefix, SMALL_CHART))
 
 
 def render_template(name: str, **context: object) -> str:
@@ -77,11 +78,12 @@ def _environment() -> jinja2.Environment:
 class _Figures:
     """Renders figures as inline SVG, with identifiers that are unique within the page."""
 
-    def __init__(self, prefix: str = "") -> None:
+    def __init__(self, prefix: str = "", chart_scale: float = 1) -> None:
+        self._chart_scale = chart_scale
         self._numbers = (f"{prefix}{number}" for number in count(1))
 
     def draw_chart(self, chart: Chart) -> str:
-        svg = render_charts([chart], "svg").decode()
+        svg = render_charts([chart], "svg", scale=self._chart_scale).decode()
         svg = re.sub(r"(?s)<!--.*?-->|<(metadata|style)\b.*?</\1>", "", svg[svg.index("<svg") :])
         svg = re.sub(r'id="((?:series|targets|legend)-\d+)[.\d]*"', r'class="\1"', svg)
         return re.sub(r'( id="|href="#|url\(#)', rf"\1c{next(self._numbers)}-", svg)

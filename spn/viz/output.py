@@ -9,7 +9,6 @@ from pathlib import Path
 from spn.core.display import format_json
 from spn.core.errors import ModelError, make_error
 from spn.core.files import writable, write
-from spn.core.model import Model
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.io.loading import ModelSource, load_if_path
@@ -61,10 +60,15 @@ def save(
     >>> spn.save(result, "queue.json")
     """
     form = output_format(path, plottable=isinstance(result, ResultTable))
-    if form in ("html", *IMAGE_FORMATS):
-        _save_figure(result, path, form, [load_if_path(model) for model in models], command)
-        return
     match form:
+        case "svg" | "png" | "pdf":
+            from spn.viz.plot import plot
+
+            assert isinstance(result, ResultTable)
+            plot(result, path)
+            return
+        case "html":
+            text = _format_report(result, models, command)
         case "json":
             text = format_json(result.to_dict()) + "\n"
         case "csv":
@@ -78,24 +82,13 @@ def save(
     write(text.encode(), path)
 
 
-def _save_figure(
-    result: Result | ResultTable,
-    path: str | os.PathLike[str],
-    form: str,
-    models: Sequence[Model],
-    command: str,
-) -> None:
+def _format_report(
+    result: Result | ResultTable, models: Sequence[ModelSource], command: str
+) -> str:
     from spn.sgd.prediction.result import Prediction
-    from spn.viz.plot import plot
+    from spn.viz.html import page
+    from spn.viz.report import build_prediction_report, build_report
 
-    if form == "html":
-        from spn.viz.html import page
-        from spn.viz.report import build_prediction_report, build_report
-
-        if isinstance(result, Prediction):
-            write(page(build_prediction_report(result, command)).encode(), path)
-        else:
-            write(page(build_report(result, models, command)).encode(), path)
-    else:
-        assert isinstance(result, ResultTable)
-        plot(result, path)
+    if isinstance(result, Prediction):
+        return page(build_prediction_report(result, command))
+    return page(build_report(result, [load_if_path(model) for model in models], command))

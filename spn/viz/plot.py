@@ -26,18 +26,21 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import compress
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error, suggest
+from spn.core.expr.dimensions import TIME
 from spn.core.files import write
-from spn.core.formatting import label_with_unit, number
+from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
+from spn.core.note import GROWTH_KINDS
 from spn.core.result import MIN_SHORTFALL, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
-from spn.viz.chart import Axis, Chart, Series, subsample_indices
+from spn.viz.chart import Axis, Chart, Series
 from spn.viz.comparison import list_maps, list_staleness_charts
 from spn.viz.diagram.draw import choose_format
 
@@ -127,9 +130,10 @@ def plot(
 ) -> Plot:
     """Plot measures against a coordinate, with one line per combination of the others.
 
-    Exact values have filled markers, and estimates hollow ones with a band for their interval. Points
-    that failed or have no finite interval are crosses on the axis. A coordinate that is
-    not numeric gives a bar chart. Without `x`, `y` and `measured`, a prediction or a plan gives the
+    Exact values have filled markers, and estimates hollow ones with a band for their interval. The
+    range in which the net has no steady state is shaded. Other points that failed or have no finite
+    interval are crosses on the axis. A coordinate that is not numeric gives a bar chart.
+    Without `x`, `y` and `measured`, a prediction or a plan gives the
     chart that its command writes, a comparison of models over two parameters gives a map of the best
     one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the
     display units of the printed table.
@@ -321,19 +325,17 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         ]
         rows.sort(key=lambda row: row.coordinates[x])
         if rows:
-            series.append(
-                _estimate_series(
-                    name, (r.coordinates[x] / factor for r in rows), rows, y, first.unit_factor
-                )
-            )
+            at = [row.coordinates[x] / factor for row in rows]
+            line = _estimate_series(name, at, rows, y, first.unit_factor)
+            series.append(replace(line, unstable=tuple(compress(at, map(_is_unstable, rows)))))
     colours = {s.name: i for i, s in enumerate(series)}
     for name, points in measured.items() if isinstance(measured, Mapping) else [("", measured)]:
         if pairs := [(a / factor, b / first.unit_factor) for a, b in points]:
-            at, values = zip(*pairs, strict=True)
+            positions, values = zip(*pairs, strict=True)
             series.append(
                 Series(
                     name=f"{name} measured".strip(),
-                    x=at,
+                    x=positions,
                     y=values,
                     kind="measured",
                     colour=colours.get(name),
@@ -341,7 +343,6 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
             )
     xs = sorted({v for s in series for v in s.x}) or [0.0]
     ys = [v for s in series for v in s.y if math.isfinite(v)] or [0.0]
-    has_gaps = any(math.isnan(v) for s in series for v in s.y)
     # 1, 2, 4, ..., 64 gets a logarithmic axis, but 1, 2, 3, ..., 64 does not: its median is too high.
     is_geometric = 0 < LOG_SCALE_RATIO * xs[0] < xs[-1] and xs[len(xs) // 2] <= xs[-1] / 4
     # On such an axis, proportional growth is a straight line only if y is logarithmic too.
@@ -361,8 +362,12 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
             low=None if log_y or is_availability or min(ys) < 0 else 0.0,
         ),
         series=tuple(series),
-        note="Crosses on the axis mark points without a finite value." if has_gaps else "",
     )
+
+
+def _is_unstable(row: Row) -> bool:
+    """Return whether tokens piled up in some place, without bound or until the run ended."""
+    return bool(row.result and any(note.kind in GROWTH_KINDS for note in row.result.notes))
 
 
 def _trade_off_chart(table: ResultTable, x: str, y: str) -> Chart:
@@ -434,7 +439,7 @@ def trajectory_chart(history: History, places: Sequence[str] | None = None) -> C
         places = [
             history.places[i] for i in sorted(np.argsort(-changes, kind="stable")[:MAX_SERIES])
         ]
-    unit, factor = _choose_time_unit(history.time)
+    unit, factor = common_unit([history.time], TIME)
     series = []
     for place in places:
         times, tokens = history.tokens(place)
@@ -453,13 +458,6 @@ def trajectory_chart(history: History, places: Sequence[str] | None = None) -> C
         x=Axis(title=f"time [{unit}]", low=0.0),
         y=Axis(title="tokens", whole=True),
         series=tuple(series),
-    )
-
-
-def _choose_time_unit(typical: float) -> tuple[str, float]:
-    """Choose a time unit and return it with its length in seconds."""
-    return next(
-        ((u, f) for u, f in (("s", 1.0), ("ms", 1e-3), ("us", 1e-6)) if typical >= f), ("ns", 1e-9)
     )
 
 
@@ -495,7 +493,7 @@ def fit_charts(
     logarithmic if the positive data span a ratio above :data:`LOG_SCALE_RATIO`.
     """
     data = np.sort(np.asarray(durations, dtype=float))
-    name, factor = _choose_time_unit(float(np.median(data)))
+    name, factor = common_unit([np.median(data)], TIME)
     positive = data[data > 0]
     log = bool(len(positive) and data[-1] > LOG_SCALE_RATIO * positive[0])
     return (
@@ -511,7 +509,7 @@ def _cdf_chart(data: Any, cdf: Callable[[Any], Any], unit: str, factor: float, l
     if log:
         grid = np.geomspace(data[data > 0][0] / 1.2, data[-1] * 1.2, 400)
     grid = grid[grid >= 0]
-    indices = np.array(subsample_indices(len(data), 2 * MAX_QUANTILES))
+    indices = _quantile_indices(len(data))
     steps = Series(
         name=f"data, n = {number(len(data))}",
         kind="step",
@@ -541,10 +539,7 @@ def _quantile_chart(
     indices = _quantile_indices(len(data))
     fitted = np.asarray(quantile((indices + 0.5) / len(data))) / factor
     low, high = (
-        np.asarray(quantile(np.concatenate(_order_statistic_band(indices, len(data))))).reshape(
-            2, -1
-        )
-        / factor
+        np.asarray(quantile(p)) / factor for p in _order_statistic_band(indices, len(data))
     )
     ends = min(data[0] / factor, fitted[0]), max(data[-1] / factor, fitted[-1])
     x = _to_floats(fitted)
@@ -577,15 +572,8 @@ def _quantile_indices(n: int) -> Any:
     """Select order statistics to plot. The tails matter most, so fifty at each end are kept."""
     if n <= MAX_QUANTILES:
         return np.arange(n)
-    return np.unique(
-        np.concatenate(
-            (
-                np.arange(50),
-                np.linspace(0, n - 1, MAX_QUANTILES - 100).astype(int),
-                np.arange(n - 50, n),
-            )
-        )
-    )
+    spread = np.linspace(0, n - 1, MAX_QUANTILES - 100, dtype=int)
+    return np.unique([*range(50), *spread, *range(n - 50, n)])
 
 
 def _order_statistic_band(index: Any, n: int) -> tuple[Any, Any]:

@@ -25,7 +25,7 @@ from spn.sgd.prediction.result import Prediction, convert_rate, find_cost, find_
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series
-from spn.viz.document import Prose, Section
+from spn.viz.document import Section
 
 SHOWN_STEPS = 3
 SHOWN_RANKS = 8
@@ -216,7 +216,7 @@ def list_sections(prediction: Prediction) -> list[Section]:
         "counts accumulated passes as part of the forward pass."
     )
     timelines = list(_timelines(prediction))
-    return [Section("Timelines", (Prose(text), *timelines))] if timelines else []
+    return [Section("Timelines", (text, *timelines))] if timelines else []
 
 
 def _timelines(prediction: Prediction) -> Iterator[Chart]:

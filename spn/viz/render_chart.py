@@ -15,10 +15,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from itertools import product
+from itertools import pairwise, product
 from textwrap import fill
 from typing import TYPE_CHECKING, Any, Final, cast
 
+import numpy as np
+
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.fonts import families
@@ -58,14 +61,14 @@ _STYLE: Final[dict[str, Any]] = {
 }
 
 
-def render_charts(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
-    """Render one or more charts in a grid as SVG, PNG or PDF."""
-    with open_figure(charts, title) as figure:
+def render_charts(charts: Sequence[Chart], form: str, title: str = "", scale: float = 1) -> bytes:
+    """Render one or more charts in a grid as SVG, PNG or PDF. `scale` does not apply to texts."""
+    with open_figure(charts, title, scale) as figure:
         return figure_bytes(figure, form)
 
 
 @contextmanager
-def open_figure(charts: Sequence[Chart], title: str = "") -> Iterator[Figure]:
+def open_figure(charts: Sequence[Chart], title: str = "", scale: float = 1) -> Iterator[Figure]:
     """Draw charts in a grid. Their style stays in force until the block ends."""
     import matplotlib
     from matplotlib.backends.backend_agg import FigureCanvasAgg
@@ -74,7 +77,8 @@ def open_figure(charts: Sequence[Chart], title: str = "") -> Iterator[Figure]:
     with matplotlib.rc_context(
         cast(Any, {**_STYLE, "font.family": families(_texts(charts, title))})
     ):
-        figure = Figure(figsize=_size(charts), layout="constrained")
+        width, height = _size(charts)
+        figure = Figure(figsize=(scale * width, scale * height), layout="constrained")
         FigureCanvasAgg(figure)
         n_columns = min(len(charts), MAX_COLUMNS)
         panels = figure.subplots(-(-len(charts) // n_columns), n_columns, squeeze=False).flat
@@ -98,8 +102,7 @@ def draw_on_axes(axes: Axes, chart: Chart, title: str = "") -> None:
     unnamed = [line for line in axes.lines if line.get_label() == "_"]
     n_earlier = len(axes.get_legend_handles_labels()[0]) + len(unnamed)
     series = []
-    for i, s in enumerate(chart.series):
-        colour = i if s.colour is None else s.colour
+    for s, colour in zip(chart.series, chart.colours, strict=True):
         is_grey = s.kind == "ideal" and s.colour is None and not n_earlier
         series.append(s if is_grey else replace(s, colour=n_earlier + colour))
     x, y = (replace(axis, low=None, high=None) for axis in (chart.x, chart.y))
@@ -116,11 +119,10 @@ def draw_on_axes(axes: Axes, chart: Chart, title: str = "") -> None:
         axes.set_title(_escape_math(title))
 
 
-def _texts(charts: Sequence[Chart], title: str) -> list[str]:
-    texts = [title]
+def _texts(charts: Sequence[Chart], title: str) -> Iterator[str]:
+    yield title
     for c in charts:
-        texts += [c.title, c.x.title, c.y.title, *c.categories, *(s.name for s in c.series)]
-    return texts
+        yield from (c.title, c.x.title, c.y.title, *c.categories, *(s.name for s in c.series))
 
 
 def _size(charts: Sequence[Chart]) -> tuple[float, float]:
@@ -158,18 +160,16 @@ def _draw(axes: Axes, chart: Chart) -> None:
     elif chart.categories:
         _bars(axes, chart)
     else:
-        patterns = _choose_patterns(chart.series)
+        patterns = _choose_patterns(chart)
         for i, s in enumerate(chart.series):
             before = set(axes.get_children())
-            _series(axes, s, i if s.colour is None else s.colour, patterns[i])
+            _series(axes, s, chart.colours[i], patterns[i])
             for k, artist in enumerate(a for a in axes.get_children() if a not in before):
                 artist.set_gid(f"series-{i}.{k}")
             if marked := s.marked():
-                x = [s.x[k] for k in marked]
-                y = [s.y[k] for k in marked]
                 axes.plot(
-                    x,
-                    y,
+                    np.take(s.x, marked),
+                    np.take(s.y, marked),
                     "o",
                     markersize=12,
                     alpha=0,
@@ -182,18 +182,17 @@ def _draw(axes: Axes, chart: Chart) -> None:
         (chart.x, "y" if chart.flat else "x"),
         (chart.y, "x" if chart.flat else "y"),
     ):
-        (axes.set_xlabel if side == "x" else axes.set_ylabel)(_escape_math(axis.title))
         _configure_axis(axes, axis, side)
     if any(s.labels for s in chart.series) and not chart.x.ticks:
         _label_points(axes, chart)
 
 
-def _choose_patterns(series: Sequence[Series]) -> list[int]:
+def _choose_patterns(chart: Chart) -> list[int]:
     """Choose a dash pattern for each series, so that those of one colour and kind all differ."""
     taken = set()
     patterns = []
-    for i, s in enumerate(series):
-        pattern, colour = divmod(i if s.colour is None else s.colour, len(COLOURS))
+    for i, s in enumerate(chart.series):
+        pattern, colour = divmod(chart.colours[i], len(COLOURS))
         if s.kind == "cumulative":  # These overlap on their way to 1, so colour is not enough.
             pattern += i % len(DASHES)
         elif s.kind == "ideal" and s.colour is None:
@@ -230,7 +229,7 @@ def _draw_map(axes: Axes, chart: Chart) -> None:
         widths = [1 / sharers[cell] for cell in cells]
         lefts = [cell[0] - 0.5 + filled[cell] / sharers[cell] for cell in cells]
         filled.update(cells)
-        colour = i if s.colour is None else s.colour
+        colour = chart.colours[i]
         bars = axes.bar(
             lefts,
             1,
@@ -279,7 +278,7 @@ def _label_points(axes: Axes, chart: Chart) -> None:
         return box.count_overlaps(taken), sum(p.intersects_bbox(box, filled=False) for p in paths)
 
     for i, s in enumerate(chart.series):
-        colour = COLOURS[(i if s.colour is None else s.colour) % len(COLOURS)]
+        colour = COLOURS[chart.colours[i] % len(COLOURS)]
         for k in s.marked():
             text = axes.annotate(
                 _escape_math(s.labels[k]), (s.x[k], s.y[k]), CORNERS[0], textcoords="offset points"
@@ -334,12 +333,20 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
                 if any(map(s.estimated, range(len(s.x)))):
                     line.set_markerfacecolor("white")
             _markers(axes, s, colour, marker)
+            _shade_unstable(axes, s, colour)
+
+
+def _shade_unstable(axes: Axes, s: Series, colour: str) -> None:
+    """Shade each point without a steady state, up to halfway to its neighbours."""
+    edges = [(a + b) / 2 for a, b in pairwise(s.x[:1] + s.x + s.x[-1:])]
+    for x, (left, right) in zip(s.x, pairwise(edges), strict=True):
+        if x in s.unstable:  # Smoothed edges would leave a seam between neighbours.
+            axes.axvspan(left, right, color=colour, alpha=0.13, linewidth=0, antialiased=False)
 
 
 def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
     """Mark exact values, estimates and missing values."""
-    exact = [i for i in range(len(s.x)) if not s.estimated(i) and not math.isnan(s.y[i])]
-    missing = [s.x[i] for i in range(len(s.x)) if math.isnan(s.y[i])]
+    missing = [x for x, y in zip(s.x, s.y, strict=True) if math.isnan(y) and x not in s.unstable]
     if missing:  # an empty unclipped line would collapse the layout
         axes.plot(
             missing,
@@ -350,15 +357,14 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
             clip_on=False,
             zorder=4,
         )
-    rest = [i for i in range(len(s.x)) if s.estimated(i)]
-    axes.plot([s.x[i] for i in exact], [s.y[i] for i in exact], marker, color=colour, zorder=3)
-    if rest:
-        x = [s.x[i] for i in rest]
-        y = [s.y[i] for i in rest]
+    x, y = np.array([s.x, s.y])
+    is_estimate = np.array([s.estimated(i) for i in range(len(x))])
+    axes.plot(x[~is_estimate], y[~is_estimate], marker, color=colour, zorder=3)
+    if is_estimate.any():
         axes.errorbar(
-            x,
-            y,
-            yerr=_errors(s, rest),
+            x[is_estimate],
+            y[is_estimate],
+            yerr=_errors(s)[:, is_estimate],
             fmt=marker,
             color=colour,
             markerfacecolor="white",
@@ -366,20 +372,15 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
             capsize=2,
             zorder=3,
         )
-    if len(rest) > 1 and not s.labels:
-        low, high = (
-            [end[i] if s.estimated(i) else v for i, v in enumerate(s.y)] for end in (s.low, s.high)
-        )
-        axes.fill_between(s.x, low, high, color=colour, alpha=0.18, linewidth=0)
+    if is_estimate.sum() > 1 and not s.labels:
+        low, high = np.where(is_estimate, [s.low, s.high], y)
+        axes.fill_between(x, low, high, color=colour, alpha=0.18, linewidth=0)
 
 
-def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]:
-    """Return lower and upper error bar lengths, using 0 for infinite ones."""
-
-    def reach(length: float) -> float:
-        return max(0.0, length) if math.isfinite(length) else 0.0
-
-    return [reach(s.y[i] - s.low[i]) for i in points], [reach(s.high[i] - s.y[i]) for i in points]
+def _errors(s: Series) -> Floats:
+    """Return the lower and the upper lengths of the error bars, using 0 for infinite ones."""
+    lengths = np.subtract([s.y, s.high], [s.low, s.y])
+    return np.nan_to_num(lengths, posinf=0).clip(0)
 
 
 def _bars(axes: Axes, chart: Chart) -> None:
@@ -425,12 +426,10 @@ def _bars(axes: Axes, chart: Chart) -> None:
                     axes.text(position, 0, " no result", ha="center", va="bottom", rotation=90)
         with_interval = [k for k in range(len(s.y)) if s.estimated(k)]
         if with_interval and not chart.stacked:
-            reach = {"xerr" if chart.flat else "yerr": _errors(s, with_interval)}
-            middle = [at[k] for k in with_interval]
-            ends = [heights[k] for k in with_interval]
-            places = (ends, middle) if chart.flat else (middle, ends)
+            reach = {"xerr" if chart.flat else "yerr": _errors(s)[:, with_interval]}
+            x, y = np.array([heights, at] if chart.flat else [at, heights])[:, with_interval]
             axes.errorbar(
-                *places, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach)
+                x, y, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach)
             )
         if chart.stacked:
             for x, h in zip(s.x, heights, strict=True):
@@ -471,15 +470,16 @@ def _shorten_lines(label: str) -> str:
 def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
     from matplotlib.ticker import MaxNLocator
 
-    if axis.log:
-        (axes.set_xscale if side == "x" else axes.set_yscale)("log")
+    ticks = axes.xaxis if side == "x" else axes.yaxis
+    set_scale = axes.set_xscale if side == "x" else axes.set_yscale
+    ticks.set_label_text(_escape_math(axis.title))
     if axis.log and axis.whole:
-        (axes.set_xscale if side == "x" else axes.set_yscale)("log", base=2)
-        (axes.xaxis if side == "x" else axes.yaxis).set_major_formatter("{x:g}")
+        set_scale("log", base=2)
+        ticks.set_major_formatter("{x:g}")
+    elif axis.log:
+        set_scale("log")
     elif axis.whole:
-        (axes.xaxis if side == "x" else axes.yaxis).set_major_locator(
-            MaxNLocator(integer=True, nbins=9)
-        )
+        ticks.set_major_locator(MaxNLocator(integer=True, nbins=9))
     if side == "y" and axis.low is not None and axis.high is None and axes.lines:
         # A fixed limit would clip the curves that a user adds to the figure.
         axes.update_datalim([(0, axis.low)], updatex=False)
@@ -498,6 +498,9 @@ def _add_legend(axes: Axes, chart: Chart) -> float:
     if any(line.get_marker() == MISSING for line in axes.lines):
         handles.append(Line2D([], [], color="black", linestyle="", marker=MISSING))
         labels.append("no finite value")
+    if any(s.unstable for s in chart.series):
+        handles.append(axes.patches[-1])
+        labels.append("no steady state found")
     if not handles:
         return 0.0
     figure = axes.figure.figure

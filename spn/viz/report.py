@@ -9,8 +9,7 @@ from dataclasses import replace
 
 from spn.core.display import ResultBlock, format_sentence
 from spn.core.errors import AnalysisError, ModelError
-from spn.core.expr.dimensions import NUMBER
-from spn.core.formatting import join_names, quantity
+from spn.core.formatting import join_names
 from spn.core.model import Model
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
@@ -96,7 +95,7 @@ def build_prediction_report(prediction: Prediction, command: str) -> Document:
 
 def _to_block(block: ResultBlock) -> Block:
     if not isinstance(block, Table):
-        return Prose(format_sentence(block))
+        return format_sentence(block)
     return Folded(f"{len(block.rows)} rows", (block,)) if len(block.rows) > MAX_OPEN_ROWS else block
 
 
@@ -129,7 +128,7 @@ def _compare_drawings(models: Sequence[Model], table: ResultTable) -> Iterator[B
     for k, schedule in zip(list(charts), aligned, strict=True):
         charts[k] = replace(charts[k], schedule=schedule)
     if charts:
-        yield Prose(
+        yield (
             "Bold orange marks what a file adds to its import. The charts show a few steps of one "
             "run, so their pace varies around the mean in the table. For single figures, use "
             "`spn draw MODEL` and `spn draw MODEL --gantt --steady`."
@@ -142,10 +141,10 @@ def model_blocks(
     model: Model, varied: Collection[str] = (), *, is_drawn: bool = True
 ) -> Iterator[Block]:
     """Yield the description, diagram, declarations and source of a model."""
-    yield Prose(model.doc)
+    yield model.doc
     if is_drawn:
         yield Net(draw(model, theme="auto"))
-    yield from (Prose(str(text)) for text in describe_gradients(model))
+    yield from map(str, describe_gradients(model))
     if model.parameters:
         yield _parameter_table(model, set(varied))
     definitions = (
@@ -175,7 +174,7 @@ def _parameter_table(model: Model, varied: set[str]) -> Table:
             origin = "computed"
             varied.add(p.name)
         else:
-            value = p.word or quantity(p.value, NUMBER if model.unitless else p.dimension)
+            value = p.format_value(model.unitless)
             origin = "override" if p.given else "default"
         rows.append((p.name, value, origin, find_comment(p.doc, p.span)))
     columns = (
@@ -215,4 +214,4 @@ def _provenance_blocks(table: ResultTable, command: str) -> Iterator[Block]:
     if rows:
         columns = tuple(map(Column, ("point", "method", "reason", "model digest", "seed")))
         yield Folded("Methods and seeds", (Table(columns, tuple(rows)),))
-        yield Prose(", ".join(f"{name} {version}" for name, version in versions.items()))
+        yield ", ".join(f"{name} {version}" for name, version in versions.items())

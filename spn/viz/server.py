@@ -1,4 +1,4 @@
-"""The local HTTP server behind ``spn play`` and ``spn watch``.
+"""The local HTTP server of the live page.
 
 It listens only on the loopback address. Other web pages and other users of the machine can reach
 that address too, so every request must contain a secret path.
@@ -35,11 +35,10 @@ class PageServer(ThreadingHTTPServer):
         self.secret = secrets.token_urlsafe(16)
         try:
             super().__init__((HOST, port), _Handler)
-        except (OSError, OverflowError) as error:
-            what = getattr(error, "strerror", None) or error
+        except OSError as error:
             help = "leave out --port to get a free one"
             raise make_error(
-                AnalysisError, "E0933", f"cannot serve at port {port}: {what}", help=help
+                AnalysisError, "E0933", f"cannot serve at port {port}: {error.strerror}", help=help
             ) from None
 
     @property

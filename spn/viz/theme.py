@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.errors import ModelError, make_error, suggest
 from spn.core.immutable import immutable
 
 
@@ -76,9 +76,7 @@ def theme_named(name: str) -> Theme:
     """Look up a theme, treating "auto" as light. Raise ModelError (E0925) if unknown."""
     if name in NAMES:
         return DARK if name == "dark" else LIGHT
-    suggestion = closest_match(name, NAMES)
-    help = (f"did you mean {suggestion}? " if suggestion else "") + f"themes: {', '.join(NAMES)}"
-    raise make_error(ModelError, "E0925", f"there is no theme {name!r}", help=help)
+    raise make_error(ModelError, "E0925", f"there is no theme {name!r}", help=suggest(name, NAMES))
 
 
 def _interpolate(scale: tuple[str, str, str], value: float) -> str:

@@ -1,15 +1,31 @@
 
 // The live page. The server holds the state, and renders the content of each panel with the
-// report's templates. This script shows that state, and posts what the user changes.
+// report's templates. This script shows that state, and posts what the user changes. The token game
+// is that of tokengame/page/game.js, which comes before this script.
 
 const ZOOM_STEP = 1.3;
 const MAX_ZOOM = 20;
 const MAX_ENLARGEMENT = 1.4; // of a small diagram that has room to spare
+const LEGIBLE_SCALE = 1.15; // pixels for each point of a diagram
 const SILENCE_MS = 15000; // three heartbeats of the server
 const RETRY_MS = 1000;
+const DOUBLE_CLICK_MS = 500;
+const NODES = ".place, .transition"; // in a diagram
+const DRAG_PIXELS = 4; // A press that moves further is not a click.
+// The options that help with each kind of note (spn.core.note.NoteKind).
+const REMEDIES = {
+  no_steady_state: ["horizon"],
+  drift: ["horizon", "max_seconds"],
+  short_run: ["horizon", "max_seconds"],
+  provisional: ["max_seconds"],
+  not_converged: ["max_seconds", "precision"],
+  rough_interval: ["max_seconds", "precision"],
+  unreliable_interval: ["max_seconds", "precision"],
+};
 
 let state = { version: 0 };
 let lastChange = Promise.resolve();
+let game = null; // the running token game, with the data and the drawing that it uses
 const controlRows = new Map();
 const find = (selector, root = document) => root.querySelector(selector);
 const findAll = (selector, root = document) => [...root.querySelectorAll(selector)];
@@ -37,7 +53,11 @@ async function followServer() {
     }
     findAll(".panel").forEach(showPanel);
     findAll(".diagram").forEach(showDiagramTools);
+    showInspector();
+    showGame();
+    showCounterexamples();
     showChecks();
+    showRunOptions();
     showControls();
     showPlotTools();
   }
@@ -73,6 +93,7 @@ function showDisconnected() {
     section.classList.add("outdated");
     setText(find(".badge", section), "may be out of date");
   }
+  freezeGame();
 }
 
 // A terminal points at source text with a line of carets. Here a long line wraps, which would
@@ -110,35 +131,62 @@ function showChecks() {
   const panels = Object.values(state.panels);
   // The table of properties is often out of sight.
   const violated = findAll(".properties:not(.outdated, [hidden]) tr:has(.fails) th").map((cell) => cell.textContent);
+  const overloaded = new Set(listFindings("overloaded"));
+  const notes = listFindings("notes");
   if (errors.size) showStatus("Error", "bad");
+  else if (overloaded.size) showStatus(`Overloaded: ${[...overloaded].join(", ")}`, "bad");
   else if (violated.length) showStatus(`Fails: ${violated.join(", ")}`, "bad");
   else if (panels.some((panel) => panel.isBusy)) showStatus("Computing…");
   else if (panels.some((panel) => panel.error)) showStatus("Some results are missing", "bad");
+  else if (notes.includes("no_steady_state")) showStatus("No steady state");
+  else if (notes.includes("drift")) showStatus("May be overloaded");
+  else if (notes.includes("not_converged") || notes.includes("provisional")) showStatus("Not converged");
   else showStatus("Up to date", "good");
 }
 
+// The game and the selected node may belong to any model, whose index ends the name of their slot.
+function findSlot({ id }) {
+  if (id === "game") return `${id}-${state.game}`;
+  if (id === "source" || id === "node") return `${id}-${state.node?.[0]}`;
+  return id;
+}
+
+// Returns the server's data for a panel, unless they belong to an earlier version of the model.
+function getCurrentData(section) {
+  return state.panels[findSlot(section)]?.isCurrent ? section.data : null;
+}
+
+// Returns the overloaded places, or the kinds of the notes, of all current measures.
+function listFindings(name) {
+  return findAll(".measures").flatMap((section) => getCurrentData(section)?.[name] ?? []);
+}
+
 function showPanel(section) {
-  const panel = state.panels[section.id];
-  section.hidden = !panel;
-  if (!panel) return;
   const content = find(".content", section);
-  if (panel.html !== null) replaceContent(content, panel.html);
+  const panel = state.panels[findSlot(section)] ?? { isAbsent: true, isCurrent: true, html: null, error: "", command: "" };
+  section.hidden = panel.isAbsent && section.id !== "plot"; // The menus of the plot always stay.
+  content.hidden = Boolean(panel.isAbsent);
+  if (panel.html !== null) section.data = panel.data;
+  if (panel.html !== null && section.id !== "game") replaceContent(content, panel.html);
   const remarks = [];
   if (!panel.isCurrent && content.hasChildNodes()) remarks.push("out of date");
-  if (panel.isBusy) remarks.push(panel.progress || "computing…");
+  if (panel.isBusy) remarks.push("computing…");
   setText(find(".badge", section), remarks.join(" · "));
+  setText(find(".progress", section), panel.progress ?? "");
   section.classList.toggle("outdated", !panel.isCurrent);
-  section.setAttribute("aria-busy", panel.isBusy);
+  section.setAttribute("aria-busy", Boolean(panel.isBusy));
   showDiagnostic(find(".error", section), panel.error);
   setText(find(".command code", section), panel.command);
   find(".command", section).hidden = !panel.command;
   for (const button of findAll("[data-download]", section)) {
-    button.disabled = !panel.isCurrent || !find("svg", content);
+    button.disabled = panel.isAbsent || !panel.isCurrent || !find("svg", content);
   }
 }
 
 function replaceContent(content, html) {
   const { scrollLeft, scrollTop } = content;
+  const focused = content.contains(document.activeElement) && document.activeElement.dataset.name;
+  content.html = html;
   content.innerHTML = html; // The server has escaped everything that comes from a model.
   findAll(".plot", content).forEach(activatePlot);
   const svg = find(".diagram svg", content);
@@ -146,7 +194,16 @@ function replaceContent(content, html) {
     const { width, height } = svg.viewBox.baseVal;
     content.style.setProperty("--width", `${MAX_ENLARGEMENT * width}pt`);
     content.style.setProperty("--aspect", width / height);
+    // Results enlarge the drawing, but must not move what is below it.
+    if (!find("[name=results]", content.parentElement).checked) {
+      content.style.setProperty("--legible-height", `${Math.min(LEGIBLE_SCALE * height, (content.clientWidth * height) / width)}px`);
+    }
     svg.parentElement.removeAttribute("tabindex"); // The content takes the keys, and outlives it.
+    svg.setAttribute("role", "group"); // A screen reader would skip the buttons in an image.
+    for (const node of findAll(NODES, svg)) {
+      Object.assign(node, { tabIndex: 0, role: "button", ariaLabel: node.dataset.name });
+      if (node.dataset.name === focused) node.focus({ preventScroll: true });
+    }
   }
   content.scrollTo(scrollLeft, scrollTop);
 }
@@ -182,6 +239,11 @@ function toggleInstance(model, name) {
   changeDiagram(model, { opened: opened.includes(name) ? others : [...opened, name] });
 }
 
+// Returns the places and transitions for which a drawn array or box stands.
+function listMembers(node) {
+  return [...new Set([node.dataset.name, ...(node.dataset.members?.split(" ") ?? [])])];
+}
+
 function showDiagramTools(section, model) {
   const diagram = state.diagrams[model];
   for (const box of findAll(".tools input", section)) {
@@ -201,9 +263,16 @@ function showDiagramTools(section, model) {
   for (const node of findAll("svg .transition", section)) {
     const path = node.dataset.name.replace(/\[.*?\]/g, ""); // worker[1].start is in worker.
     const instance = closed.find((name) => path.startsWith(`${name}.`));
-    node.classList.toggle("closed", Boolean(instance));
-    node.onclick = instance ? () => toggleInstance(model, instance) : null;
+    node.ondblclick = instance && state.game !== model ? () => toggleInstance(model, instance) : null;
   }
+  const overloaded = getCurrentData(find(`#measures-${model}`))?.overloaded ?? [];
+  const selected = state.node?.[0] === model ? state.node[1] : null;
+  for (const node of findAll(NODES, section)) {
+    const members = listMembers(node);
+    node.classList.toggle("selected", members.includes(selected));
+    node.classList.toggle("overloaded", overloaded.some((name) => members.includes(name)));
+  }
+  find(".start-game", section).setAttribute("aria-pressed", state.game === model);
 }
 
 function activateDiagram(section, model) {
@@ -232,8 +301,26 @@ function activateDiagram(section, model) {
   for (const box of findAll(".tools input", section)) {
     box.onchange = () => changeDiagram(model, { [box.name]: box.checked });
   }
+  find(".start-game", section).onclick = () => change({ game: state.game === model ? null : [model, null] });
+
+  // A click beside the nodes clears the selection. In a game, enabled transitions take their own clicks.
+  function select(event) {
+    const node = event.target.closest(NODES);
+    change({ node: node && [model, node.dataset.name] });
+  }
+
+  let press = null;
+  content.onpointerdown = (event) => (press = event);
+  const isDrag = (event) => press && Math.hypot(event.x - press.x, event.y - press.y) > DRAG_PIXELS;
+  content.addEventListener("click", (event) => isDrag(event) && event.stopPropagation(), { capture: true });
+  content.onclick = select;
   content.tabIndex = 0;
   content.onkeydown = (event) => {
+    if (event.key === "Escape") change({ node: null });
+    if (["Enter", " "].includes(event.key) && event.target.matches(NODES)) {
+      event.preventDefault();
+      select(event);
+    }
     if (!event.ctrlKey && !event.metaKey) zoomByKey(event.key);
   };
   content.onwheel = (event) => {
@@ -245,6 +332,98 @@ function activateDiagram(section, model) {
     const isDragging = event.buttons === 1 && event.target !== content;
     if (isDragging) content.scrollBy(-event.movementX, -event.movementY);
   };
+}
+
+// --- the selected place or transition
+
+function showInspector() {
+  find("#hint").hidden = Boolean(state.node);
+  if (!state.node) return (find("#inspector").shownData = null);
+  const [model, name] = state.node;
+  const node = find(`#diagram-${model} .selected`);
+  const members = node ? listMembers(node) : [];
+  updateIfChanged(find("#copies"), [members, name], () => {
+    find("#copies").hidden = members.length < 2;
+    find("#copies select").replaceChildren(...members.map((x) => new Option(x, x, false, x === name)));
+  });
+  updateIfChanged(find("#inspector"), state.node, () => {
+    setText(find("#source-title"), name);
+    // Under the new name, the results of another node would mislead even if they were grey.
+    for (const section of findAll("#inspector .outdated")) {
+      find(".content", section).replaceChildren();
+      find(".command", section).hidden = true;
+    }
+    // Scrolling at once would move the node away from the second click of a double click.
+    if (state.game === null) setTimeout(() => find("#source").scrollIntoView({ block: "nearest" }), DOUBLE_CLICK_MS);
+  });
+}
+
+// --- the token game
+
+// The game runs only while its rules and the diagram both belong to the saved file. An edit freezes
+// it, and it begins again when both have been renewed.
+function showGame() {
+  const section = find("#game");
+  const data = getCurrentData(section);
+  const board = find(`#diagram-${state.game}:not(.outdated) svg`);
+  if (game && game.data !== data) {
+    freezeGame();
+    if (game.board.isConnected) { // It still has the game's tokens.
+      const content = game.board.closest(".content");
+      replaceContent(content, content.html);
+      findAll(".diagram").forEach(showDiagramTools);
+    }
+    game = null;
+    return showGame();
+  }
+  if (state.game === null) find(".content", section).replaceChildren();
+  if (!data || !board || game?.board === board) return;
+  if (game) {
+    game.board = board;
+    game.moveTo(board);
+  } else {
+    const root = document.createElement("div");
+    find(".content", section).replaceChildren(root);
+    game = { data, board, root, ...play(root, data, sendMove, board) };
+    board.closest(".panel").scrollIntoView({ block: "nearest" });
+    // Otherwise the space bar would press the button that has started the game.
+    if (document.activeElement.matches("button")) board.closest(".content").focus({ preventScroll: true });
+  }
+}
+
+function freezeGame() {
+  if (!game) return;
+  game.stop();
+  game.root.inert = true;
+}
+
+function sendMove(request) {
+  return post("play", { ...request, slot: findSlot(find("#game")) }).catch(() => ({ error: "the server has stopped" }));
+}
+
+function showCounterexamples() {
+  findAll(".properties").forEach((section, model) => {
+    const names = getCurrentData(section)?.counterexamples ?? [];
+    for (const row of findAll("tbody tr:not(:has(button))", section)) {
+      const follow = row.cells[0].textContent;
+      if (!names.includes(follow)) continue;
+      const button = createButton("Step through", () => change({ game: [model, follow] }));
+      button.setAttribute("aria-label", `Step through the counterexample to ${follow}`);
+      row.insertCell().append(button);
+    }
+  });
+}
+
+// --- options of the analyses
+
+function showRunOptions() {
+  const advised = listFindings("notes").flatMap((kind) => REMEDIES[kind] ?? []);
+  for (const field of findAll("#run input")) {
+    const value = state.run[field.name] ?? "";
+    updateIfChanged(field, value, () => (field.value = value));
+    field.parentElement.classList.toggle("advised", advised.includes(field.name));
+    field.parentElement.classList.toggle("set", Boolean(value));
+  }
 }
 
 // --- parameters
@@ -286,11 +465,7 @@ function createControlRow({ name, kind }) {
   const plot = find("button", row);
   plot.hidden = kind === "text";
   plot.setAttribute("aria-label", `Plot over ${name}`);
-  plot.onclick = () => {
-    const values = row.choices.map((choice) => choice + row.control.suffix).join(",");
-    const parameter = state.plot.parameter === name ? "" : name;
-    change({ ...state.plot, parameter, values });
-  };
+  plot.onclick = () => (state.plot.parameter === name ? choosePlot("") : choosePlot("parameter", name));
   return row;
 }
 
@@ -323,11 +498,12 @@ function fillControlRow(row, control, setting) {
   row.classList.toggle("set", Boolean(setting));
 
   const remarks = [control.description];
-  if (setting && control.default) remarks.push(`the file has ${control.default}`);
+  if (setting && control.default) remarks.unshift(`the file has ${control.default}`);
   else if (before.value && before.value + before.suffix !== control.value + control.suffix) {
-    remarks.push(`was ${before.value}${before.suffix}`);
+    remarks.unshift(`was ${before.value}${before.suffix}`);
   }
-  setText(find("small", row), remarks.filter(Boolean).join(" · "));
+  const remark = remarks.filter(Boolean).join(" · ");
+  Object.assign(find("small", row), { textContent: remark, title: remark }); // One line may not hold it.
 }
 
 function showControls() {
@@ -346,45 +522,90 @@ function showControls() {
   updateIfChanged(find("#parameters"), arrangement, () => {
     find("#own").replaceChildren(...rows.filter((row) => !row.control.is_inherited));
     find("#inherited").replaceChildren(...rows.filter((row) => row.control.is_inherited));
-    find("#parameters").hidden = !rows.length;
     find("#parameters details").hidden = !find("#inherited").hasChildNodes();
   });
-  updateIfChanged(find("#settings"), [state.settings, arrangement], () => {
-    find("#settings").replaceChildren(...state.settings.map(createResetButton));
+  updateIfChanged(find("#settings"), [state.settings, state.run, arrangement], () => {
+    const parameters = state.settings.map(([name, value]) => {
+      const isDeclared = state.controls.some((control) => control.name === name);
+      return createResetButton(name, isDeclared ? value : `${value} (not used)`, { name });
+    });
+    const options = Object.entries(state.run).map(([option, value]) => {
+      const label = find(`#run [name=${option}]`).parentElement.textContent.toLowerCase();
+      return createResetButton(label, value, { option });
+    });
+    find("#settings").replaceChildren(...parameters, ...options);
   });
 }
 
-function createResetButton([name, value]) {
-  const isDeclared = state.controls.some((control) => control.name === name);
-  const remark = isDeclared ? "" : " (not used)";
-  const button = createButton(`${name} = ${value}${remark} ×`, () => change({ name, value: "" }));
-  button.title = "Use the value in the file again";
+function createResetButton(name, value, subject) {
+  const button = createButton(`${name} = ${value} ×`, () => change({ ...subject, value: "" }));
+  button.title = "Remove this value";
   button.setAttribute("aria-label", `Reset ${name}`);
   return button;
 }
 
 // --- the plot
 
+function changePlot(options) {
+  change({ plot: { ...state.plot, ...options } });
+}
+
+// Only a plot over a parameter can choose its own measure.
+function choosePlot(kind, parameter = "") {
+  const row = controlRows.get(parameter);
+  const values = row ? row.choices.map((choice) => choice + row.control.suffix).join(",") : "";
+  let { measure } = state.plot;
+  if (kind === "distribution" && !state.distributions.includes(measure)) measure = state.distributions[0];
+  if (kind === "time" && !state.measures.includes(measure)) {
+    measure = state.measures.find((name) => !state.distributions.includes(name)) ?? state.measures[0];
+  }
+  changePlot({ kind, parameter, values, measure });
+}
+
+function createPlotOption(text, kind, parameter = "") {
+  const isSelected = state.plot.kind === kind && state.plot.parameter === parameter;
+  const option = new Option(text, text, false, isSelected);
+  option.choose = () => choosePlot(kind, parameter);
+  option.disabled = kind === "distribution" ? !state.distributions.length : !state.measures.length;
+  return option;
+}
+
 function showPlotTools() {
-  const { measure, parameter, values } = state.plot;
+  const { measure, kind, parameter, values } = state.plot;
   for (const menu of findAll("[name=measure]")) {
-    updateIfChanged(menu, [state.measures, measure], () => {
-      const options = state.measures.map((name) => new Option(name, name, false, name === measure));
-      menu.replaceChildren(new Option("automatic", ""), ...options);
+    const isOfPlot = Boolean(menu.closest("#plot"));
+    const names = isOfPlot && kind === "distribution" ? state.distributions : state.measures;
+    const needsMeasure = isOfPlot && ["time", "distribution"].includes(kind);
+    updateIfChanged(menu, [names, measure, needsMeasure], () => {
+      const first = Object.assign(new Option(needsMeasure ? "choose a measure" : "main measure", ""), { hidden: needsMeasure });
+      menu.replaceChildren(first, ...names.map((name) => new Option(name, name, false, name === measure)));
     });
   }
-  updateIfChanged(find("#plotted"), [parameter, values], () => {
-    setText(find("#plotted"), `over ${parameter} =`);
+  const parameters = state.controls.filter((control) => control.kind !== "text").map(({ name }) => name);
+  updateIfChanged(find("[name=axis]"), [parameters, kind, parameter, state.measures, state.distributions], () => {
+    find("[name=axis]").replaceChildren(
+      createPlotOption("no plot", ""),
+      createPlotOption("over time", "time"),
+      createPlotOption("as a distribution", "distribution"),
+      ...parameters.map((name) => createPlotOption(`against ${name}`, "parameter", name)),
+    );
+  });
+  updateIfChanged(find("#plotted"), [kind, parameter, values], () => {
+    setText(find("#plotted"), kind === "time" ? "until" : `${parameter} =`);
+    find("#plotted").parentElement.style.visibility = ["time", "parameter"].includes(kind) ? "" : "hidden";
+    find("#plotted").parentElement.classList.toggle("long-list", kind === "parameter");
     find("[name=over]").value = values;
-    find("#plot").scrollIntoView({ block: "nearest" });
+    if (kind) find("#plot .tools").scrollIntoView({ block: "nearest" });
   });
 }
 
-for (const menu of findAll("[name=measure]")) {
-  menu.onchange = () => change({ ...state.plot, measure: menu.value });
+for (const menu of findAll("[name=measure]")) menu.onchange = () => changePlot({ measure: menu.value });
+for (const field of findAll("#run input")) {
+  field.onchange = () => change({ option: field.name, value: field.value });
 }
-find("[name=over]").onchange = (event) => change({ ...state.plot, values: event.target.value });
-find("#close-plot").onclick = () => change({ ...state.plot, parameter: "" });
+find("[name=axis]").onchange = (event) => event.target.selectedOptions[0].choose();
+find("[name=over]").onchange = (event) => changePlot({ values: event.target.value });
+find("#copies select").onchange = (event) => change({ node: [state.node[0], event.target.value] });
 findAll(".panel").forEach(activatePanel);
 findAll(".diagram").forEach(activateDiagram);
 followServer();

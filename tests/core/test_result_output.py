@@ -14,7 +14,7 @@ from tests.experiments.queues import queue
 
 @pytest.mark.parametrize(("fields", "text"), [
     ({}, "1.23457"), ({"error": 1e-12}, "1.23457"), ({"error": 0.012}, "1.235 ± 0.012"),
-    ({"error": math.inf}, "1.23457 ± inf"), ({"interval": (1.1, 1.5)}, "1.23 [1.10, 1.50]"),
+    ({"error": math.inf}, "1.23457 ± ?"), ({"interval": (1.1, 1.5)}, "1.23 [1.10, 1.50]"),
     ({"error": 0.012, "unit": "ms", "unit_factor": 1e-3}, "1235 ± 12 ms"),
 ])  # fmt: skip
 def test_digits_follow_the_error(fields, text):

@@ -27,3 +27,12 @@ def test_a_relative_precision_is_not_required_near_zero():
         estimate = row.measures["probability"]
         assert row.result.converged
         assert abs(estimate.value - expected) <= estimate.error <= 0.1 * max(estimate.value, 0.2)
+
+
+def test_the_default_times_are_round_numbers_in_the_models_unit():
+    """The 99th percentile is 9.2 h, and 39 steps of 0.3 h are the first to pass it by a tenth."""
+    text = "place up = 1  timed fail : up -> ~ exp(mean = 2 h)"
+    model = spn.parse(f"{text}  measure life in h = E(time until #up == 0)")
+    table = spn.cdf(model, "time until #up == 0")
+    assert table.unit("time") == ("h", 3600)
+    assert table["time"] == [1080 * k for k in range(40)]

@@ -149,4 +149,14 @@ def test_a_comparison_says_where_a_measure_becomes_infinite():
         "The measure `length` rises from 0.25 at load = 0.25 to 0.5 at load = 0.5. "
         "It is infinite at load = 2 and at 1 larger value.",
     )
-    assert b"no finite value" in spn.plot(table).render("svg")
+
+
+def test_a_plot_shades_the_loads_without_a_steady_state():
+    table = spn.sweep(spn.parse(CONSTANT), {"load": [0.25, 0.5, 2, 4]}, n_jobs=1)
+    (axes,) = spn.plot(table, y="length").figure.axes
+    spans = [(patch.get_x(), patch.get_x() + patch.get_width()) for patch in axes.patches]
+    assert spans == [(1.25, 3), (3, 4)]
+    assert [text.get_text() for text in axes.get_legend().get_texts()][-1:] == [
+        "no steady state found"
+    ]
+    assert all(line.get_marker() != "x" for line in axes.lines)

@@ -22,10 +22,10 @@ measure downtime in h = sojourn(down)
 
 
 @contextmanager
-def run_watch(folder, *arguments):
+def run_watch(folder, *arguments, command="watch"):
     """Yield the process and its address. Ctrl-C must end it and all its workers without a message."""
     with subprocess.Popen(
-        [sys.executable, "-m", "spn.cli", "watch", "--no-browser", *arguments],
+        [sys.executable, "-m", "spn.cli", command, "--no-browser", *arguments],
         cwd=folder,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

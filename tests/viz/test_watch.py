@@ -27,6 +27,21 @@ timed serve  : queue -> served ~ uniform(0 s, 1.9 s)  servers 1
 timed leave  : served -> ~ uniform(0 s, 1.9 s)  servers 1
 measure length = E(#queue + #served) over 0 s..1000 years
 """
+QUEUE = """
+param load : number = 0.5
+place queue
+timed arrive : -> queue ~ exp(rate = load / 1 s)
+timed serve  : queue -> ~ exp(mean = 1 s)  servers 1
+measure length = E(#queue)
+"""
+# No exact method applies to this part.
+TANDEM = """
+place first, second
+timed enter : -> first ~ uniform(0 s, 4 s)
+timed move  : first -> second ~ uniform(0 s, 2 s)  servers 1
+timed leave : second -> ~ uniform(0 s, 2 s)  servers 1
+measure last = E(#second)
+"""
 
 
 def mean_working(machines, load=0.2):
@@ -83,7 +98,10 @@ def page(tab, file, address):
     for change in (
         *({"name": name, "value": ""} for name, _ in state["settings"]),
         {"model": 0, "opened": [], "values": False, "results": False},
-        {"measure": "", "parameter": "", "values": ""},
+        *({"option": name, "value": ""} for name in state["run"]),
+        {"plot": {}},
+        {"node": None},
+        {"game": None},
     ):
         tab.request.post(f"{address}change", data=change)
     file.write_text("")
@@ -181,7 +199,9 @@ def test_an_edit_cancels_a_long_solve(page, file, server):
     psutil = pytest.importorskip("psutil")
     file.write_text(ENDLESS)
     expect(page.locator("#diagram-0:not(.outdated) svg")).to_contain_text("served")
-    expect(page.locator("#measures-0 .badge")).to_have_text(re.compile("out of date.*M/s"))
+    expect(page.locator("#measures-0 .progress")).to_contain_text("M/s")
+    expect(page.locator("#measures-0 .badge")).to_contain_text("out of date")
+    assert page.locator("#measures-0 .progress").evaluate("x => x.scrollWidth <= x.clientWidth")
     page.get_by_label("Parameter values").check()  # The solver does not hold up the diagram.
     expect(page.locator("#diagram-0 .command")).to_contain_text("--values")
     processes = psutil.Process(server[0].pid).children(recursive=True)
@@ -199,7 +219,7 @@ def test_a_long_solve_shows_provisional_values(page, file):
         measure served = throughput(serve)  measure length = E(#queue)""")
     panel = page.locator("#measures-0:not(.outdated)")
     expect(panel).to_contain_text(re.compile(r"provisional value.*served.*±", re.DOTALL))
-    expect(panel.locator(".badge")).to_contain_text("provisional")
+    expect(panel.locator(".progress")).to_contain_text("provisional")
     file.write_text(MACHINES.replace("= 4", "= 7"))
     expect_measure(page, "working", mean_working(7))
     expect(panel).not_to_contain_text("provisional")
@@ -247,7 +267,8 @@ def test_a_plot_follows_edits_and_is_reproducible(page, file):
     plot = page.locator("#plot:not(.outdated)")
     expect(plot).to_contain_text(f"{mean_working(8):.5g}")
     file.write_text(MACHINES.replace("2 h", "1 h"))
-    set_field(page, "over machines =", "10..12")
+    page.locator("[name=over]").fill("10..12")
+    page.keyboard.press("Enter")
     expect(plot).to_contain_text(f"{mean_working(12, 0.1):.5g}")
     run_shown_command(page, "plot", file.parent)
     assert download(page, "plot", "SVG") == (file.parent / "plot.svg").read_bytes()
@@ -258,7 +279,7 @@ def test_a_mechanism_is_opened_zoomed_and_downloaded(page, file):
     expect(page.locator("#guarantees")).to_contain_text("unbounded")
     run_shown_command(page, "gantt-0", file.parent)
     assert download(page, "gantt-0", "SVG") == (file.parent / "net_gantt.svg").read_bytes()
-    page.locator("#diagram-0 .transition[data-name^=server]").click()
+    page.locator("#diagram-0 .transition[data-name^=server]").dblclick()
     expect(page.locator("#diagram-0 .place[data-name='server.slot']")).to_be_visible()
     page.get_by_label("Mean tokens").check()
     diagram = page.locator("#diagram-0 svg")
@@ -273,6 +294,280 @@ def test_a_mechanism_is_opened_zoomed_and_downloaded(page, file):
     assert page.evaluate("document.documentElement.scrollWidth") <= 640
 
 
+def click_node(page, name):
+    page.locator(f"#diagram-0:not(.outdated) g[data-name='{name}'] > .shape").click(force=True)
+
+
+def expect_result(page, name, value):
+    row = page.locator(f"#node:not(.outdated) tr:has(th:text-is('{name}'))")
+    expect(row.locator("td")).to_have_text(value)
+
+
+def read_chart(page, slot):
+    """Return the table behind a current chart, as {x: y} without the intervals."""
+    panel = page.locator(f"#{slot}:not(.outdated)[aria-busy=false] .chart")
+    expect(panel).to_be_visible()
+    rows = panel.locator("tbody tr").evaluate_all(
+        "x => x.map(r => [...r.cells].map(c => c.textContent))"
+    )
+    return {x: float(y.split()[0]) for x, y in rows}
+
+
+def choose_plot(page, kind, measure):
+    page.get_by_label("Kind of plot").select_option(kind)
+    expect(page.get_by_label("Plotted measure")).not_to_have_value("")
+    page.get_by_label("Plotted measure").select_option(measure)
+
+
+def test_a_place_shows_its_source_and_its_distribution(page, file):
+    click_node(page, "up")
+    expect(page.locator("#source pre:visible")).to_have_text("place up = machines, down")
+    expect(page.locator("#source")).to_contain_text("net.spn, line 4")
+    expect_result(page, "mean tokens", f"{mean_working(4):.6g}")
+    weights = {str(4 - down): math.perm(4, down) * 0.2**down for down in range(5)}
+    shares = {up: weight / sum(weights.values()) for up, weight in weights.items()}
+    assert read_chart(page, "node") == pytest.approx(shares, rel=1e-4)
+    file.write_text(MACHINES + "place")
+    expect(page.locator("#node.outdated .badge")).to_have_text("out of date")
+    file.write_text("\n" + MACHINES.replace("= 4", "= 6"))
+    expect_result(page, "mean tokens", f"{mean_working(6):.6g}")
+    expect(page.locator("#source")).to_contain_text("line 5")
+    file.write_text(MACHINES.replace("up", "running"))
+    expect(page.locator("#source .error")).to_contain_text("no place or transition up")
+    expect(page.locator("#node.outdated")).to_be_visible()
+
+
+def test_a_transition_is_selected_with_the_keyboard(page):
+    page.locator("#diagram-0 .content").focus()
+    while page.evaluate("document.activeElement.dataset.name") != "repair":
+        page.keyboard.press("Tab")
+    page.keyboard.press("Enter")
+    expect(page.locator("#source pre:visible")).to_contain_text("timed repair : down -> up")
+    repairs_per_hour = mean_working(4) / 10
+    expect_result(page, "throughput", re.compile(f"^{1e5 * repairs_per_hour / 3600:.5f}e-0?5/s"))
+    expect_result(page, "utilisation", f"{2 * repairs_per_hour:.6g}")
+    page.keyboard.press("Escape")
+    expect(page.locator("#source")).to_be_hidden()
+
+
+def test_a_copy_of_an_array_is_selected(page, file):
+    file.write_text("""place on[i in 1..2] = 1, off[i in 1..2]
+        timed stop[i in 1..2] : on[i] -> off[i] ~ exp(mean = i * 1 s)
+        timed start[i in 1..2] : off[i] -> on[i] ~ exp(mean = 3 s)""")
+    click_node(page, "on[1]")
+    expect_result(page, "mean tokens", "0.25")
+    page.get_by_label("Copy or part").select_option("on[2]")
+    expect_result(page, "mean tokens", "0.4")
+
+
+def test_measures_over_time_and_a_distribution(page, file):
+    """One machine is up with probability 5/6 + exp(-0.6 t) / 6 after t hours."""
+    text = MACHINES.replace("= 4", "= 1") + "measure busy = utilisation(repair)"
+    file.write_text(text)
+    expect_measure(page, "busy", 1 / 6)
+    choose_plot(page, "over time", "working")
+    assert len(read_chart(page, "plot")) == 41  # The page has chosen a range.
+    set_field(page, "until", "4 h")
+    expect(page.locator("#plot .command")).to_contain_text("4 h")
+    for hours, value in read_chart(page, "plot").items():
+        assert value == pytest.approx(5 / 6 + math.exp(-0.6 * float(hours)) / 6, rel=1e-4)
+    run_shown_command(page, "plot", file.parent)
+
+    page.get_by_label("Plotted measure").select_option("busy")
+    expect(page.locator("#plot .command")).to_contain_text("--horizon")
+    # The standard error is 0.016, so this fails for fewer than 1 in 1,000 seeds.
+    average = (1 - (1 - math.exp(-2.4)) / 2.4) / 6
+    assert read_chart(page, "plot")["4"] == pytest.approx(average, abs=0.055)
+
+    choose_plot(page, "as a distribution", "downtime")
+    expect(page.locator("#plot")).to_contain_text("time from fail to repair")
+    file.write_text(text + " +")
+    expect(page.locator("#plot.outdated .badge")).to_have_text("out of date")
+    file.write_text(text.replace("2 h", "3 h"))
+    for hours, value in read_chart(page, "plot").items():
+        assert value == pytest.approx(1 - math.exp(-float(hours) / 3), abs=1e-4)
+    run_shown_command(page, "plot", file.parent)
+
+
+def test_the_distribution_of_staleness(page, file):
+    """A gradient misses on average one update by each of the other three workers."""
+    file.write_text('import "sgd/async_ps.spn"')
+    expect(page.locator("#measures-0:not(.outdated)")).to_contain_text("staleness")
+    choose_plot(page, "as a distribution", "staleness")
+    shares = read_chart(page, "plot")
+    mean = sum(int(updates.split()[-1]) * share for updates, share in shares.items())
+    assert mean == pytest.approx(3, abs=0.15)  # Each share has an interval of at most 0.01.
+
+
+def locate_controls(page):
+    controls = ".tools :is(button, select, input), #parameters :is(button, input), #run input"
+    return page.locator(controls).evaluate_all(
+        """all => all.filter(x => x.checkVisibility()).map(x => x.getBoundingClientRect())
+            .map(box => [box.x, box.y + scrollY].map(Math.round))"""
+    )
+
+
+@pytest.mark.parametrize("size", [(1366, 650), (700, 900)])
+def test_overload_is_said_once_and_moves_no_control(page, file, size):
+    page.set_viewport_size(dict(zip(("width", "height"), size, strict=True)))
+    file.write_text(QUEUE)
+    expect_measure(page, "length", 1)
+    before = locate_controls(page)
+    for selector in ("#diagram-0 svg", "#measures-0 table", "#parameters", "#run"):
+        expect(page.locator(selector)).to_be_in_viewport(ratio=1)
+    set_field(page, "load", "2")
+    expect(page.locator("#status")).to_have_text("Overloaded: queue")
+    text = page.inner_text("main")
+    assert text.count("without bound") == 1 and "infinite" in text
+    assert "± inf" not in text and "within error" not in text
+    expect(page.locator("#diagram-0 .overloaded")).to_have_attribute("data-name", "queue")
+    expect(page.locator(".advised")).to_have_text("Horizon")
+    assert locate_controls(page) == before
+    file.write_text(QUEUE + "place")
+    expect(page.locator("#status")).to_have_text("Error")
+    expect(page.locator(".overloaded, .advised")).to_have_count(0)
+    assert locate_controls(page) == before
+    file.write_text(QUEUE)
+    page.get_by_label("Reset load").click()
+    expect_measure(page, "length", 1)
+    expect(page.locator("#status")).to_have_text("Up to date")
+
+
+def test_a_horizon_and_a_plot_for_an_overloaded_queue(page, file, capsys):
+    file.write_text(QUEUE.replace("0.5", "2"))
+    expect(page.locator("#status")).to_have_text("Overloaded: queue")
+    page.get_by_label("Plot over load").click()
+    page.locator("[name=over]").fill("0.25,0.5,2,3")
+    page.keyboard.press("Enter")
+    expect(page.locator("#plot .command")).to_contain_text("0.25,0.5,2,3")
+    svg = download(page, "plot", "SVG")
+    assert b"no steady state found" in svg and b"no finite value" not in svg
+    assert page.inner_text("main").count("without bound") == 1
+    page.get_by_label("Kind of plot").select_option("no plot")
+    set_field(page, "Horizon", "soon")
+    expect(page.locator("#measures-0.outdated .error")).to_contain_text(
+        "expected a positive duration"
+    )
+    set_field(page, "Horizon", "1000 s")
+    expect(page.locator("#status")).to_have_text("Up to date")
+    # The queue grows by one job per second, so its mean is 501. The interval is 1 %.
+    value = page.locator("#measures-0 tbody td").first.inner_text().split()[0]
+    assert float(value) == pytest.approx(501, rel=0.03)
+    run_shown_command(page, "measures-0", file.parent)
+    assert value in capsys.readouterr().out
+
+
+def test_a_time_limit_ends_a_run_and_is_advised(page, file):
+    set_field(page, "Time limit", "3 s")
+    set_field(page, "Precision", "0.0001%")
+    file.write_text(QUEUE.replace("exp(mean = 1 s)", "lognormal(mean = 1 s, cv = 1)") + TANDEM)
+    expect(page.locator("#status")).to_have_text("Not converged")
+    expect(page.locator(".advised", has_text="Time limit")).to_be_visible()
+    set_field(page, "Time limit", "5 min")
+    set_field(page, "Precision", "10%")
+    expect(page.locator("#status")).to_have_text("Up to date")
+    expect(page.locator("#measures-0 .command")).to_contain_text("--max-seconds '5 min'")
+
+
+def expect_tokens(page, firing, **tokens):
+    """Check the game's state in the page's own diagram, which shows up to five tokens as dots."""
+    expect(page.locator("#game:not(.outdated) .time")).to_contain_text(f"firing {firing}")
+    for name, count in tokens.items():
+        dots = page.locator(f"#diagram-0 [data-name='{name}'] .tokens circle")
+        expect(dots).to_have_count(count)
+
+
+def test_an_edit_during_the_token_game(page, file):
+    page.get_by_role("button", name="Token game").click()
+    expect_tokens(page, 0, up=4, down=0)
+    click_node(page, "fail")
+    expect_tokens(page, 1, up=3, down=1)
+    page.get_by_label("fire fail").press("Enter")
+    expect_tokens(page, 2, up=2, down=2)
+    expect(page.locator("#source")).to_be_hidden()
+    page.get_by_label("Parameter values").check()  # A new drawing keeps the game.
+    expect(page.locator("#diagram-0 svg")).to_contain_text("2 h")
+    expect_tokens(page, 2, up=2, down=2)
+    page.locator("#diagram-0 .content").press("ArrowLeft")
+    expect_tokens(page, 1, up=3, down=1)
+
+    page.get_by_role("button", name="Play", exact=True).click()
+    file.write_text(MACHINES + "place")
+    expect(page.locator("#game.outdated .badge")).to_have_text("out of date")
+    expect(page.locator("#game .spn-game")).to_have_attribute("inert", "")
+    expect(page.locator("#diagram-0 .able")).to_have_count(0)
+    file.write_text(MACHINES.replace("= 4", "= 3").replace("down", "broken"))
+    expect_tokens(page, 0, up=3, broken=0)
+    page.locator("#diagram-0 .content").press("ArrowRight")
+    expect_tokens(page, 1, up=2, broken=1)
+    set_field(page, "machines", "5")
+    expect_tokens(page, 0, up=5, broken=0)
+
+    page.get_by_role("button", name="Token game").click()
+    expect(page.locator("#game")).to_be_hidden()
+    expect(page.locator("#diagram-0 .able")).to_have_count(0)
+
+
+def test_a_counterexample_is_stepped_through(page, file):
+    file.write_text(MACHINES + "property spare : always #down < 2  property few : always #down < 9")
+    page.get_by_role("button", name="Step through").click()
+    for firing in range(2):
+        expect_tokens(page, firing, down=firing)
+        page.keyboard.press("ArrowRight")
+    expect_tokens(page, 2, down=2)
+    expect(page.locator("#game .message")).to_contain_text("It fails here")
+    set_field(page, "machines", "1")
+    expect(page.locator("#game.outdated .error")).to_contain_text("spare holds")
+
+
+def test_the_game_adds_up_the_copies_of_a_folded_diagram(page, file):
+    file.write_text('import "sgd/ssp.spn"')
+    expect(page.locator("#diagram-0:not(.outdated) svg")).to_contain_text("credit")
+    page.get_by_role("button", name="Token game").click()
+    count_drawn = (
+        """all => all.reduce((sum, x) => sum + (Number(x.textContent) || x.childElementCount), 0)"""
+    )
+    for firing in range(15):
+        expect_tokens(page, firing)
+        listed = page.locator(
+            "#game table:has(th:text-is('place')) td:nth-child(2)"
+        ).all_inner_texts()
+        assert page.locator("#diagram-0 .tokens").evaluate_all(count_drawn) == sum(map(int, listed))
+        page.keyboard.press("ArrowRight")
+
+
+def test_play_opens_the_page_with_its_game(tab, tmp_path):
+    (tmp_path / "net.spn").write_text(MACHINES)
+    with chdir(tmp_path):
+        arguments = ["net.spn", "-p", "machines=3", "--seed", "5"]
+        assert main(["simulate", *arguments, "--horizon", "100 h", "--path", "run.csv"]) == 0
+    with run_watch(tmp_path, *arguments, "--path", "run.csv", command="play") as (_, url):
+        tab.goto(url)
+        expect_tokens(tab, 0, up=3)
+        expect(tab.locator("#game .message")).to_contain_text("The trajectory of run.csv")
+        tab.keyboard.press("ArrowRight")
+        expect_tokens(tab, 1, up=2)
+        expect_measure(tab, "working", mean_working(3))
+        tab.goto("about:blank")
+
+
+def test_the_first_screen_of_a_comparison(tab, tmp_path):
+    tab.set_viewport_size({"width": 1366, "height": 650})
+    with run_watch(tmp_path, "sgd/async_ps.spn", "sgd/all_reduce.spn") as (_, url):
+        tab.goto(url)
+        verdict = tab.locator("#comparison .content p").first
+        expect(verdict).to_contain_text("With 4 workers")
+        for element in (
+            verdict,
+            tab.get_by_label("workers", exact=True),
+            tab.locator("#diagram-1 svg"),
+        ):
+            expect(element).to_be_in_viewport(ratio=1)
+        tab.locator("#diagram-1 .place").first.press("Enter")
+        expect(tab.locator("#node:not(.outdated)")).to_contain_text("mean tokens")
+        tab.goto("about:blank")
+
+
 def test_markup_in_names_is_shown_as_text(page, file):
     markup = "<img src=x onerror=alert(1)>"
     text = f"/// {markup}\n" + MACHINES.replace("= 4", f"= 4  // {markup}")
@@ -280,7 +575,16 @@ def test_markup_in_names_is_shown_as_text(page, file):
         text = re.sub(rf"\b{name}\b", f"`{markup}{name}`", text)
     file.write_text(text + f"param `{markup}unused` : count = 1")
     page.get_by_label(f"Plot over {markup}machines").click()
-    for selector in ("#diagram-0 svg", "#measures-0", "#own", "#check-0", "#plot .content"):
+    page.locator("#diagram-0 .place").last.press("Enter")
+    for selector in (
+        "#source h2",
+        "#source .content",
+        "#diagram-0 svg",
+        "#measures-0",
+        "#own",
+        "#check-0",
+        "#plot .content",
+    ):
         expect(page.locator(selector)).to_contain_text(markup)
     file.write_text(text + markup)
     expect(page.locator("#errors")).to_contain_text(markup)
@@ -296,7 +600,7 @@ def test_requests_without_the_secret_are_refused(browser, address):
     ):  # Chromium shows an error page.
         page.goto(root)
     assert refusal.value.status == 404
-    for action in ("state", "change", "download"):
+    for action in ("state", "change", "download", "play"):
         assert page.request.post(f"{root}guess/{action}", data={"version": 0}).status == 404
     assert page.request.get(address, headers={"Host": "evil.example:80"}).status == 404
     page.close()

@@ -9,23 +9,84 @@ in this order:
 - ``workers`` runs tasks in processes that can be stopped at any moment.
 
 The page itself is ``templates/watch.html``, ``watch.js`` and ``watch.css`` in :mod:`spn.viz`.
+``spn play`` opens the same page, with the token game started.
 """
 
 from __future__ import annotations
 
+import sys
+import webbrowser
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from threading import Thread
+from typing import Annotated, Any
 
 from typer import Argument
 
-from spn.cli.command import Assignments, option
+from spn.cli.codes import Code
+from spn.cli.command import Assignments, Command, flag, option
 from spn.cli.inputs import model_file, parse_assignments
-from spn.cli.serving import PageCommand
+from spn.cli.terminal import echo, print_note
+from spn.cli.watch.tasks import Revision
 from spn.core.errors import DataError, ModelError, SpnError, make_error, suggest
 from spn.core.formatting import join_names
 from spn.io.loading import overridable_names
 from spn.io.sources import split_net_name
+from spn.viz.server import PageServer
+
+
+@dataclass(kw_only=True)
+class PageCommand(Command):
+    """A command that serves the live page on this machine."""
+
+    port: Annotated[
+        int | None, option("Port of the server (default: any free one).", "N", min=1, max=65535)
+    ] = None
+    no_browser: Annotated[bool, flag("--no-browser", "Only print the address.")] = False
+
+    def serve(
+        self,
+        files: list[str],
+        settings: dict[str, str],
+        seed: int,
+        lossy: bool = False,
+        **view: Any,
+    ) -> int:
+        """Serve the page until Ctrl-C is pressed, and return the exit code.
+
+        `view` is what the page shows at first, as for ``Session.change_view``.
+        """
+        from spn.cli.watch.workers import start_fork_server
+
+        paths = {argument: _find_file(argument) for argument in files}
+        _check_names(settings, paths.values())
+        start_fork_server()  # It warms up while this process imports the rest.
+
+        from spn.cli.watch.session import Session
+        from spn.viz.html import render_page
+
+        page = render_page(
+            "watch.html", ["page", "tokengame/page/game", "watch"], files=list(paths)
+        )
+        revisions = [
+            Revision(argument, path, seed, lossy, tuple(settings.items()))
+            for argument, path in paths.items()
+        ]
+        with (
+            Session(revisions) as session,
+            PageServer(page, session.actions, self.port or 0) as server,
+            suppress(KeyboardInterrupt),
+        ):
+            session.change_view(view)
+            echo(f"serving {join_names(paths)} at {server.address}")
+            sys.stdout.flush()
+            print_note("press Ctrl-C to stop")
+            if not self.no_browser:  # Some browsers block until they are closed.
+                Thread(target=webbrowser.open, args=(server.address,), daemon=True).start()
+            server.serve_forever()
+        return Code.OK
 
 
 @dataclass(kw_only=True)
@@ -46,24 +107,7 @@ class Watch(PageCommand):
     seed: Annotated[int, option("Random seed.", "N", min=0)] = 1
 
     def run(self) -> int:
-        from spn.cli.watch.workers import start_fork_server
-
-        paths = {argument: _find_file(argument) for argument in self.files}
-        settings = parse_assignments(self.parameter)
-        _check_names(settings, list(paths.values()))
-        start_fork_server()  # It warms up while this process imports the rest.
-
-        from spn.cli.watch.session import Session
-        from spn.viz.html import render_page
-
-        with Session(paths, settings, self.seed) as session:
-            page = render_page("watch.html", ["page", "watch"], files=list(paths))
-            actions = {
-                "state": session.wait_for_state,
-                "change": session.change_view,
-                "download": session.render_figure,
-            }
-            return self.serve(join_names(paths), page, actions)
+        return self.serve(self.files, parse_assignments(self.parameter), self.seed)
 
 
 def _find_file(argument: str) -> Path:
@@ -74,7 +118,7 @@ def _find_file(argument: str) -> Path:
     return path
 
 
-def _check_names(settings: dict[str, str], paths: list[Path]) -> None:
+def _check_names(settings: dict[str, str], paths: Iterable[Path]) -> None:
     """Reject a value of -p that none of the files declares."""
     if not settings:
         return

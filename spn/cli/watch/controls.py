@@ -62,6 +62,8 @@ def list_controls(file: ast.File | None, model: Model | None) -> tuple[Control, 
     if model is not None:
         for parameter in model.parameters:
             control = controls.get(parameter.name, Control(name=parameter.name))
+            if parameter.name == model.size_parameter:  # It is the first that users try.
+                control = replace(control, is_inherited=False)
             controls[parameter.name] = _add_type(control, parameter, model)
     return tuple(controls.values())
 

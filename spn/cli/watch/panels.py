@@ -5,42 +5,87 @@ from __future__ import annotations
 import math
 import shlex
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
 
 from spn.cli.draw import OVERLAY_ACCURACY
-from spn.cli.inputs import parse_values
+from spn.cli.inputs import FLAGS, parse_duration, parse_fraction, parse_values
 from spn.cli.watch.controls import list_controls
 from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
+from spn.core import budget
 from spn.core.display import ResultBlock
-from spn.core.errors import DataError, SpnError, make_error, render
-from spn.core.formatting import percent
-from spn.core.model import Model, check_overrides, with_default_measures
-from spn.core.net.model import count_nodes
-from spn.core.note import Note, NoteKind
+from spn.core.errors import AnalysisError, DataError, SpnError, make_error, render
+from spn.core.expr.nodes import Tokens
+from spn.core.expr.text import name as quote
+from spn.core.expr.text import to_text
+from spn.core.formatting import number, percent, with_unit
+from spn.core.measure import (
+    STALENESS,
+    Average,
+    Delay,
+    Measure,
+    Passage,
+    Sojourn,
+    Staleness,
+    Throughput,
+    Utilisation,
+    atoms,
+)
+from spn.core.model import Model, check_overrides, get_folded, with_default_measures
+from spn.core.net.model import INFINITE, ArcKind, Place, Timed, Transition, count_nodes
+from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
-from spn.core.result_table import ResultTable
+from spn.core.result_table import ResultTable, Row
+from spn.core.source import position
 from spn.core.table import Column, Table
-from spn.core.training import is_mechanism
+from spn.core.training import is_mechanism, is_training
+from spn.experiments.cdf import cdf
+from spn.experiments.histogram import histogram
+from spn.experiments.transient import choose_time_unit, has_curve, round_up, transient
 from spn.io.loading import load, overridable_names, read_declarations
 from spn.io.sources import split_net_name
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Outline
 from spn.sgd.comparison.guarantees import derive_guarantees
 from spn.sgd.comparison.run import compare
+from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
+from spn.simulation.history import path
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
 from spn.structural.gradient_flow import describe_gradients
-from spn.viz.diagram.draw import Drawing, draw
+from spn.structural.growth import name_places
+from spn.viz.diagram.draw import MAX_WRITTEN_OUT, Drawing, draw
 from spn.viz.diagram.schedule import align_schedules
-from spn.viz.document import Block, Folded, Net, Prose, Verbatim
-from spn.viz.plot import table_charts
+from spn.viz.document import Block, Folded, Net, Verbatim
+from spn.viz.plot import Plot, table_charts
+from spn.viz.tokengame.frames import View
+from spn.viz.tokengame.games import Games
+from spn.viz.tokengame.page import describe_game
+from spn.viz.tokengame.recordings import find_recording
 
 EMPTY_NET = "The net is empty. Add a line such as `place idle = 2`, and save the file."
+OVERLOAD = (
+    "Overloaded: tokens enter {} faster than they leave, so their number grows without bound. "
+    "Lower the load, or set a horizon to study a limited time."
+)
 FIRST_VALUES = 1.0  # seconds until provisional values replace those of the last edit
+# The options of the analyses for which the page has a field, with the functions that read them.
+RUN_OPTIONS: dict[str, Callable[[str], float]] = {
+    "horizon": parse_duration,
+    "max_seconds": parse_duration,
+    "precision": parse_fraction,
+}
+FIRINGS_IN_CURVE = 20  # for each transition and token, in the default range of a plot over time
+LONGEST_TIME = 1e12  # seconds
+HORIZONS = 10  # points of a curve that needs a simulation for each
+REPLICATIONS = 200  # in each of these simulations
+# The credit of one SSP worker changes so slowly that a click on it would hold up plots for minutes.
+NODE_SECONDS = 10
+BAR_PRECISION = 0.01  # of the probabilities in a place's histogram, which is small
 
 
 def check_model(task: Task, report: Report) -> Panel:
@@ -60,6 +105,7 @@ def check_model(task: Task, report: Report) -> Panel:
         controls=list_controls(declarations, model),
         instances=_list_instances(model),
         measures=tuple(measure.name for measure in _add_default_measures(model).measures),
+        distributions=tuple(_list_distributions(get_folded(model) or model)),
         has_properties=bool(model.properties),
         is_mechanism=is_mechanism(model),
     )
@@ -82,7 +128,7 @@ def draw_diagram(task: Task, report: Report) -> Panel:
     options: DiagramOptions = task.options
     model = _load(revision)
     if _is_empty(model):
-        return Panel(blocks=(Prose(EMPTY_NET),))
+        return Panel(blocks=(EMPTY_NET,))
     flags = []
     solver = None
     if options.opened:
@@ -91,8 +137,7 @@ def draw_diagram(task: Task, report: Report) -> Panel:
         flags.append("--values")
     if options.results:
         flags += ["--results", *_format_seed(task)]
-        accuracy: dict[str, Any] = OVERLAY_ACCURACY
-        solver = partial(solve, seed=revision.seed, **accuracy)
+        solver = partial(solve, seed=revision.seed, **OVERLAY_ACCURACY)
     if "pipeline" in model.traits:  # Its chart has a panel of its own.
         flags.append("--no-gantt")
     drawing = draw(
@@ -120,7 +165,7 @@ def draw_gantt_chart(task: Task, report: Report) -> Panel:
         drawing = _draw_steps(revision, float(horizon))
     blocks: list[Block] = [Net(drawing)]
     if any(schedule.horizon != shared_horizon for schedule in aligned):
-        blocks.append(Prose("Not all charts on this page have the same time axis."))
+        blocks.append("Not all charts on this page have the same time axis.")
     command = _format_command("draw", [revision], *flags)
     return Panel(blocks=tuple(blocks), figure=drawing, command=command)
 
@@ -135,42 +180,76 @@ def compute_measures(task: Task, report: Report) -> Panel:
     """Solve the model, and show how each value differs from the one before the last edit."""
     (revision,) = task.revisions
     model = _add_default_measures(_load(revision))
-    options: dict[str, Any] = {"seed": revision.seed}
-    preview = Preview(model, options, partial(_report_provisional, report, time.monotonic()))
-    options["progress"] = preview.follow_simulation
-    result = preview.run(partial(solve_measures, model, AUTO, options))
-    assert result is not None  # The session asks only for models that have measures.
+    result = _solve(model, report, **_read_options(revision))
     _values, *classes = result.measure_blocks()
     rows = tuple(
-        (
-            name,
-            f"{estimate} {estimate.note}",
-            _describe_change(revision.previous.get(name), estimate),
-        )
+        (name, _format_value(estimate), _describe_change(revision.previous.get(name), estimate))
         for name, estimate in result.measures.items()
     )
     values = Table(tuple(map(Column, ("measure", "value", "change"))), rows)
-    failures = [note for note in result.list_notes() if note.kind is NoteKind.FAILED_MEASURE]
-    shown_elsewhere = {*failures, *map(Note.from_warning, model.warnings)}
+    notes = list(result.list_notes())
+    failures = [note for note in notes if note.kind is NoteKind.FAILED_MEASURE]
+    growth = [note for note in notes if note.kind in GROWTH_KINDS]
+    shown_elsewhere = {*failures, *growth, *map(Note.from_warning, model.warnings)}
     remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
-    blocks = _to_blocks([values, *remarks])
     details: list[ResultBlock] = [
         *classes,
         *(f"Fitted {fit}." for fit in model.fits),
         *describe_gradients(model),
     ]
-    if details:  # They would push the controls out of sight.
-        blocks += (Folded("Details", _to_blocks(details)),)
+    # A place that nothing empties only counts tokens, such as finished jobs.
+    queues = [
+        name for name in result.growing_places if _list_neighbours(model, name, ArcKind.INPUT)
+    ]
+    if queues:
+        growth = [Note(OVERLOAD.format(name_places([f"`{name}`" for name in queues])))]
+    if growth:  # This is the reason for any other caveat, so it stands alone.
+        details += remarks
+        remarks = []
+    blocks: tuple[Block, ...] = *growth, values, *remarks
+    if details:
+        blocks += (Folded("Details", tuple(details)),)
     flags = _fix_swept_parameters(model)
-    if any(estimate.confidence for estimate in result.measures.values()):
-        flags += _format_seed(task)
-    command = _format_command("solve", [revision], *flags)
+    if result.seed is not None:
+        flags += _format_options(task)
     return Panel(
         blocks=blocks,
+        data={"notes": [note.kind for note in notes], "overloaded": queues},
         error="\n".join(map(str, failures)),
         estimates=result.measures,
-        command=command,
+        command=_format_command("solve", [revision], *flags),
     )
+
+
+def _solve(
+    model: Model, report: Report, max_seconds: float | None = None, **options: Any
+) -> Result:
+    """Compute the measures of a model, and report provisional values in the meantime."""
+    preview = Preview(model, options, partial(_report_provisional, report, time.monotonic()))
+    options["progress"] = preview.follow_simulation
+    with budget.limit(max_seconds):
+        result = preview.run(partial(solve_measures, model, AUTO, options))
+    assert result is not None  # The session asks only for models that have measures.
+    return result
+
+
+def _list_neighbours(model: Model, place: str, kind: ArcKind) -> list[str]:
+    """Return the transitions that have an arc of this kind to a place."""
+    transitions = model.net.transitions
+    return [t.name for t in transitions for a in t.arcs if (a.place, a.kind) == (place, kind)]
+
+
+def _format_value(estimate: Estimate) -> str:
+    if estimate.value == math.inf:
+        return "infinite"
+    if estimate.is_provisional and not math.isfinite(estimate.high):
+        return "unknown"  # The value says only how long the run was.
+    return f"{estimate} ({estimate.note})" if estimate.note else str(estimate)
+
+
+def _tabulate(estimates: Mapping[str, Estimate], heading: str) -> Table:
+    rows = tuple((name, _format_value(estimate)) for name, estimate in estimates.items())
+    return Table((Column("measure"), Column(heading)), rows)
 
 
 def _report_provisional(
@@ -180,22 +259,19 @@ def _report_provisional(
     if not estimates or time.monotonic() - started < FIRST_VALUES:
         report(Panel(progress=activity))
         return
-    rows = tuple((name, f"{estimate} {estimate.note}") for name, estimate in estimates.items())
-    table = Table((Column("measure"), Column("provisional value")), rows)
+    table = _tabulate(estimates, "provisional value")
     report(Panel(blocks=(table,), progress=f"provisional · {activity}"))
 
 
 def _describe_change(old: Estimate | None, new: Estimate) -> str:
     """Return a text such as "+3.4 % from 3.00829", or "" if the values cannot be compared."""
-    if old is None or old.base_unit != new.base_unit:
-        return ""
-    if math.isnan(old.value) or math.isnan(new.value):
+    if old is None or old.base_unit != new.base_unit or not math.isfinite(old.high + new.high):
         return ""
     old_text = old.in_unit_of(new).cells()[0]
     if old_text == new.cells()[0]:
         return "unchanged"
     difference = new.value - old.value
-    if old.value == 0 or math.isinf(difference):
+    if old.value == 0:
         return f"from {old_text}"
     # This is the half-width of the difference of two independent estimates.
     if abs(difference) <= math.hypot(old.half_width or 0.0, new.half_width or 0.0):
@@ -204,15 +280,72 @@ def _describe_change(old: Estimate | None, new: Estimate) -> str:
     return f"{sign}{percent(abs(difference / old.value), 2)} from {old_text}"
 
 
+def show_source(task: Task, report: Report) -> Panel:
+    """Show the lines that declare a place or a transition."""
+    span = _find_node(task).span
+    if span is None:
+        return Panel(blocks=("This net has no source text.",))
+    first, last = (position(span.source, offset).line for offset in (span.start, span.end))
+    lines = span.source.text.split("\n")[first - 1 : last]
+    return Panel(blocks=(Verbatim("\n".join(lines)), f"{span.source.name}, line {first}"))
+
+
+def measure_node(task: Task, report: Report) -> Panel:
+    """Compute a place's mean tokens and their distribution, or a throughput and a utilisation."""
+    (revision,) = task.revisions
+    model = _load(revision)
+    node = _find_node(task)
+    tokens = Tokens(node.name)
+    if isinstance(node, Place):
+        measures = [Measure(name="mean tokens", body=Average(tokens))]
+    else:
+        unit = "" if model.unitless else "1/s"
+        measures = [Measure(name="throughput", body=Throughput(node.name), unit=unit)]
+    if isinstance(node, Timed) and node.servers != INFINITE:
+        measures.append(Measure(name="utilisation", body=Utilisation(node.name)))
+    options = {"max_seconds": NODE_SECONDS} | _read_options(revision)
+    result = _solve(replace(model, measures=tuple(measures), properties=()), report, **options)
+    values = _tabulate(result.measures, "value")
+    if not (isinstance(node, Place) and math.isfinite(result.measures["mean tokens"].high)):
+        return Panel(blocks=(values, *_list_caveats(result)))
+    report(Panel(blocks=(values,), progress="computing the distribution"))
+    options.setdefault("precision", BAR_PRECISION)
+    table = histogram(model, tokens, **options)
+    return Panel(blocks=(values, *table_charts(table), *_list_caveats(result, table)))
+
+
+def _find_node(task: Task) -> Place | Transition:
+    net = _load(*task.revisions).net.unfold()
+    for node in (*net.places, *net.transitions):
+        if node.name == task.options:
+            return node
+    raise make_error(AnalysisError, "E0201", f"the net has no place or transition {task.options}")
+
+
+def prepare_game(task: Task, report: Report) -> Panel:
+    """Describe the token game for the page's script, and set up what answers its moves."""
+    (revision,) = task.revisions
+    model = _load(revision)
+    if sum(count_nodes(model.net)) > MAX_WRITTEN_OUT:  # Its diagram does not list all nodes.
+        message = f"the token game is limited to {MAX_WRITTEN_OUT:,} places and transitions"
+        raise make_error(AnalysisError, "E0705", message, help="use smaller parameter values")
+    view = View(model)
+    data = describe_game(view, revision.seed, find_recording(view, task.options))
+    return Panel(data=data, games=Games(view))
+
+
 def check_properties(task: Task, report: Report) -> Panel:
     """Decide the declared properties for the current parameter values."""
     (revision,) = task.revisions
     model = _load(revision)
     # As in `spn solve`, properties get less work if the model has measures too.
     measured = Result(method="", reason="", measures={}) if model.measures else None
-    blocks = add_properties(measured, model, {}).closing_blocks()
+    result = add_properties(measured, model, {})
+    refuted = [name for name, verdict in result.properties.items() if verdict.counterexample()]
     command = _format_command("solve", [revision], *_fix_swept_parameters(model))
-    return Panel(blocks=_to_blocks(blocks), command=command)
+    return Panel(
+        blocks=tuple(result.closing_blocks()), data={"counterexamples": refuted}, command=command
+    )
 
 
 def prove_guarantees(task: Task, report: Report) -> Panel:
@@ -221,57 +354,155 @@ def prove_guarantees(task: Task, report: Report) -> Panel:
     model = _load(revision)
     guarantees = derive_guarantees({model.name: model})
     command = _format_command("compare", [revision])
-    return Panel(blocks=_to_blocks(guarantees.blocks), command=command)
+    return Panel(blocks=tuple(guarantees.blocks), command=command)
 
 
 def compare_models(task: Task, report: Report) -> Panel:
     """Compare all models by one measure, and then by their guarantees."""
     measure: str = task.options
     flags = ["--measure", measure] if measure else []
-    command = _format_command("compare", task.revisions, *flags, *_format_seed(task))
+    command = _format_command("compare", task.revisions, *flags, *_format_options(task))
 
     def report_measures(table: ResultTable) -> None:
-        blocks = _to_blocks(table.measure_blocks())
-        report(Panel(blocks=blocks, command=command, progress="checking guarantees"))
+        report(
+            Panel(
+                blocks=tuple(table.measure_blocks()),
+                command=command,
+                progress="checking guarantees",
+            )
+        )
 
-    table = compare(
-        [revision.path for revision in task.revisions],
-        measure=measure or None,
-        params=_select_settings(task.revisions),
-        seed=task.revisions[0].seed,
-        preview=report_measures,
-    )
-    return Panel(blocks=_to_blocks(table.document_blocks()), command=command)
+    table = _compare(task, measure, preview=report_measures)
+    return Panel(blocks=tuple(table.document_blocks()), command=command)
 
 
-def plot_measure(task: Task, report: Report) -> Panel:
+def plot_over_parameter(task: Task, report: Report) -> Panel:
     """Plot a measure of one or several models over the values of a parameter."""
     options: PlotOptions = task.options
-    table = compare(
-        [revision.path for revision in task.revisions],
-        {options.parameter: [str(value) for value in parse_values(options.values)]},
-        measure=options.measure or None,
-        params=_select_settings(task.revisions),
-        seed=task.revisions[0].seed,
+    table = _compare(
+        task,
+        options.measure,
+        grid={options.parameter: list(map(str, parse_values(options.values)))},
         guarantees=False,
         progress=lambda done, total: report(Panel(progress=f"{done} of {total} points")),
     )
     chart = table_charts(table)[0]
     flags = ["--over", f"{options.parameter}={options.values}", "--measure", table.measure]
-    flags += [*_format_seed(task), "-o", "plot.svg"]
-    notes = _to_blocks(table.list_notes())
-    if len(notes) > 2:  # Each point may have its own.
-        notes = notes[0], Folded(f"{len(notes) - 1} more notes", notes[1:])
+    flags += [*_format_options(task), "-o", "plot.svg"]
     return Panel(
-        blocks=(chart, *notes),
-        figure=chart,
+        blocks=(chart, *_list_caveats(table)),
+        figure=Plot((chart,)),
         command=_format_command("compare", task.revisions, *flags),
     )
 
 
+def _compare(task: Task, measure: str, **options: Any) -> ResultTable:
+    return compare(
+        [revision.path for revision in task.revisions],
+        measure=measure or None,
+        params=_select_settings(task.revisions),
+        **_read_options(task.revisions[0]),
+        **options,
+    )
+
+
+def plot_each_model(task: Task, report: Report) -> Panel:
+    """Plot a measure over time or as a distribution, with one chart for each model."""
+    options: PlotOptions = task.options
+    charts = []
+    tables = []
+    commands = []
+    for revision in task.revisions:
+        table, flags = TABULATORS[options.kind](_load(revision), options, **_read_options(revision))
+        charts.append(replace(table_charts(table)[0], title=revision.argument))
+        tables.append(table)
+        commands.append(_format_command("solve", [revision], *flags, *_format_options(task)))
+    blocks = *charts, *table.summary, *_list_caveats(*tables)
+    return Panel(blocks=blocks, figure=Plot(tuple(charts)), command="; ".join(commands))
+
+
+def _tabulate_over_time(
+    model: Model, options: PlotOptions, **run: Any
+) -> tuple[ResultTable, list[str]]:
+    """Return the values of a measure over time, and the flags of `spn solve` that give them."""
+    model = _add_default_measures(model)
+    end = options.values or _choose_end(model)
+    until = parse_duration(end)
+    (measure,) = (m for m in model.measures if m.name == options.measure)
+    # `transient` explains why the probability or the quantile of a delay has no curve.
+    is_average = measure_kinds(measure.body) in [(LONG_RUN,), atoms(measure.body)]
+    if has_curve(measure, model) or not is_average:
+        table = transient(model, until, of=measure.name, **run)
+        return table, ["--transient", end, "--for", measure.name]
+    # A utilisation or a mean delay has no value at an instant, but it has one up to each time.
+    model = replace(model, measures=(measure,), properties=(), sweeps=())
+    simulate = partial(solve, model, replications=REPLICATIONS, **run)
+    horizons = (until * (k + 1) / HORIZONS for k in range(HORIZONS))
+    rows = tuple(Row({"horizon": time}, simulate(horizon=time)) for time in horizons)
+    note = Note("This measure has no value at an instant, so each point averages from time 0.")
+    units = {"horizon": choose_time_unit(model, until)}
+    return ResultTable(rows=rows, units=units, notes=(note,)), ["--horizon", end]
+
+
+def _choose_end(model: Model) -> str:
+    """Return a round time, such as "30 min", by which each token has moved a number of times."""
+    size = len(model.net.transitions) + sum(place.initial for place in model.net.places)
+    run = path(model, LONGEST_TIME, seed=0, max_firings=FIRINGS_IN_CURVE * size)
+    seconds = run.times.max(initial=0) or 1.0
+    unit, factor = choose_time_unit(model, seconds)
+    return with_unit(number(float(round_up(seconds / factor))), unit)
+
+
+def _tabulate_distribution(
+    model: Model, options: PlotOptions, **run: Any
+) -> tuple[ResultTable, list[str]]:
+    """Return the distribution behind a measure, and the flags of `spn solve` that give it."""
+    subject = _list_distributions(model).get(options.measure)
+    if subject is None:
+        message = f"{options.measure} is not the measure of a delay or of staleness"
+        raise make_error(AnalysisError, "E0705", message)
+    if subject == STALENESS:
+        return histogram(model, subject, **run), ["--histogram", subject]
+    return cdf(model, subject, **run), ["--cdf", subject]
+
+
+TABULATORS = {"time": _tabulate_over_time, "distribution": _tabulate_distribution}
+
+
+def _list_distributions(model: Model) -> dict[str, str]:
+    """Return the random quantity of each measure that has one, such as "time from call to answer"."""
+    subjects = {}
+    for measure in model.measures:
+        match atoms(measure.body):
+            case [Delay(first=first, second=second)]:
+                subjects[measure.name] = f"time from {quote(first)} to {quote(second)}"
+            case [Sojourn(place=place)]:
+                entries = _list_neighbours(model, place, ArcKind.OUTPUT)
+                exits = _list_neighbours(model, place, ArcKind.INPUT)
+                if len(entries) == len(exits) == 1:
+                    subjects[measure.name] = f"time from {quote(*entries)} to {quote(*exits)}"
+            case [Passage(condition=condition, is_about_time=True)]:
+                subjects[measure.name] = f"time until {to_text(condition)}"
+            case [Staleness()]:
+                subjects[measure.name] = STALENESS
+            case _ if measure.name == STALENESS and is_training(model):  # a formula for its mean
+                subjects[STALENESS] = STALENESS
+    return subjects
+
+
+def _list_caveats(*results: Result | ResultTable) -> tuple[Block, ...]:
+    """Return the notes on a plot or a node, except for what the page already says elsewhere."""
+    omitted = *GROWTH_KINDS, NoteKind.MODEL_WARNING
+    notes = merge_notes(n for r in results for n in r.list_notes() if n.kind not in omitted)
+    if len(notes) > 2:  # Each point may have its own.
+        return notes[0], Folded(f"{len(notes) - 1} more notes", notes[1:])
+    return notes
+
+
 @lru_cache(maxsize=4)  # Several panels show the same model.
 def _load(revision: Revision) -> Model:
-    return check_overrides(load(revision.path, params=_select_settings([revision])))
+    settings = _select_settings([revision])
+    return check_overrides(load(revision.path, params=settings, lossy=revision.lossy or None))
 
 
 def _select_settings(revisions: Sequence[Revision]) -> dict[str, str]:
@@ -290,19 +521,6 @@ def _add_default_measures(model: Model) -> Model:
     return model if model.properties else with_default_measures(model)
 
 
-def _to_blocks(blocks: Iterable[ResultBlock]) -> tuple[Block, ...]:
-    """Convert terminal output for the page, where caveats need to stand out from plain text."""
-    converted: list[Block] = []
-    for block in blocks:
-        if isinstance(block, Table):
-            converted.append(block)
-        elif isinstance(block, Note):
-            converted.append(Prose(str(block), "warning"))
-        else:
-            converted.append(Prose(block))
-    return tuple(converted)
-
-
 def _format_command(name: str, revisions: Sequence[Revision], *flags: str) -> str:
     words = ["spn", name, *(revision.argument for revision in revisions)]
     for parameter, value in _select_settings(revisions).items():
@@ -312,6 +530,19 @@ def _format_command(name: str, revisions: Sequence[Revision], *flags: str) -> st
 
 def _format_seed(task: Task) -> list[str]:
     return ["--seed", str(task.revisions[0].seed)]
+
+
+def _read_options(revision: Revision) -> dict[str, Any]:
+    """Return the keywords of an analysis: the seed, and the options set on the page."""
+    return {"seed": revision.seed} | {name: RUN_OPTIONS[name](text) for name, text in revision.run}
+
+
+def _format_options(task: Task) -> list[str]:
+    """Return the flags that correspond to :func:`_read_options`."""
+    flags = _format_seed(task)
+    for name, text in task.revisions[0].run:
+        flags += [FLAGS[name], text]
+    return flags
 
 
 def _fix_swept_parameters(model: Model) -> list[str]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import base64
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -20,15 +20,13 @@ import watchfiles
 
 from spn.cli.watch import panels
 from spn.cli.watch.controls import Control
-from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Revision, Summary, Task
+from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
 from spn.cli.watch.workers import Worker
 from spn.core.errors import SpnError
 from spn.core.files import FileVersion, read_version
 from spn.core.result import Estimate
 from spn.io.sources import split_net_name
-from spn.viz.chart import Chart
-from spn.viz.diagram.draw import choose_format
-from spn.viz.render_chart import render_charts
+from spn.viz.diagram.draw import Drawing, choose_format
 
 # Editors save in several steps, such as truncating and writing, which should count as one save.
 QUIET_MILLISECONDS = 30
@@ -59,7 +57,17 @@ class _WatchedModel:
     @property
     def check(self) -> Task:
         """The task that must succeed before any other uses this revision."""
-        return Task(f"check-{self.index}", panels.check_model, (self.revision,), is_quick=True)
+        return self.make_task("check", panels.check_model, is_quick=True)
+
+    def make_task(
+        self,
+        kind: str,
+        compute: Callable[[Task, Report], Panel],
+        options: object = None,
+        is_quick: bool = False,
+    ) -> Task:
+        """Return the task for this model's panel of some kind."""
+        return Task(f"{kind}-{self.index}", compute, (self.revision,), options, is_quick)
 
     def revise(self, **changes: Any) -> None:
         self.revision = replace(self.revision, previous=self.estimates, **changes)
@@ -82,21 +90,26 @@ class _WatchedModel:
 class Session:
     """Keeps the panels up to date while its ``with`` block runs. All browser tabs share it."""
 
-    def __init__(self, paths: Mapping[str, Path], settings: Mapping[str, str], seed: int) -> None:
-        self._settings = dict(settings)
-        self._models = []
-        for index, (argument, path) in enumerate(paths.items()):
-            revision = Revision(
-                argument=argument, path=path, seed=seed, settings=(*settings.items(),)
-            )
-            self._models.append(_WatchedModel(index, revision))
+    def __init__(self, revisions: list[Revision]) -> None:
+        self.actions = {
+            "state": self.wait_for_state,
+            "change": self.change_view,
+            "download": self.render_figure,
+            "play": self.play,
+        }
+        self._settings = dict(revisions[0].settings)
+        self._run: dict[str, str] = {}
+        self._models = [_WatchedModel(index, revision) for index, revision in enumerate(revisions)]
         self._plot = PlotOptions()
+        # The index of a model, with a name in its net or with what the game replays.
+        self._node: tuple[int, str] | None = None
+        self._game: tuple[int, Path | str | None] | None = None
         self._plan: list[Task] = []
         self._results: dict[Task, Panel] = {}  # only of tasks in the plan
         self._shown: dict[str, tuple[int, Panel]] = {}  # by slot, with the version that changed it
         self._version = 0  # counts the changes of everything above
         self._changed = threading.Condition()  # Its lock guards everything above.
-        self._render_lock = threading.Lock()  # matplotlib has global state.
+        self._action_lock = threading.Lock()  # Games and matplotlib serve one request at a time.
         self._closed = threading.Event()
         jobs = (
             partial(self._work, is_quick=True),
@@ -127,7 +140,9 @@ class Session:
         self._plan = [*self._plan_quick_tasks(), *self._plan_analyses()]
         self._results = {task: self._results[task] for task in self._plan if task in self._results}
         # If a slot has two tasks, the later one refines the earlier one.
-        newest = {task.slot: panel for task, panel in self._results.items() if panel.html}
+        newest = {
+            task.slot: panel for task, panel in self._results.items() if panel.html or panel.data
+        }
         for slot, panel in newest.items():
             if slot not in self._shown or self._shown[slot][1] is not panel:
                 self._shown[slot] = self._version, panel
@@ -138,8 +153,10 @@ class Session:
             yield model.check
         for model in self._models:
             plain = replace(model.diagram, results=False)
-            slot = f"diagram-{model.index}"
-            yield Task(slot, panels.draw_diagram, (model.revision,), plain, is_quick=True)
+            yield model.make_task("diagram", panels.draw_diagram, plain, is_quick=True)
+        if self._node:
+            index, name = self._node
+            yield self._models[index].make_task("source", panels.show_source, name, is_quick=True)
         mechanisms = [model for model in self._models if model.summary.is_mechanism]
         for model in mechanisms:
             others = [x.revision for x in mechanisms if x is not model and not self._has_error(x)]
@@ -147,23 +164,34 @@ class Session:
             yield Task(f"gantt-{model.index}", panels.draw_gantt_chart, revisions, is_quick=True)
 
     def _plan_analyses(self) -> Iterator[Task]:
+        if self._game:  # Only the search for a counterexample may take long.
+            index, follow = self._game
+            yield self._models[index].make_task("game", panels.prepare_game, follow, not follow)
         for model in self._models:
             if model.summary.measures:
-                yield Task(f"measures-{model.index}", panels.compute_measures, (model.revision,))
+                yield model.make_task("measures", panels.compute_measures)
+        if self._node:
+            index, name = self._node
+            yield self._models[index].make_task("node", panels.measure_node, name)
         for model in self._models:
             if model.diagram.results:
-                slot = f"diagram-{model.index}"
-                yield Task(slot, panels.draw_diagram, (model.revision,), model.diagram)
-        measure = self._plot.measure if self._plot.measure in self._list_measures() else ""
-        if plotted := self._list_plotted():
-            yield Task("plot", panels.plot_measure, plotted, replace(self._plot, measure=measure))
-        for model in self._models:
-            if model.summary.has_properties:
-                yield Task(f"properties-{model.index}", panels.check_properties, (model.revision,))
+                yield model.make_task("diagram", panels.draw_diagram, model.diagram)
         revisions = tuple(model.revision for model in self._models)
+        measure = self._plot.measure if self._plot.measure in self._list_measures() else ""
+        plot = replace(self._plot, measure=measure)
+        if plotted := self._list_plotted():
+            yield Task("plot", panels.plot_over_parameter, plotted, plot)
+        elif plot.kind in panels.TABULATORS and measure:
+            # The horizon does not apply: one plot has its own, and the other is of the long run.
+            run = tuple(item for item in self._run.items() if item[0] != "horizon")
+            plotted = tuple(replace(revision, run=run) for revision in revisions)
+            yield Task("plot", panels.plot_each_model, plotted, plot)
         if len(revisions) > 1 and all(model.summary.measures for model in self._models):
             yield Task("comparison", panels.compare_models, revisions, measure)
-        elif len(revisions) == 1 and self._models[0].summary.is_mechanism:
+        for model in self._models:
+            if model.summary.has_properties:
+                yield model.make_task("properties", panels.check_properties)
+        if len(revisions) == 1 and self._models[0].summary.is_mechanism:
             yield Task("guarantees", panels.prove_guarantees, revisions)
 
     def _list_plotted(self) -> tuple[Revision, ...]:
@@ -279,7 +307,7 @@ class Session:
 
     def wait_for_state(self, request: dict[str, Any]) -> dict[str, Any]:
         """Describe the page as soon as it differs from the ``version`` that the browser has."""
-        known_version = request.get("version", 0)
+        known_version = request["version"]
         with self._changed:
             self._changed.wait_for(lambda: self._version != known_version, HEARTBEAT_SECONDS)
             last_tasks = {task.slot: task for task in self._plan}
@@ -296,7 +324,11 @@ class Session:
                 "controls": [asdict(control) for control in self._merge_controls()],
                 "settings": list(self._settings.items()),
                 "measures": self._list_measures(),
+                "distributions": self._models[0].summary.distributions,
+                "run": dict(self._run),
                 "plot": asdict(self._plot),
+                "node": self._node,
+                "game": self._game and self._game[0],
             }
 
     def _describe_panel(self, task: Task, known_version: int) -> dict[str, Any]:
@@ -305,6 +337,7 @@ class Session:
         is_blocked = any(map(self._has_error, self._list_models(task)))
         return {
             "html": shown.html if changed_in > known_version else None,
+            "data": shown.data if changed_in > known_version else None,
             "command": shown.command,
             "isCurrent": any(shown is panel for panel in self._results.values()),
             "isBusy": not (self._is_finished(task) or is_blocked),
@@ -325,44 +358,58 @@ class Session:
         return list(merged.values())
 
     def change_view(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Apply what the user has chosen: a parameter's value, a diagram's options, or the plot."""
+        """Apply what the user has chosen: a value, a diagram's options, a node, a game or a plot."""
         with self._changed:
             match request:
                 case {"name": str(name), "value": str(value)}:
-                    self._set_parameter(name, value.strip())
+                    self._set_value(self._settings, name, value)
                 case {"model": int(index), "opened": opened, "values": values, "results": results}:
                     self._models[index].diagram = DiagramOptions(tuple(opened), values, results)
-                case {"measure": str(measure), "parameter": str(parameter), "values": str(values)}:
-                    self._plot = PlotOptions(measure, parameter, values)
+                case {"option": str(name), "value": str(value)}:
+                    self._set_value(self._run, name, value)
+                case {"plot": dict(options)}:
+                    self._plot = PlotOptions(**options)
+                case {"node": node}:
+                    self._node = node
+                case {"game": game}:
+                    self._game = game
                 case _:
                     return {"error": "the request is not understood"}
             self._update()
         return {}
 
-    def _set_parameter(self, name: str, value: str) -> None:
-        """Override a parameter. An empty value restores the one in the file."""
-        if value == self._settings.get(name, ""):
+    def _set_value(self, values: dict[str, str], name: str, text: str) -> None:
+        """Override a parameter or an option of the analyses. An empty text restores the default."""
+        value = text.strip()
+        if value == values.get(name, ""):
             return
         if value:
-            self._settings[name] = value
+            values[name] = value
         else:
-            del self._settings[name]
+            del values[name]
         for model in self._models:
-            model.revise(settings=tuple(self._settings.items()))
+            model.revise(settings=tuple(self._settings.items()), run=tuple(self._run.items()))
+
+    def play(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Answer a move in the token game that a ``slot`` shows."""
+        games = self._shown[request["slot"]][1].games
+        assert games is not None
+        with self._action_lock:
+            return games.respond(request)
 
     def render_figure(self, request: dict[str, Any]) -> dict[str, Any]:
         """Return the figure of a ``slot`` as a Base64 file, in the light colours that suit paper."""
         with self._changed:
-            _, panel = self._shown.get(request.get("slot", ""), (0, Panel()))
+            _, panel = self._shown.get(request["slot"], (0, Panel()))
         if panel.figure is None:
             return {"error": "there is no figure to download"}
         try:
-            form = choose_format("", request.get("format"), ("svg", "pdf"))
-            with self._render_lock:
-                if isinstance(panel.figure, Chart):
-                    content = render_charts([panel.figure], form)
-                else:
-                    content = replace(panel.figure, theme="light").render(form)
+            form = choose_format("", request["format"], ("svg", "pdf"))
+            figure = panel.figure
+            if isinstance(figure, Drawing):
+                figure = replace(figure, theme="light")
+            with self._action_lock:
+                content = figure.render(form)
         except SpnError as error:
             return {"error": str(error)}
         return {"content": base64.b64encode(content).decode()}

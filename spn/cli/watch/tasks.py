@@ -13,12 +13,13 @@ from spn.core.immutable import immutable
 if TYPE_CHECKING:
     from spn.cli.watch.controls import Control
     from spn.core.result import Estimate
-    from spn.viz.chart import Chart
     from spn.viz.diagram.draw import Drawing
     from spn.viz.document import Block
+    from spn.viz.plot import Plot
+    from spn.viz.tokengame.games import Games
 
 
-@immutable(kw_only=True)
+@immutable()
 class Revision:
     """A model as it is after a certain number of saves, with the values that the user has set.
 
@@ -30,6 +31,8 @@ class Revision:
         How often the file, or a file that it reads, has changed.
     settings : tuple of (str, str)
         Parameter values as for ``-p``. They may include parameters of the other models.
+    run : tuple of (str, str)
+        The options of the analyses as the user wrote them, such as ``("horizon", "8 h")``.
     previous : mapping of str to Estimate
         The latest measures of an earlier revision, against which changes are shown.
     """
@@ -37,18 +40,24 @@ class Revision:
     argument: str
     path: Path
     seed: int
-    saves: int = 0
+    lossy: bool = False
     settings: tuple[tuple[str, str], ...] = ()
+    saves: int = 0
+    run: tuple[tuple[str, str], ...] = ()
     previous: Mapping[str, Estimate] = field(default_factory=dict, compare=False)
 
 
 @immutable(kw_only=True)
 class Summary:
-    """What the page can offer for a model: its controls, and which panels apply."""
+    """What the page can offer for a model: its controls, and which panels apply.
+
+    `distributions` names the measures of a delay or of staleness, which can be shown as such.
+    """
 
     controls: tuple[Control, ...] = ()
     instances: tuple[str, ...] = ()
     measures: tuple[str, ...] = ()
+    distributions: tuple[str, ...] = ()
     has_properties: bool = False
     is_mechanism: bool = False
 
@@ -61,28 +70,34 @@ class Panel:
     ----------
     blocks, html : tuple of Block, str
         The content. A worker converts the blocks to HTML before it sends the panel.
+    data : dict or None
+        What the page's script needs besides the content, as JSON-compatible data.
     error : str
         Why the content or a part of it is missing, formatted as in a terminal.
     progress : str
         What the task is still doing. It is empty in the final result.
     command : str
         The command that reproduces the content.
-    figure : Drawing, Chart or None
+    figure : Drawing, Plot or None
         What the user can download.
     summary, estimates
         What later tasks need to know about the model and its measures.
+    games : Games or None
+        What answers the moves of the token game. It runs in the server, since a worker may end.
     files : mapping of Path to FileVersion
         The files that the task has read.
     """
 
     blocks: tuple[Block, ...] = ()
     html: str = ""
+    data: dict[str, Any] | None = None
     error: str = ""
     progress: str = ""
     command: str = ""
-    figure: Drawing | Chart | None = None
+    figure: Drawing | Plot | None = None
     summary: Summary | None = None
     estimates: Mapping[str, Estimate] = field(default_factory=dict)
+    games: Games | None = None
     files: Mapping[Path, FileVersion] = field(default_factory=dict)
 
 
@@ -115,8 +130,17 @@ class DiagramOptions:
 
 @immutable()
 class PlotOptions:
-    """A measure, and the parameter over whose values it is plotted, written as for ``--over``."""
+    """A measure, and how it is plotted.
+
+    Attributes
+    ----------
+    kind : {"", "parameter", "time", "distribution"}
+        What the x axis shows. It is empty if there is no plot.
+    values : str
+        The values of `parameter` as for ``--over``, or the last time as for ``--transient``.
+    """
 
     measure: str = ""
+    kind: str = ""
     parameter: str = ""
     values: str = ""

@@ -21,6 +21,8 @@ from functools import partial
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 
+from typer import BadParameter
+
 from spn.cli.main import DEBUG
 from spn.cli.watch.tasks import Panel, Report, Task
 from spn.core.errors import SpnError
@@ -124,7 +126,7 @@ def _run_task(task: Task, send: Report) -> None:
     with track_files() as files:
         try:
             send(replace(task.compute(task, send), files=files))
-        except SpnError as error:
+        except (SpnError, BadParameter) as error:  # The latter comes from a field of the page.
             send(Panel(error=str(error), files=files))
         except MemoryError:
             send(Panel(error="error: out of memory; use smaller parameter values", files=files))

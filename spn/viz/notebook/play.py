@@ -13,8 +13,8 @@ from spn.simulation.history import History
 from spn.simulation.streams import fresh_seed
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Games
-from spn.viz.tokengame.page import asset, describe_game
-from spn.viz.tokengame.recordings import Recording, counterexample, trajectory
+from spn.viz.tokengame.page import asset, describe_game, draw_board
+from spn.viz.tokengame.recordings import find_recording
 from spn.viz.tokengame.standalone import standalone
 
 HEIGHT = 560  # pixels
@@ -68,7 +68,7 @@ def play(
     model = load_if_path(model)
     view = View(model)
     game_seed = fresh_seed() if seed is None else seed
-    recording = _load_recording(view, follow)
+    recording = find_recording(view, follow)
     try:
         import anywidget
         import traitlets
@@ -80,22 +80,12 @@ def play(
         "_css": asset("game.css"),
         "data": traitlets.Dict().tag(sync=True),
     }
-    data = {
-        **describe_game(view, seed=game_seed, recording=recording),
-        "live": True,
-        "embedded": True,
-    }
+    data = describe_game(view, game_seed, recording) | {"svg": draw_board(model), "embedded": True}
     widget = type("TokenGame", (anywidget.AnyWidget,), content)(data=data)
-    games = Games(model)
+    games = Games(view)
     widget.on_msg(
         lambda _widget, message, _buffers: widget.send(
             {"id": message["id"], "response": games.respond(message["request"])}
         )
     )
     return widget
-
-
-def _load_recording(view: View, follow: History | str | None) -> Recording | None:
-    if isinstance(follow, str):
-        return counterexample(view, follow)
-    return None if follow is None else trajectory(view, follow)

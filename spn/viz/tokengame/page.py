@@ -1,8 +1,8 @@
-"""The self-contained HTML page of the token game."""
+"""The data from which the script ``page/game.js`` shows a token game."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +11,6 @@ from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.viz.diagram.draw import draw
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS, transition_lines
-from spn.viz.html import render_template
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.recordings import Recording
 
@@ -23,10 +22,8 @@ def asset(name: str) -> str:
     return (_FOLDER / name).read_text(encoding="utf-8")
 
 
-def describe_game(
-    view: View, *, seed: int | None = None, recording: Recording | None = None
-) -> dict[str, Any]:
-    """Collect the diagram, labels and optional recording as JSON-compatible data."""
+def describe_game(view: View, seed: int, recording: Recording | None) -> dict[str, Any]:
+    """Collect the labels and the optional recording as JSON-compatible data."""
     model = view.model
     units = UNITLESS if model.unitless else WITH_UNITS
     return {
@@ -45,22 +42,11 @@ def describe_game(
             {"name": m.name, "unit": with_unit("", m.unit).strip(), "doc": m.doc}
             for m in view.measures
         ],
-        "svg": _picture(model),
-        "recording": None if recording is None else serialize_recording(recording),
+        "recording": recording and asdict(recording),
     }
 
 
-def serialize_recording(recording: Recording) -> dict[str, Any]:
-    """Convert a recording to JSON-compatible data."""
-    return {"title": recording.title, "ending": recording.ending, "frames": recording.frames}
-
-
-def _picture(model: Model) -> str:
+def draw_board(model: Model) -> str:
     """Draw the unfolded net without tokens, which the script adds."""
     empty = replace(model.net, places=tuple(replace(p, initial=0) for p in model.net.places))
     return draw(replace(model, net=empty), theme="auto", unfold=True).svg("net-")
-
-
-def page(data: dict[str, Any]) -> str:
-    """Render the page from :func:`described` data, extended with ``live`` or ``table``."""
-    return render_template("game.html", data=data, style=asset("game.css"), script=asset("game.js"))

@@ -5,21 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from pathlib import Path
 
-from spn.core.errors import (
-    AnalysisError,
-    DataError,
-    ModelError,
-    SpnError,
-    closest_match,
-    make_error,
-)
+from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, make_error, suggest
 from spn.core.immutable import immutable
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.history import History
+from spn.simulation.history_reader import read_path
 from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.viz.tokengame.frames import Frame, View
@@ -39,6 +34,16 @@ class Recording:
     ending: str = ""
 
 
+def find_recording(view: View, follow: History | Path | str | None) -> Recording | None:
+    """Return the recording of a trajectory, of its file, or of a named property's violation."""
+    if isinstance(follow, str):
+        return counterexample(view, follow)
+    if isinstance(follow, Path):
+        history = read_path(view.model, follow, most=MAX_FIRINGS + 1)
+        return trajectory(view, history, f"The trajectory of {follow.name}.")
+    return None if follow is None else trajectory(view, follow)
+
+
 def record_run(view: View, seed: int, firings: int) -> Recording:
     """Simulate and record a run."""
     game = Game(view, seed)
@@ -54,7 +59,7 @@ def record_run(view: View, seed: int, firings: int) -> Recording:
 def trajectory(view: View, history: History, title: str = "A recorded trajectory.") -> Recording:
     """Replay the start of a trajectory. Raise DataError (E0930) if the model disagrees."""
     steps = zip(history.times.tolist(), history.fired.tolist(), strict=True)
-    frames = list(_replay(view, history.initial, islice(steps, MAX_FIRINGS), timed=True))
+    frames = list(_replay(view, history.initial, islice(steps, MAX_FIRINGS), start=0.0))
     for k, (frame, row) in enumerate(
         zip(frames[1:], history.markings.tolist(), strict=False), start=1
     ):
@@ -81,13 +86,12 @@ def counterexample(view: View, name: str) -> Recording:
     sequence.
     """
     model = view.model
-    claims = tuple(Property(name=claim, claim=claim) for claim in CLAIMS)
-    p = next((p for p in (*model.properties, *claims) if p.name == name), None)
-    if p is None:
-        names = (*(p.name for p in model.properties), *CLAIMS)
-        suggestion = closest_match(name, names)
-        help = f"did you mean {suggestion}?" if suggestion else f"there are {', '.join(names)}"
-        raise make_error(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
+    claims = {claim: Property(name=claim, claim=claim) for claim in CLAIMS}
+    claims |= {p.name: p for p in model.properties}
+    if name not in claims:
+        message = f"{model.name} has no property {name}"
+        raise make_error(ModelError, "E0931", message, help=suggest(name, claims))
+    p = claims[name]
     (outcome,) = ProofSearch(model, limits=Limits(states=MAX_STATES)).decide([p])
     if outcome.holds is not False or outcome.marking is None:
         verdict = {True: "holds", False: "fails", None: "is not decided"}[outcome.holds]
@@ -102,19 +106,19 @@ def counterexample(view: View, name: str) -> Recording:
     index = transition_index(model.net)
     # The stops in a counterexample to `survives` are not transitions of the model.
     steps = ((None, index[t]) for t in outcome.firings if t in index)
-    frames = list(_replay(view, initial_marking(model.net), steps, timed=False))
+    frames = list(_replay(view, initial_marking(model.net), steps, start=None))
     return Recording(f"A counterexample to {name}.", frames, f"It fails here: {outcome.reason}.")
 
 
 def _replay(
-    view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool
+    view: View, first: Marking, steps: Iterable[tuple[float | None, int]], start: float | None
 ) -> Iterator[Frame]:
     """Yield frames for (time or None, transition) pairs, without clocks or link usage."""
     r = view.rules
     meter = RewardAccumulator(view.rules, view.rewards)
     marking = first
     now = 0.0
-    yield view.frame(marking, meter.totals(), now, now if timed else None)
+    yield view.frame(marking, meter.totals(), now, start)
     for time, t in steps:
         if t not in semantics.may_fire(r, marking):
             raise _mismatch_error(

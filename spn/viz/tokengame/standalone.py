@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from spn.viz.html import render_page
 from spn.viz.tokengame.frames import View
-from spn.viz.tokengame.page import describe_game, page, serialize_recording
+from spn.viz.tokengame.page import describe_game, draw_board
 from spn.viz.tokengame.recordings import Recording, record_run
 from spn.viz.tokengame.table import table
 
@@ -19,6 +20,7 @@ def standalone(
     interactively.
     """
     # Draw first, so that oversized nets fail before they are simulated.
-    page_data = describe_game(view, seed=seed)
-    run = recording or record_run(view, seed, FIRINGS if firings is None else firings)
-    return page({**page_data, "recording": serialize_recording(run), "table": table(view)})
+    svg = draw_board(view.model)
+    run = recording or record_run(view, seed, firings or FIRINGS)
+    data = describe_game(view, seed, run) | {"svg": svg, "table": table(view)}
+    return render_page("game.html", ["tokengame/page/game"], data=data)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import replace
 
 import numpy as np
 
@@ -19,7 +18,6 @@ from spn.core.net.model import Marking
 from spn.simulation.engines.instants import elapsed
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.reference import RunningClock, Trajectory, TransitionClocks
-from spn.simulation.engines.snapshot import Snapshot
 
 MAX_SHOWN_CLOCKS = 3  # per transition
 # Remaining seconds (infinite if frozen) and remaining fraction of work.
@@ -109,19 +107,6 @@ class Steps(Trajectory):
         return work / group.rate if group.rate else math.inf, _fraction(
             work, clock.total / self.ticks
         )
-
-    def snapshot(self) -> Snapshot:
-        """See :meth:`spn.simulation.engines.protocol.Engine.snapshot`."""
-        base = super().snapshot()
-        pending_resets = None if self.reset is None else sorted(self.reset)
-        return replace(base, rest={**base.rest, "reset": pending_resets, "counted": self.counted})
-
-    def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
-        """See :meth:`spn.simulation.engines.protocol.Engine.restore`."""
-        super().restore(snapshot, draws=draws)
-        pending_resets = snapshot.rest["reset"]
-        self.reset = None if pending_resets is None else set(pending_resets)
-        self.counted = snapshot.rest["counted"]
 
     def may_fire(self) -> list[int]:
         """See :func:`spn.core.net.semantics.may_fire`."""

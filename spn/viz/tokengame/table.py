@@ -7,7 +7,6 @@ from typing import Any
 from spn.core.errors import SpnError
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.model import Marking
 from spn.core.net.queues import has_shared_queue
 from spn.statespace.graph import distribution_rates, explore_graph
 from spn.statespace.properties import untimed_net
@@ -45,7 +44,7 @@ def _graph(view: View, most: int) -> Graph:
 
 
 def _rows(view: View, graph: Graph) -> dict[str, Any]:
-    markings: list[Marking] = [tuple(m) for m in graph.markings[:].tolist()]
+    markings = list(map(tuple, graph.markings[:].tolist()))
     arcs: list[list[Any]] = [[] for _ in markings]
     for s, to, t, weight in zip(
         *(x.tolist() for x in (graph.source, graph.target, graph.transition, graph.weight)),

@@ -21,7 +21,7 @@ from tests.viz.cluster import cluster
 
 
 def test_game_protocol() -> None:
-    games = Games(load("basics/polling.spn"))
+    games = Games(View(load("basics/polling.spn")))
     begun = games.respond({"begin": 4})
     assert (begun["seed"], len(begun["frames"])) == (4, 1)
     more = games.respond({"game": begun["game"], "at": 0, "fire": None, "count": 20})["frames"]
@@ -45,18 +45,17 @@ def test_game_protocol() -> None:
         ({"begin": 1, "marking": [1]}, "invalid marking"),
         ({"begin": 1, "marking": [-1] * 13}, "invalid marking"),
         ({"game": 99, "at": 0}, "expired"),
-        ({"game": 1, "at": 5}, "restart it"),
         ({"game": 1, "at": 0, "fire": 10**6}, "cannot fire now"),
     ],
 )
 def test_invalid_request_returns_an_error(request_: dict[str, object], message: str) -> None:
-    games = Games(load("basics/polling.spn"))
+    games = Games(View(load("basics/polling.spn")))
     games.respond({"begin": 1})
     assert message in games.respond(request_)["error"]
 
 
 def test_old_games_are_evicted() -> None:
-    games = Games(load("basics/ring.spn"))
+    games = Games(View(load("basics/ring.spn")))
     for _ in range(MAX_GAMES + 1):
         games.respond({"begin": 1})
     assert "expired" in games.respond({"game": 1, "at": 0})["error"]
@@ -65,9 +64,11 @@ def test_old_games_are_evicted() -> None:
 
 def test_undefined_marking_is_reported_and_can_be_undone() -> None:
     games = Games(
-        parse(
-            "place a = 1\nplace b = 2\ntimed go : b -> ~ exp(rate = (#b - 1) * 1/s)\ntimed "
-            "other : a -> b ~ exp(rate = 1/s)\n"
+        View(
+            parse(
+                "place a = 1\nplace b = 2\ntimed go : b -> ~ exp(rate = (#b - 1) * 1/s)\ntimed "
+                "other : a -> b ~ exp(rate = 1/s)\n"
+            )
         )
     )
     game = games.respond({"begin": 1})["game"]
@@ -76,7 +77,7 @@ def test_undefined_marking_is_reported_and_can_be_undone() -> None:
     wrong = games.respond({"game": game, "at": 0, "fire": 0, "count": 1})
     assert wrong == result
     net = "place b = 2\ntimed go : b -> ~ exp(rate = (#b - 1.5) * 1/s)\n"
-    games = Games(parse(net))
+    games = Games(View(parse(net)))
     game = games.respond({"begin": 1})["game"]
     assert "is -0.5 in marking b=1" in games.respond({"game": game, "at": 0, "count": 3})["error"]
     assert "is -0.5 in marking b=1" in games.respond({"game": game, "at": 0, "count": 3})["error"]
@@ -100,7 +101,7 @@ def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
     )
     frames = trajectory(View(model), read).frames
     assert [f["fired"] for f in frames[1:]] == history.fired.tolist()
-    live = Games(model)
+    live = Games(View(model))
     played = live.respond(
         {"game": live.respond({"begin": 2})["game"], "at": 0, "count": len(history.fired)}
     )["frames"]

@@ -4,6 +4,7 @@ the same clocks for the same seed.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,7 +19,7 @@ from spn.io.loading import load
 from spn.viz.server import PageServer
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Game, Games
-from spn.viz.tokengame.page import describe_game, page
+from spn.viz.tokengame.page import asset, describe_game, draw_board
 from spn.viz.tokengame.recordings import Recording, counterexample
 from spn.viz.tokengame.standalone import standalone
 
@@ -40,9 +41,14 @@ SHOWN = """(() => {
 
 @contextmanager
 def served(model: Model, seed: int, recording: Recording | None = None) -> Iterator[str]:
-    """The address of a live game."""
-    text = page({**describe_game(View(model), seed=seed, recording=recording), "live": True})
-    with PageServer(text, {"play": Games(model).respond}) as server:
+    """The address of the player with a live backend, as a notebook has it."""
+    view = View(model)
+    data = describe_game(view, seed, recording) | {"svg": draw_board(model)}
+    send = "r => fetch('play', {method: 'POST', body: JSON.stringify(r)}).then(x => x.json())"
+    text = f"""<!doctype html><meta charset=utf-8><link rel=icon href="data:,">
+        <style>html, body {{ height: 100% }} {asset("game.css")}</style><main></main><script>
+        {asset("game.js")} play(document.querySelector("main"), {json.dumps(data)}, {send})</script>"""
+    with PageServer(text, {"play": Games(view).respond}) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         yield server.address
         server.shutdown()

@@ -17,6 +17,7 @@ import pytest
 from spn.core.errors import AnalysisError
 from spn.io.loading import load
 from spn.viz.server import PageServer
+from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Games
 from tests.cli.conftest import Run, spn
 
@@ -25,7 +26,9 @@ __all__ = ["spn"]
 
 @pytest.fixture
 def server() -> Iterator[PageServer]:
-    with PageServer("the page", {"play": Games(load("basics/ring.spn")).respond}) as game_server:
+    with PageServer(
+        "the page", {"play": Games(View(load("basics/ring.spn"))).respond}
+    ) as game_server:
         Thread(target=game_server.serve_forever, daemon=True).start()
         yield game_server
         game_server.shutdown()
@@ -84,7 +87,7 @@ def test_the_command_serves_until_it_is_interrupted(tmp_path: Path) -> None:
     assert address is not None
     connection = HTTPConnection("127.0.0.1", int(address[1]), timeout=10)
     connection.request("GET", address[2])
-    assert b"<title>ring: token game</title>" in connection.getresponse().read()
+    assert b"<title>basics/ring.spn" in connection.getresponse().read()
     process.send_signal(signal.SIGINT)
     _, errors = process.communicate(timeout=20)
     assert process.returncode == 0 and "Traceback" not in errors and "rror" not in errors

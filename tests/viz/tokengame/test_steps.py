@@ -17,7 +17,7 @@ from spn.io.loading import load, parse
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.streams import generator
 from spn.viz.tokengame.frames import View
-from spn.viz.tokengame.games import SNAPSHOT_INTERVAL, Game
+from spn.viz.tokengame.games import Game
 from spn.viz.tokengame.steps import Steps
 from tests.viz.cluster import cluster
 
@@ -84,15 +84,12 @@ def test_any_transition_that_may_fire_can_be_chosen() -> None:
 
 def test_game_resumes_from_any_step() -> None:
     game = Game(View(cluster()), seed=5)
-    first = game.go_on(0, None, 3 * SNAPSHOT_INTERVAL + 7)
-    (chosen,) = game.go_on(SNAPSHOT_INTERVAL + 3, first[SNAPSHOT_INTERVAL + 2]["able"][-1], 1)
-    assert chosen["chosen"] and chosen != first[SNAPSHOT_INTERVAL + 3]
-    assert (
-        game.go_on(SNAPSHOT_INTERVAL + 3, None, 2 * SNAPSHOT_INTERVAL + 4)
-        == first[SNAPSHOT_INTERVAL + 3 :]
-    )
-    with pytest.raises(IndexError):
-        game.go_on(10_000, None, 1)
+    first = game.go_on(0, None, 157)
+    (chosen,) = game.go_on(53, first[52]["able"][-1], 1)
+    assert chosen["chosen"] and chosen != first[53]
+    later = game.go_on(54, None, 10)
+    assert game.go_on(57, None, 7) == later[3:]  # The choice is repeated too.
+    assert game.go_on(53, None, 104) == first[53:]
 
 
 def test_running_estimates() -> None:

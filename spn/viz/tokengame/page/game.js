@@ -46,18 +46,6 @@ function tableBackend(table) {
   };
 }
 
-/** Backend that posts requests to the server of the page. */
-function serverBackend() {
-  return async (request) => {
-    try {
-      const response = await fetch("play", { method: "POST", body: JSON.stringify(request) });
-      return await response.json();
-    } catch {
-      return { error: "the server has stopped: run spn play again and open the address that it prints" };
-    }
-  };
-}
-
 // --- helpers ------------------------------------------------------------------------------------------------------------------------
 
 function element(tag, attributes = {}, ...children) {
@@ -100,54 +88,69 @@ const wait = (milliseconds) => new Promise((done) => setTimeout(done, millisecon
 
 // --- the picture --------------------------------------------------------------------------------------------------------------------
 
+/** Tokens, enabled transitions and clocks on a drawing of the net.
+
+   A node of the drawing may stand for several nodes of the net: the copies of an array, or the contents of a closed box. It then shows
+   the total of their tokens, and is enabled if one of their transitions is. */
 class Picture {
-  constructor(box, data, fire) {
-    this.box = box;
+  constructor(svg, data, fire) {
+    this.svg = svg;
     this.data = data;
-    this.svg = box.querySelector("svg");
-    this.svg.setAttribute("role", "group"); // there are buttons in it
     this.moving = null;
-    const named = (kind) => new Map([...this.svg.querySelectorAll(`.${kind}[data-name]`)].map((node) => [node.dataset.name, node]));
-    this.nodes = { place: named("place"), transition: named("transition") };
-    this.places = data.places.map(({ name }) => {
-      const node = this.nodes.place.get(name);
-      return { tokens: node.querySelector(".tokens"), x: +node.dataset.x, y: +node.dataset.y, r: node.querySelector(".shape").r.baseVal.value, held: 0 };
-    });
-    this.transitions = data.transitions.map(({ name }, t) => this.button(this.nodes.transition.get(name), name, () => fire(t)));
+    svg.classList.add("spn-board");
+    svg.setAttribute("role", "group"); // there are buttons in it
+    this.nodes = new Map(); // by the name of a place or transition
+    for (const node of svg.querySelectorAll(".place, .transition")) {
+      for (const name of [node.dataset.name, ...(node.dataset.members?.split(" ") ?? [])]) this.nodes.set(name, node);
+    }
+    this.places = this.group(data.places).map(([node, members]) => ({ members, held: null, ...this.holder(node) }));
+    this.transitions = this.group(data.transitions).map(([node, members]) => this.button(node, members, fire));
     this.arcs = new Map();
-    for (const arc of this.svg.querySelectorAll(".arc")) {
+    for (const arc of svg.querySelectorAll(".arc")) {
       const key = this.arc(arc.dataset.transition, arc.dataset.place, arc.classList.contains("output"));
       if (!this.arcs.has(key) && !arc.matches(".test, .inhibitor")) this.arcs.set(key, arc.querySelector(".curve"));
     }
-    this.travellers = this.svg.appendChild(drawing("g", { "aria-hidden": "true" }));
-    this.svg.removeAttribute("width");
-    this.svg.removeAttribute("height");
-    const { x, y, width, height } = this.svg.viewBox.baseVal;
-    this.whole = { x, y, width, height };
-    this.fit();
-    this.listen();
+    this.travellers = svg.appendChild(drawing("g", { "aria-hidden": "true" }));
+  }
+
+  /** Returns the drawn nodes of some places or transitions, each with the indices of those that it stands for. */
+  group(entries) {
+    const members = new Map();
+    entries.forEach(({ name }, i) => {
+      const node = this.nodes.get(name);
+      if (node) members.set(node, [...(members.get(node) ?? []), i]);
+    });
+    return [...members];
   }
 
   arc(transition, place, out) {
-    return `${transition}\n${place}\n${out}`;
+    return `${this.nodes.get(transition)?.dataset.name}\n${this.nodes.get(place)?.dataset.name}\n${out}`;
+  }
+
+  /** Returns where a node shows its tokens: inside a circle, or in a badge on the corner of a box. */
+  holder(node) {
+    const { x, y, width, height } = node.querySelector(".shape").getBBox();
+    if (node.matches(".place")) return { tokens: node.querySelector(".tokens"), x: x + width / 2, y: y + height / 2, r: width / 2 };
+    const badge = node.appendChild(drawing("g", { class: "inside" }, drawing("circle", { cx: x + width, cy: y, r: 9 })));
+    return { tokens: badge.appendChild(drawing("g", { class: "tokens" })), x: x + width, y, r: 9 };
   }
 
   /** Makes a transition a button, outlined while enabled, with a bar for the remaining time of its first clock. */
-  button(node, name, fire) {
+  button(node, members, fire) {
     const { x, y, width, height } = node.querySelector(".shape").getBBox();
-    const halo = drawing("rect", { class: "halo", x: x - 4, y: y - 2, width: width + 6, height: height + 4, rx: 3 });
+    const outline = drawing("rect", { class: "outline", x: x - 4, y: y - 2, width: width + 6, height: height + 4, rx: 3 });
     const clock = drawing("rect", { class: "clock", x: x - 3, width: 2, y, height: 0 });
-    node.append(halo, clock);
-    node.setAttribute("aria-label", `fire ${name}`);
-    const able = () => node.classList.contains("able");
-    node.addEventListener("click", () => { if (able() && !this.dragged) fire(); });
-    node.addEventListener("keydown", (event) => {
-      if (!able() || (event.key !== "Enter" && event.key !== " ")) return;
+    node.querySelector(".shape").after(outline, clock);
+    const button = { node, members, clock, y, height, next: undefined, isAlwaysButton: node.hasAttribute("tabindex") };
+    const press = (event) => {
+      if (button.next === undefined) return;
       event.preventDefault();
       event.stopPropagation();
-      fire();
-    });
-    return { node, clock, y, height, x: x + width / 2 };
+      fire(button.next);
+    };
+    node.addEventListener("click", press);
+    node.addEventListener("keydown", (event) => { if (event.key === "Enter" || event.key === " ") press(event); });
+    return button;
   }
 
   /** Shows a state: tokens, enabled transitions and clocks. */
@@ -155,26 +158,31 @@ class Picture {
     this.finish();
     this.mark(frame.marking);
     const clocks = new Map(frame.clocks.map(([t, , some]) => [t, some]));
-    const able = new Set(frame.able);
-    this.transitions.forEach(({ node, clock, y, height }, t) => {
-      node.classList.toggle("able", able.has(t));
-      node.classList.toggle("last", frame.fired === t);
+    const able = sortByClock(frame);
+    for (const button of this.transitions) {
+      const { node, members, clock, y, height } = button;
+      button.next = able.find((t) => members.includes(t));
+      const isAble = button.next !== undefined;
+      node.classList.toggle("able", isAble);
+      node.classList.toggle("last", members.includes(frame.fired));
+      node.setAttribute("aria-label", isAble ? `fire ${this.data.transitions[button.next].name}` : node.dataset.name);
       for (const [name, value] of [["tabindex", "0"], ["role", "button"]]) {
-        if (able.has(t)) node.setAttribute(name, value);
+        if (isAble || button.isAlwaysButton) node.setAttribute(name, value);
         else node.removeAttribute(name);
       }
-      const left = clocks.has(t) ? clocks.get(t)[0][1] : 0;
+      const left = clocks.has(button.next) ? clocks.get(button.next)[0][1] : 0;
       clock.setAttribute("height", height * left);
       clock.setAttribute("y", y + height * (1 - left));
-    });
+    }
   }
 
   mark(marking) {
-    this.places.forEach((place, i) => {
-      if (place.held === marking[i]) return;
-      place.held = marking[i];
-      place.tokens.replaceChildren(...tokens(place, marking[i]));
-    });
+    for (const place of this.places) {
+      const held = place.members.reduce((sum, i) => sum + marking[i], 0);
+      if (place.held === held) continue;
+      place.held = held;
+      place.tokens.replaceChildren(...tokens(place, held));
+    }
   }
 
   /** Animates a firing: tokens move along the input arcs, then along the output arcs. */
@@ -225,7 +233,26 @@ class Picture {
     this.moving.end();
   }
 
-  // viewport
+  /** Marks the nodes that a search has found. */
+  highlight(names) {
+    const found = new Set(names.map((name) => this.nodes.get(name)));
+    for (const node of this.nodes.values()) node.classList.toggle("found", found.has(node));
+  }
+}
+
+/** Zooms and moves a drawing that fills a box. The live page has its own means for that. */
+class Viewport {
+  constructor(box, isEmbedded) {
+    this.box = box;
+    this.isEmbedded = isEmbedded;
+    this.svg = box.querySelector("svg");
+    this.svg.removeAttribute("width");
+    this.svg.removeAttribute("height");
+    const { x, y, width, height } = this.svg.viewBox.baseVal;
+    this.whole = { x, y, width, height };
+    this.fit();
+    this.listen();
+  }
 
   look({ x, y, width, height }) {
     this.view = { x, y, width, height };
@@ -252,7 +279,7 @@ class Picture {
 
   listen() {
     this.svg.addEventListener("wheel", (event) => {
-      if (this.data.embedded && !event.ctrlKey && !event.metaKey) return; // the wheel scrolls the notebook
+      if (this.isEmbedded && !event.ctrlKey && !event.metaKey) return; // the wheel scrolls the notebook
       event.preventDefault();
       this.zoom(Math.exp(-event.deltaY / 400), this.point(event));
     }, { passive: false });
@@ -266,18 +293,19 @@ class Picture {
       this.look({ ...this.view, x: this.view.x + from.at.x - now.x, y: this.view.y + from.at.y - now.y });
     });
     this.svg.addEventListener("pointerup", () => { from = null; });
+    this.svg.addEventListener("click", (event) => { if (this.dragged) event.stopPropagation(); }, { capture: true });
   }
 
-  /** Highlights the search matches and centres on one of them. */
-  highlight(names, goTo) {
-    for (const nodes of Object.values(this.nodes)) {
-      for (const [name, node] of nodes) node.classList.toggle("found", names.has(name));
-    }
-    const at = goTo && (this.nodes.place.get(goTo) || this.nodes.transition.get(goTo));
-    if (!at) return;
+  centre(at) {
     const width = Math.min(this.view.width, 500, (350 * this.view.width) / this.view.height), height = (this.view.height * width) / this.view.width;
     this.look({ x: at.dataset.x - width / 2, y: at.dataset.y - height / 2, width, height });
   }
+}
+
+/** Returns the transitions that may fire, the one whose clock expires first at the front. */
+function sortByClock(frame) {
+  const seconds = new Map(frame.clocks.map(([t, , some]) => [t, some[0][0] ?? Infinity]));
+  return frame.able.slice().sort((a, b) => (seconds.get(a) ?? 0) - (seconds.get(b) ?? 0));
 }
 
 /** Up to five tokens as dots, more as a number. */
@@ -310,7 +338,10 @@ function part(title, ...content) {
   return element("details", { open: true }, element("summary", {}, title), ...content);
 }
 
-function play(root, data, send) {
+/** Starts a game with its controls in `root`. It is played on `data.svg`, or on `board` if the page already has a drawing of the net.
+
+   Returns the functions `moveTo`, which continues the game on another drawing of the same net, and `stop`. */
+function play(root, data, send, board = null) {
   const recording = data.recording;
   let frames = recording ? recording.frames.slice() : [];
   let at = 0, dropped = 0, playing = false;
@@ -334,15 +365,15 @@ function play(root, data, send) {
   const message = element("p", { class: "message", role: "status" });
   const spoken = element("p", { class: "spoken", "aria-live": "polite" });
   const box = element("div", { class: "picture" });
-  box.innerHTML = data.svg;
+  box.innerHTML = data.svg ?? "";
   const able = element("ol", { class: "able" });
   const history = element("ol", { class: "history" });
   const measures = rows(["measure", "so far"], data.measures.map((m) => ({ name: m.name, hint: m.doc })));
   const places = rows(["place", "tokens", "mean"], data.places.map((p) => ({ name: p.name, hint: p.doc })));
   const transitions = rows(["transition", "fired", "per s"], data.transitions.map((t) => ({ name: t.name, hint: t.text })));
   const zooms = element("div", { class: "zooms", role: "group", "aria-label": "zoom" },
-    button("+", "zoom in (+)", () => picture.zoom(1.3)), button("−", "zoom out (−)", () => picture.zoom(1 / 1.3)),
-    button("Fit", "the whole net (0)", () => picture.fit()));
+    button("+", "zoom in (+)", () => viewport.zoom(1.3)), button("−", "zoom out (−)", () => viewport.zoom(1 / 1.3)),
+    button("Fit", "the whole net (0)", () => viewport.fit()));
   root.classList.add("spn-game");
   if (data.embedded) {
     root.classList.add("embedded");
@@ -350,14 +381,15 @@ function play(root, data, send) {
     root.dataset.lmSuppressShortcuts = "true"; // JupyterLab leaves the keys to us
   }
   root.replaceChildren(
-    element("header", {}, element("h1", {}, data.name), clock,
-      element("div", { class: "controls", role: "toolbar", "aria-label": "the game" }, start, undo, run, next, speed, send && data.live ? again : ""),
+    element("header", {}, board ? "" : element("h1", {}, data.name), clock,
+      element("div", { class: "controls", role: "toolbar", "aria-label": "the game" }, start, undo, run, next, speed, send && !data.table ? again : ""),
       search),
-    element("div", { class: "stage" }, box, zooms, message, slider),
+    element("div", { class: "stage" }, ...(board ? [] : [box, zooms]), message, slider),
     element("aside", {}, part("May fire next", able), data.measures.length ? part("Measures", measures.table) : "",
       part("Places", places.table), part("Transitions", transitions.table), part("Last firings", history)),
     spoken);
-  const picture = new Picture(box, data, (t) => choose(t));
+  const viewport = board ? null : new Viewport(box, data.embedded);
+  let picture = new Picture(board ?? viewport.svg, data, choose);
 
   // rendering
 
@@ -393,8 +425,7 @@ function play(root, data, send) {
 
   function listEnabled(f) {
     const clocks = new Map(f.clocks.map(([t, n, some]) => [t, { n, some }]));
-    const soonest = (t) => (clocks.has(t) ? clocks.get(t).some[0][0] ?? Infinity : 0);
-    const sorted = f.able.slice().sort((a, b) => soonest(a) - soonest(b));
+    const sorted = sortByClock(f);
     const items = sorted.slice(0, MAX_LISTED).map((t, k) => {
       const own = clocks.get(t);
       const left = own ? own.some.map(([seconds]) => duration(seconds)).join(", ") + (own.n > own.some.length ? `, … (${own.n} clocks)` : "") : "";
@@ -539,7 +570,10 @@ function play(root, data, send) {
     const names = [...data.places, ...data.transitions].map((x) => x.name).filter((name) => query && name.toLowerCase().includes(query));
     for (const row of [...places.body.rows, ...transitions.body.rows]) row.hidden = Boolean(query) && !names.includes(row.dataset.name);
     last = advance && names.length ? names[(names.indexOf(last) + 1) % names.length] : "";
-    picture.highlight(new Set(names), last);
+    picture.highlight(names);
+    const node = picture.nodes.get(last);
+    if (node && viewport) viewport.centre(node);
+    else node?.scrollIntoView({ block: "nearest", inline: "center" });
   }
   search.addEventListener("input", () => find(false));
   search.addEventListener("keydown", (event) => {
@@ -547,10 +581,11 @@ function play(root, data, send) {
     if (event.key === "Escape") { search.value = ""; find(false); search.blur(); }
   });
 
-  const keys = {
-    " ": toggle, ArrowRight: () => { halt(); step(); }, ArrowLeft: back, Home: () => restart(), "+": () => picture.zoom(1.3), "=": () => picture.zoom(1.3),
-    "-": () => picture.zoom(1 / 1.3), 0: () => picture.fit(), "/": () => search.focus(),
-  };
+  const keys = { " ": toggle, ArrowRight: () => { halt(); step(); }, ArrowLeft: back, Home: () => restart(), "/": () => search.focus() };
+  if (viewport) {
+    Object.assign(keys, { "+": () => viewport.zoom(1.3), "=": () => viewport.zoom(1.3), "-": () => viewport.zoom(1 / 1.3), 0: () => viewport.fit() });
+  }
+  const stopped = new AbortController();
   (data.embedded ? root : document).addEventListener("keydown", (event) => {
     const typing = event.target.closest("input, select"), pressing = event.target.closest("button, summary, [role=button]");
     if (typing || event.ctrlKey || event.metaKey || event.altKey || (pressing && event.key === " ")) return;
@@ -559,7 +594,12 @@ function play(root, data, send) {
     if (!action) return;
     event.preventDefault();
     action();
-  });
+  }, { signal: stopped.signal });
 
-  return recording ? enqueue(show) : restart();
+  if (recording) enqueue(show);
+  else restart();
+  return {
+    moveTo: (svg) => enqueue(() => { picture = new Picture(svg, data, choose); show(); }),
+    stop() { halt(); stopped.abort(); },
+  };
 }
