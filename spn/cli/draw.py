@@ -58,6 +58,10 @@ class Draw(ModelCommand):
     positions: Annotated[
         bool, option("Keep the positions that an imported file stores, or compute a layout.")
     ] = True
+    notation: Annotated[
+        Literal["bars", "boxes"] | None,
+        option("Shape of timed transitions (default: boxes; bars if unfolded or imported)."),
+    ] = None
     gantt: Annotated[
         bool | None,
         option("Draw only a Gantt chart, or none. A pipeline has both by default."),
@@ -102,6 +106,7 @@ class Draw(ModelCommand):
                 values=self.with_values,
                 unfold=self.unfold,
                 positions=self.positions,
+                notation=self.notation,
                 results=solver,
                 route=self.route,
                 gantt=self.gantt,

@@ -1,9 +1,10 @@
 """Conversion of net diagrams to Graphviz graphs.
 
 Places are circles with up to five dots or a token count. Immediate transitions are thin bars.
-Timed transitions are boxes: white for exponential, black for deterministic, grey for general and
+Timed transitions are wider bars or boxes: white for exponential, black for deterministic, grey for general and
 blue for transfers. Inhibitor arcs end in a circle, test arcs are dashed and flush arcs have two
-heads. Frames are clusters, and cycles are folded by :mod:`spn.viz.diagram.fold`.
+heads. Frames are clusters. The columns come from :mod:`spn.viz.diagram.flow` for an open net, and
+from :mod:`spn.viz.diagram.fold` for a closed one.
 
 Nodes are HTML tables, because Graphviz reserves no space for ``xlabel``. For layout, text is
 replaced by cells sized by :mod:`spn.viz.diagram.metrics`, so the result is independent of fonts.
@@ -11,15 +12,15 @@ replaced by cells sized by :mod:`spn.viz.diagram.metrics`, so the result is inde
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from html import escape
-from textwrap import wrap
 from typing import Final
 
 import graphviz
 
 from spn.core.net.model import ArcKind
+from spn.viz.diagram.flow import Flow
 from spn.viz.diagram.fold import assign_columns
 from spn.viz.diagram.labels import wrap_text
 from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
@@ -32,7 +33,7 @@ NAME_SIZE = 10.0
 NOTE_SIZE = 8.0
 ARC_SIZE = 9.0
 RADIUS: Final = 18  # of a place
-HEIGHT: Final = 36  # of a transition
+HEIGHT: Final = 36  # of a place or bar
 # widths of immediate and timed transitions
 BAR_WIDTH = 4
 BOX_WIDTH = 11
@@ -44,7 +45,7 @@ FLOW_WIDTH: Final = 3.0  # extra line width at maximum throughput
 # Node counts above which layout effort is reduced and components are packed.
 MAX_THOROUGH_NODES = 300
 MAX_UNPACKED_NODES = 60
-FRAME_LENGTH: Final = 36  # characters in a line of a frame's title
+FRAME_LENGTH: Final = 32  # characters in a line of a frame's title
 
 DOT_ROWS: Final = {1: (1,), 2: (2,), 3: (1, 2), 4: (2, 2), 5: (2, 1, 2)}
 _TABLE: Final = '<TABLE BORDER="0" CELLBORDER="0" CELLSPACING="0" CELLPADDING="0">'
@@ -86,25 +87,15 @@ def frame_title(frame: Frame) -> list[str]:
         case FrameKind.COMPONENT:
             return [f"{frame.title} : {frame.note}"]
         case FrameKind.LINK:
-            # Keep numbers and units on the same line.
-            note = frame.note.replace(" ", "\xa0").replace(",\xa0", ", ")
-            lines = wrap(
-                f"{'links' if ', ' in frame.title else 'link'} {frame.title}, {note}", FRAME_LENGTH
-            )
-            return [line.replace("\xa0", " ") for line in lines]
+            kind = "links" if ", " in frame.title else "link"
+            return wrap_text(f"{kind} {frame.title}, {frame.note}", FRAME_LENGTH)
     return [frame.title]
 
 
-def list_frames(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
-    """Yield the path of every frame in pre-order."""
-    depth = len(inside)
-    for frames in dict.fromkeys(
-        n.frames[: depth + 1]
-        for n in diagram.nodes
-        if n.frames[:depth] == inside and len(n.frames) > depth
-    ):
-        yield frames
-        yield from list_frames(diagram, frames)
+def number_frames(diagram: Diagram) -> dict[Frames, int]:
+    """Return a number for the path of every frame, with each frame before those inside it."""
+    paths = (node.frames[: k + 1] for node in diagram.nodes for k in range(len(node.frames)))
+    return {path: n for n, path in enumerate(dict.fromkeys(paths))}
 
 
 def measure_text(lines: Sequence[str], font_size: float) -> tuple[int, int]:
@@ -130,20 +121,33 @@ def choose_ink(item: Node | Line) -> str:
     return "added" if item.is_added else "ink"
 
 
+def choose_fill(node: Node) -> str:
+    """Return the colour role of a transition. A box is paler, as the background of a text."""
+    fills = {Look.IMMEDIATE: choose_ink(node), Look.DETERMINISTIC: "ink"}
+    if node.is_box:
+        fills = {Look.GENERAL: "box", Look.DETERMINISTIC: "note"}
+    return fills.get(node.look, node.look.value)
+
+
+def choose_text_colour(node: Node) -> str:
+    """Return the colour role of the text inside a box."""
+    return "paper" if node.look is Look.DETERMINISTIC else "ink"
+
+
 def measure_shape(node: Node, *, is_arranged: bool = False) -> tuple[float, float]:
-    """Return the width and height of a node. In an overview, a box contains its name."""
+    """Return the width and height of a node. A box contains its name and caption."""
     height = OVERVIEW_HEIGHT if is_arranged else HEIGHT
     if node.look is Look.PLACE:
         return height, height
-    if node.is_turned:
+    if node.is_turned and not node.is_box:
         return measure_shape(replace(node, is_turned=False))[::-1]
     if node.look is Look.IMMEDIATE:
         return (BAR_WIDTH + 2 if is_arranged else BAR_WIDTH), height
-    if not is_arranged:
+    if not node.is_box:
         return (2 * BOX_WIDTH if node.is_closed else BOX_WIDTH), height
     name = measure_text(wrap_text(node.label, BOX_LENGTH), NAME_SIZE)
     caption = measure_text(node.caption, NOTE_SIZE)
-    return max(name[0], caption[0]) + 8, max(height, name[1] + caption[1]) + 6
+    return max(name[0], caption[0]) + 8, max(OVERVIEW_HEIGHT, name[1] + caption[1]) + 6
 
 
 class _GraphBuilder:
@@ -151,13 +155,20 @@ class _GraphBuilder:
         self.diagram = diagram
         self.theme = theme
         self.blank = blank
-        self.column = assign_columns(diagram)
-        self.number = {frames: n for n, frames in enumerate(list_frames(diagram))}
+        self.flow = Flow(diagram) if diagram.arrivals else None
+        self.column = self.flow.column if self.flow else assign_columns(diagram)
+        self.number = number_frames(diagram)
 
     def build(self) -> graphviz.Digraph:
         graph = themed_graph(self.diagram.title, self.theme)
         graph.graph_attr.update(rankdir="LR", nodesep="0.2", ranksep="0.4", pad="0.1")
         graph.graph_attr.update(outputorder="edgesfirst", forcelabels="true")
+        if self.flow:  # Without newrank, Graphviz ranks each frame on its own.
+            graph.graph_attr.update(ranksep="0.25", newrank="true")
+            # Graphviz keeps this order unless arcs would then cross, but reverses it within frames.
+            framed = [n for n in self.flow.order if self.diagram.nodes[n].frames]
+            for n in dict.fromkeys(framed[::-1] + self.flow.order):
+                graph.node(self._id(n))
         graph.node_attr["fontsize"] = "10"
         graph.edge_attr["fontsize"] = "9"
         if self.blank and len(self.diagram.nodes) > MAX_THOROUGH_NODES:
@@ -197,7 +208,7 @@ class _GraphBuilder:
         return f"n{n}" if self.blank else str(graphviz.escape(f"{node.kind} {name}"))
 
     def _frame(self, frame: Frame) -> dict[str, str]:
-        edge, background, text = (self.theme.colour(role) for role in FRAME_ROLES[frame.kind])
+        edge, background, text = map(self.theme.colour, FRAME_ROLES[frame.kind])
         return {
             "style": "rounded,filled",
             "color": edge,
@@ -234,8 +245,8 @@ class _GraphBuilder:
             if node.notes
             else _spacer(1, measure_text([""], NAME_SIZE)[1])
         )
-        marks = _spacer(2 * RADIUS, 2 * RADIUS) if self.blank else _format_tokens(node, ink)
-        attributes = {"shape": "circle", "fixedsize": "shape", "width": f"{2 * RADIUS / 72:g}"}
+        marks = _spacer(HEIGHT, HEIGHT) if self.blank else _format_tokens(node, ink)
+        attributes = {"shape": "circle", "fixedsize": "shape", "width": f"{HEIGHT / 72:g}"}
         if not self.blank:
             attributes.update(
                 style="filled", color=ink, fillcolor=self.theme.colour(place_fill(node))
@@ -243,17 +254,23 @@ class _GraphBuilder:
         return {**attributes, "label": f"<{_rows(above, marks, below)}>"}
 
     def _transition(self, node: Node) -> dict[str, str]:
-        ink, note, paper = (self.theme.colour(role) for role in (choose_ink(node), "note", "paper"))
-        fill = self.theme.colour(
-            "ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value
-        )
-        shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{measure_shape(node)[0]}" HEIGHT="{HEIGHT}"'
-        cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}"></TD>'
-        rows = [
-            self._label([node.label], NAME_SIZE, ink, paper),
-            _spacer(1, GAP),
-            f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>",
-        ]
+        roles = choose_ink(node), choose_fill(node), "note", "paper"
+        ink, fill, note, paper = map(self.theme.colour, roles)
+        width, height = measure_shape(node)
+        shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{width}" HEIGHT="{height}"'
+        rows = []
+        inside = ""
+        if not node.is_box:
+            rows = [self._label([node.label], NAME_SIZE, ink, paper), _spacer(1, GAP)]
+        elif not self.blank:
+            shape = 'PORT="t" CELLPADDING="3"'  # The size depends on the viewer's fonts.
+            colour = self.theme.colour(choose_text_colour(node))
+            texts = ((wrap_text(node.label, BOX_LENGTH), NAME_SIZE), (node.caption, NOTE_SIZE))
+            inside = _rows(
+                *(self._label(lines, size, colour, fill) for lines, size in texts if lines)
+            )
+        cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}">{inside}</TD>'
+        rows.append(f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>")
         if node.notes:
             rows += [_spacer(1, GAP), self._label(node.notes, NOTE_SIZE, note, paper)]
         return {"shape": "plain", "label": f"<{_rows(*rows)}>"}
@@ -266,9 +283,13 @@ class _GraphBuilder:
         )
         arrow = "none" if self.blank else _ARROWS.get(line.kind)
         attributes = {"arrowhead": arrow}
-        if points_left(line, self.column):
+        distance = self.column[line.transition] - self.column[line.place]
+        if (distance > 0) == (line.kind is ArcKind.OUTPUT):
             tail, head = head, tail
             attributes = {"dir": "back", "arrowtail": arrow}
+        if self.flow:
+            attributes["weight"] = str(self.flow.weights.get(line.ends, 1))
+            attributes["minlen"] = str(abs(distance) or 1)
         if self.blank:
             label = f"<{_rows(_spacer(*measure_text(line.label.splitlines(), ARC_SIZE)))}>"
             attributes["id"] = str(n)
@@ -280,11 +301,6 @@ class _GraphBuilder:
             if flow_width(line) != 1:
                 attributes["penwidth"] = f"{flow_width(line):.2f}"
         graph.edge(tail, head, label if line.label else None, **attributes)
-
-
-def points_left(line: Line, column: Mapping[int, int]) -> bool:
-    """Check whether an arc points left and must be reversed for layout."""
-    return (column[line.place] < column[line.transition]) == (line.kind is ArcKind.OUTPUT)
 
 
 def _rows(*cells: str) -> str:
@@ -300,34 +316,19 @@ def _escape(text: str) -> str:
 
 
 def _format_tokens(node: Node, ink: str) -> str:
-    inside = str(node.tokens) if node.tokens > MAX_DOTS else _dots(node.tokens, ink)
-    if node.marking:
-        inside = f'<FONT POINT-SIZE="{NOTE_SIZE - 1:g}">{escape(node.marking)}</FONT>'
-    return f'<TD FIXEDSIZE="TRUE" WIDTH="36" HEIGHT="36">{inside}</TD>'
-
-
-def _dots(tokens: int, ink: str) -> str:
-    """Draw tokens as round table cells, which do not depend on a font."""
-    if not tokens:
-        return ""
-    return _rows(
-        *_centre_cells(
-            [f"<TD>{_dot_row(n, ink)}</TD>" for n in DOT_ROWS[tokens]], lambda h: _spacer(36, h)
-        )
-    )
-
-
-def _dot_row(n: int, ink: str) -> str:
+    """Draw tokens as round table cells, which do not depend on a font, or else write their number."""
     dot = (
         f'<TD FIXEDSIZE="TRUE" WIDTH="8" HEIGHT="8" BORDER="4" STYLE="ROUNDED" COLOR="{ink}" '
         f'BGCOLOR="{ink}"></TD>'
     )
-    return f"{_TABLE}<TR>{''.join(_centre_cells([dot] * n, lambda w: _spacer(w, 8)))}</TR></TABLE>"
-
-
-def _centre_cells(dots: Sequence[str], blank: Callable[[int], str]) -> list[str]:
-    """Centre one to three 8-point cells within 36 points."""
-    gap = {1: 0, 2: 6, 3: 2}[len(dots)]
-    margin = (36 - 8 * len(dots) - gap * (len(dots) - 1)) // 2
-    between = [piece for dot in dots for piece in (blank(gap), dot)][1:]
-    return [blank(margin), *between, blank(margin)]
+    inside = str(node.tokens or "")
+    if node.marking:
+        inside = f'<FONT POINT-SIZE="{NOTE_SIZE - 1:g}">{escape(node.marking)}</FONT>'
+    elif node.tokens in DOT_ROWS:
+        dots = _rows(
+            *(f"<TD>{_TABLE}<TR>{dot * n}</TR></TABLE></TD>" for n in DOT_ROWS[node.tokens])
+        )
+        inside = (
+            f'<TABLE BORDER="0" CELLSPACING="5" CELLPADDING="0"><TR><TD>{dots}</TD></TR></TABLE>'
+        )
+    return f'<TD FIXEDSIZE="TRUE" WIDTH="36" HEIGHT="36">{inside}</TD>'

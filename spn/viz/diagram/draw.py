@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
-from spn.core.errors import AnalysisError, ModelError, closest_match, make_error
+from spn.core.errors import AnalysisError, ModelError, closest_match, make_error, require
 from spn.core.files import write
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
@@ -20,7 +20,7 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.lang.source.outline import Outline
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
-from spn.viz.diagram.model import Diagram, describe_net, drop_arrangement
+from spn.viz.diagram.model import Diagram, Notation, describe_net, drop_arrangement
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.written import describe_overview
 from spn.viz.theme import theme_named
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 Format = Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"]
 FORMATS: Final = ("svg", "png", "pdf", "dot", "tikz", "mermaid")
 MAX_WRITTEN_OUT = 2000  # nodes; the drawing of a larger net does not list all their names
-MAX_LAYERED: Final = 680  # points that still leave names of 7 points on 17 cm
+MAX_HEIGHT: Final = 540  # points; in higher layers, as of philosophers_deadlock.spn, arcs tangle
 MAX_STAGES: Final = 8  # workers in the chart below a pipeline; more would delay its diagram
 SEARCHES: Final = 3  # for the grid of an overview
 # Costs in the units of the grid: of an overlap, and of the squared points beyond the page.
@@ -157,20 +157,28 @@ class Drawing:
 
 def _lay_out(diagram: Diagram) -> Scene:
     from spn.viz.diagram.grid import arrange
-    from spn.viz.diagram.layout import compute_layout
+    from spn.viz.diagram.layout import MAX_WIDTH, compute_layout
     from spn.viz.diagram.pinned import PAGE_WIDTH, count_contacts, pin_layout
     from spn.viz.diagram.placement import find_overlaps, place_labels
     from spn.viz.diagram.scene import build_scene
+    from spn.viz.diagram.wrap import wrap_layout
 
     if diagram.centres:
         from spn.viz.diagram.imported import draw_at_positions
 
         return draw_at_positions(diagram)
     if not diagram.cycle:
-        return place_labels(build_scene(diagram, compute_layout(diagram)))
+        layout = compute_layout(diagram)
+        if diagram.arrivals:
+            layout = wrap_layout(diagram, layout)
+        return place_labels(build_scene(diagram, layout))
     if diagram.is_flat:  # Layers show its symmetries better, if they fit a page.
         layered = _lay_out(drop_arrangement(diagram))
-        if max(layered.width, layered.height) <= MAX_LAYERED and not find_overlaps(layered):
+        if (
+            layered.width <= MAX_WIDTH
+            and layered.height <= MAX_HEIGHT
+            and not find_overlaps(layered)
+        ):
             return layered
     best: tuple[float, Scene] | None = None
     for grid in sorted((arrange(diagram, seed) for seed in range(SEARCHES)), key=lambda g: g.cost):
@@ -201,6 +209,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     values: bool = False,
     unfold: bool = False,
     positions: bool = True,
+    notation: Notation | None = None,
     results: Solver | None = None,
     route: bool = False,
     gantt: bool | None = None,
@@ -212,7 +221,8 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
 
     A model file is drawn as an overview, labelled with its own expressions. Each array appears
     once, and components and steps in series are closed into boxes. A net without components is
-    drawn in full, and so is a net that has no file.
+    drawn in full, and so is a net that has no file. An open net is drawn from left to right, in the
+    direction in which its jobs move.
 
     Parameters
     ----------
@@ -232,6 +242,9 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         Draw every node of every replica or colour, with values.
     positions : bool, default True
         Keep the positions that a PNML or GreatSPN file stores. If false, compute a layout.
+    notation : {"bars", "boxes"}, optional
+        Draw a timed transition as a bar with its name above it, or as a box with its name inside.
+        The default is boxes, except with `unfold` and for a net that has no ``.spn`` file.
     results : callable, optional
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
@@ -261,8 +274,8 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     DataError
         If the file cannot be written.
     AnalysisError
-        If Graphviz is unavailable, the net is too large, the options contradict each other, or
-        `route` is given for a net whose gradients cannot be followed.
+        If Graphviz is unavailable, the net is too large, the options are invalid or contradict
+        each other, or `route` is given for a net whose gradients cannot be followed.
 
     Examples
     --------
@@ -271,6 +284,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     True
     """
     theme_named(theme)
+    require(notation in (None, "bars", "boxes"), "notation", "bars or boxes", notation)
     if isinstance(subject, str | os.PathLike):
         subject = load_if_path(subject)
     if isinstance(subject, Net):
@@ -282,13 +296,14 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
             open=opened,
             values=values,
             unfold=unfold,
+            notation=notation,
             results=results,
             route=route,
         )
     else:
         _reject("without gantt", steady=steady, horizon=horizon, seed=seed is not None)
     if not isinstance(subject, Model):
-        _reject("in a reachability graph", open=opened, gantt=gantt, route=route)
+        _reject("in a reachability graph", open=opened, gantt=gantt, route=route, notation=notation)
         drawing = Drawing(_describe_states(subject), theme)
     elif gantt:
         from spn.viz.diagram.schedule import record_schedule
@@ -296,7 +311,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         schedule = record_schedule(subject, 1 if seed is None else seed, horizon, steady=steady)
         drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
     else:
-        diagram = _describe_model(subject, opened, values, unfold, positions, results)
+        diagram = _describe_model(subject, opened, values, unfold, positions, results, notation)
         if route:
             from spn.viz.diagram.overlay import with_route
 
@@ -335,23 +350,28 @@ def _describe_model(
     unfold: bool,
     positions: bool,
     results: Solver | None,
+    notation: Notation | None,
 ) -> Diagram:
     net = model.net
     if _follows_figures(model, unfold):
         from spn.viz.diagram.imported import describe_imported
 
         _reject("in an imported net", open=set(opened) - {"all"})
-        content = describe_imported(model, positions=positions)
+        content = describe_imported(model, notation, positions=positions)
     elif unfold or model.text_definition is None or model.has_edited_net:
         _reject("when every node is drawn", open=set(opened) - {"all"})
         content = describe_net(
-            net.unfold(), UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc
+            net.unfold(),
+            UNITLESS if model.unitless else WITH_UNITS,
+            model.name,
+            model.doc,
+            notation,
         )
     else:
         if not results and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
             net = net.folded or (net if values else Net())
         overview = Overview(Outline(model.text_definition.instantiate(), values=values), opened)
-        content = replace(describe_overview(overview, net.unfold()), title=model.name)
+        content = replace(describe_overview(overview, net.unfold(), notation), title=model.name)
     if results is None:
         return content
     from spn.viz.diagram.overlay import with_results

@@ -10,21 +10,29 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Final, TypeVar
 
 import numpy as np
 from scipy.spatial import KDTree
 
 from spn.core.arrays import Floats
-from spn.core.figure import Figure, Point
+from spn.core.figure import Figure
 from spn.core.model import Model
 from spn.core.net.model import Arc, Net, Place, Transition
 from spn.viz.diagram.dot import ARC_SIZE, NAME_SIZE, NOTE_SIZE, measure_shape, measure_text
 from spn.viz.diagram.labels import UNITLESS, transition_lines, wrap_text
-from spn.viz.diagram.layout import MARGIN, Box, Layout, enclose
-from spn.viz.diagram.model import LINE_LENGTH, MAX_LINES, Diagram, Look, Node, describe_net
-from spn.viz.diagram.pinned import PARALLEL, centre_box, find_border, to_spline
+from spn.viz.diagram.layout import MARGIN, Box, Layout, centre_box, enclose, to_spline
+from spn.viz.diagram.model import (
+    LINE_LENGTH,
+    MAX_LINES,
+    Diagram,
+    Look,
+    Node,
+    Notation,
+    describe_net,
+)
+from spn.viz.diagram.pinned import PARALLEL, find_border
 from spn.viz.diagram.placement import find_overlaps, place_labels
 from spn.viz.diagram.scene import Scene, build_scene
 
@@ -41,7 +49,7 @@ MIN_SPACING: Final = 0.2  # share of the usual distance; closer nodes would need
 T = TypeVar("T", Place, Transition, Arc)
 
 
-def describe_imported(model: Model, *, positions: bool) -> Diagram:
+def describe_imported(model: Model, notation: Notation | None, *, positions: bool) -> Diagram:
     """Build the diagram in which each node of the file stands for all its colours."""
     places = _group_by_figure(model.net.places)
     transitions = _group_by_figure(model.net.transitions)
@@ -55,7 +63,7 @@ def describe_imported(model: Model, *, positions: bool) -> Diagram:
             for g, own in zip(transitions.values(), arcs, strict=True)
         ),
     )
-    diagram = describe_net(net, UNITLESS, model.name)
+    diagram = describe_net(net, UNITLESS, model.name, notation=notation)
     groups = places | transitions
     nodes = [
         _add_colours(node, group, model.figures[key])
@@ -127,6 +135,7 @@ def _add_positions(diagram: Diagram, stored: Sequence[complex]) -> Diagram:
     nearest = _measure_distances(centres).min()
     if nearest < MIN_SPACING * usual:
         return diagram
+    widest_box = max((measure_shape(node)[0] for node in diagram.nodes if node.is_box), default=0)
     steepness = defaultdict[int, float](float)
     lines = []
     for line in diagram.lines:
@@ -142,7 +151,7 @@ def _add_positions(diagram: Diagram, stored: Sequence[complex]) -> Diagram:
         nodes=tuple(replace(x, is_turned=steepness[n] > 0) for n, x in enumerate(diagram.nodes)),
         lines=tuple(lines),
         centres=tuple(centres),
-        scale=max(USUAL_DISTANCE / usual, MIN_DISTANCE / nearest),
+        scale=max(USUAL_DISTANCE / usual, (MIN_DISTANCE + widest_box / 2) / nearest),
     )
 
 
@@ -208,7 +217,6 @@ def _lay_out(diagram: Diagram, scale: float) -> Layout:
 
     # A label may move to any side of its node, or of its arc.
     boxes = [box.grow(ARC_SIZE) for box in labels.values()]
-    boxes += [Box(*point, *point) for path in paths for point in path]
     for node, box in zip(diagram.nodes, shapes, strict=True):
         name = measure_text([node.label], NAME_SIZE)
         notes = measure_text(node.notes, NOTE_SIZE)
@@ -216,17 +224,16 @@ def _lay_out(diagram: Diagram, scale: float) -> Layout:
         boxes.append(
             Box(box.left - side, box.top - name[1], box.right + side, box.bottom + notes[1])
         )
-    bounds = enclose(boxes).grow(MARGIN)
-
-    def shift(point: Point) -> Point:
-        return point[0] - bounds.left, point[1] - bounds.top
-
-    return Layout(
-        bounds.width,
-        bounds.height,
-        tuple(shift(box.centre) for box in shapes),
-        tuple(tuple(map(shift, to_spline(path))) for path in paths),
-        {n: shift(box.centre) for n, box in labels.items()},
+    bounds = enclose(chain(boxes, *paths)).grow(MARGIN)
+    layout = Layout(
+        0,
+        0,
+        tuple(box.centre for box in shapes),
+        tuple(tuple(to_spline(path)) for path in paths),
+        {n: box.centre for n, box in labels.items()},
         frames={},
         titles={},
+    )
+    return layout.move(
+        lambda point: (point[0] - bounds.left, point[1] - bounds.top), bounds.width, bounds.height
     )

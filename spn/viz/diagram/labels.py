@@ -38,7 +38,7 @@ def wrap_text(text: str, length: int) -> list[str]:
     """Break a text into lines of about `length` characters, keeping units and indices whole."""
     if len(text) <= 1.15 * length:
         return [text] if text else []
-    tied = re.sub(r"(?<=\d) (?=[^\W\d])|(?<=\ball) |(?<=\w) (?==)|(?<==) ", "\xa0", text)
+    tied = re.sub(r"(?<=\d) (?=[^\W\d])|(?<=\ball) |(?<=\bcv) |(?<=\w) (?==)|(?<==) ", "\xa0", text)
     tied = re.sub(r"(?<=\w)\[(\[.*?\]|[^][])*\]", lambda index: index[0].replace(" ", "\xa0"), tied)
     lines = wrap(tied, length, break_long_words=False, break_on_hyphens=False)
     return [line.replace("\xa0", " ") for line in lines]
@@ -74,14 +74,16 @@ def _expression_text(node: Node) -> str:
 
 def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
     """Describe the delay of a timed transition, and then its other timing attributes."""
-    transfer = () if t.transfer is None else _transfer_lines(t.transfer, units, framed or {})
-    return (
-        _describe_delay(t, units, framed is not None),
-        *_speed_lines(t),
-        *transfer,
-        *_servers(t),
-        *_memory(t),
-    )
+    lines = [_describe_delay(t, units, framed is not None)]
+    if t.speed != ONE and not _is_rate(t):
+        lines.append(f"speed {_expression_text(t.speed)}")
+    if t.transfer:
+        lines += _transfer_lines(t.transfer, units, framed or {})
+    if t.servers != (INFINITE if t.transfer else 1):  # The default is not shown.
+        lines.append(f"servers {'∞' if t.servers == INFINITE else t.servers}")
+    if t.memory is not Memory.RESTART:
+        lines.append(t.memory.value)
+    return tuple(lines)
 
 
 def _common_lines(t: Transition) -> tuple[str, ...]:
@@ -130,10 +132,6 @@ def _scale_suffix(t: Timed) -> str:
     return f" × {text}" if isinstance(t.scale, Number) else f" × ({text})"
 
 
-def _speed_lines(t: Timed) -> tuple[str, ...]:
-    return () if t.speed == ONE or _is_rate(t) else (f"speed {_expression_text(t.speed)}",)
-
-
 def _transfer_lines(
     transfer: Transfer, units: Units, framed: Mapping[str, Link]
 ) -> tuple[str, ...]:
@@ -147,18 +145,6 @@ def _transfer_lines(
     if transfer.latency:
         lines.append(f"latency {quantity(transfer.latency, units.time)}")
     return tuple(lines)
-
-
-def _servers(t: Timed) -> tuple[str, ...]:
-    """Describe the server count unless it is the default: 1, or infinity for transfers."""
-    default = 1 if t.transfer is None else INFINITE
-    if t.servers == default:
-        return ()
-    return ("servers ∞",) if t.servers == INFINITE else (f"servers {t.servers}",)
-
-
-def _memory(t: Timed) -> tuple[str, ...]:
-    return () if t.memory is Memory.RESTART else (t.memory.value,)
 
 
 def distribution_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
@@ -183,10 +169,8 @@ def size_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
 def _describe(distribution: Distribution, dimension: Dimension) -> str:
     inner, factor = unwrap_scaled(distribution)
     match inner:
-        case Exponential():
-            return f"exp {_mean_text(distribution, dimension)}"
-        case Deterministic():
-            return f"det {_mean_text(distribution, dimension)}"
+        case Exponential() | Deterministic():
+            return f"{inner.family} {_mean_text(distribution, dimension)}"
         case Uniform(low=low, high=high):
             return (
                 f"uniform {quantity(factor * low, dimension)} to "

@@ -9,10 +9,10 @@ from __future__ import annotations
 import json
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
-from itertools import pairwise
-from typing import Final
+from itertools import chain, pairwise
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -25,21 +25,20 @@ from spn.viz.diagram.dot import (
     NAME_SIZE,
     NOTE_SIZE,
     Frames,
-    list_frames,
     measure_shape,
     measure_text,
-    points_left,
+    number_frames,
     to_dot,
 )
-from spn.viz.diagram.fold import assign_columns
 from spn.viz.diagram.graphviz import render
-from spn.viz.diagram.model import Diagram, Line, Look, Node
+from spn.viz.diagram.model import Diagram, Look, Node
 
 SEARCHED_SIZES: Final = range(12, 50)  # nodes
 SEARCHED_ROOTS: Final = 8
 SEARCHED_TURNS: Final = (6, 8, 10, 12)
 CROSSING: Final = 200  # points of arc that are as bad as a crossing
 PAGE: Final = (1100, 780)  # points; A4 in landscape, at three quarters of the full size
+MAX_WIDTH: Final = 680  # points that still leave names of 7 points on 17 cm
 MARGIN: Final = 8.0
 ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a transition
 # Places, transitions and arcs. A larger layout takes minutes and is unreadable.
@@ -48,8 +47,7 @@ MAX_ELEMENTS: Final = 10_000
 Point = tuple[float, float]
 
 
-@immutable()
-class Box:
+class Box(NamedTuple):
     """A rectangle from (left, top) to (right, bottom)."""
 
     left: float
@@ -81,14 +79,17 @@ class Box:
         return Box(self.left - margin, self.top - margin, self.right + margin, self.bottom + margin)
 
 
-def enclose(boxes: Sequence[Box]) -> Box:
-    """Return the smallest box around some others."""
-    return Box(
-        min(b.left for b in boxes),
-        min(b.top for b in boxes),
-        max(b.right for b in boxes),
-        max(b.bottom for b in boxes),
-    )
+def centre_box(width: float, height: float) -> Box:
+    """Return a box around the origin."""
+    return Box(-width / 2, -height / 2, width / 2, height / 2)
+
+
+def enclose(items: Iterable[Sequence[float]]) -> Box:
+    """Return the smallest box around some boxes and points."""
+    coordinates = list(chain(*items))
+    xs = coordinates[::2]
+    ys = coordinates[1::2]
+    return Box(min(xs), min(ys), max(xs), max(ys))
 
 
 @immutable()
@@ -97,7 +98,8 @@ class Layout:
 
     ``centres``, ``labels`` and ``titles`` are the centres of nodes, arc labels and frame titles.
     Each of ``curves`` is a cubic spline in the direction of token flow: a start point, then three
-    points per segment. An overview also has the width of each node, the top centre of the text
+    points per segment. A layered layout has the ``extents`` of the nodes with their labels.
+    An overview has the width of each node, the top centre of the text
     beside it, and the regions that are reset.
     """
 
@@ -108,9 +110,29 @@ class Layout:
     labels: Mapping[int, Point]
     frames: Mapping[Frames, Box]
     titles: Mapping[Frames, Point]
+    extents: tuple[Box, ...] = ()
     widths: tuple[float, ...] = ()
     texts: tuple[Point, ...] = ()
     regions: Mapping[tuple[int, ...], Box] = field(default_factory=dict)
+
+    def move(self, shift: Callable[[Point], Point], width: float, height: float) -> Layout:
+        """Return a layout of another size, in which `shift` has moved each point."""
+
+        def shift_box(box: Box) -> Box:
+            return Box(*shift(box[:2]), *shift(box[2:]))
+
+        return Layout(
+            width,
+            height,
+            tuple(map(shift, self.centres)),
+            tuple(tuple(map(shift, curve)) for curve in self.curves),
+            {n: shift(at) for n, at in self.labels.items()},
+            {key: shift_box(box) for key, box in self.frames.items()},
+            {key: shift(at) for key, at in self.titles.items()},
+            widths=self.widths,
+            texts=tuple(map(shift, self.texts)),
+            regions={key: shift_box(box) for key, box in self.regions.items()},
+        )
 
 
 @immutable()
@@ -138,13 +160,17 @@ class Positions:
     def box(self, name: str) -> Box:
         """Return the bounding box of a cluster."""
         x0, y0, x1, y1 = self.objects[name]["bb"].split(",")
-        left, bottom = self._to_point(f"{x0},{y0}")
-        right, top = self._to_point(f"{x1},{y1}")
-        return Box(left, top, right, bottom)
+        return enclose(map(self._to_point, (f"{x0},{y0}", f"{x1},{y1}")))
+
+    def extent(self, name: str) -> Box:
+        """Return the bounding box of a node with its labels."""
+        width, height = (72 * float(self.objects[name][side]) for side in ("width", "height"))
+        return centre_box(width, height).move(*self.at(name))
 
     def curve(self, n: int) -> tuple[Point, ...]:
-        """Return the control points of an arc, starting at its tail."""
-        return tuple(map(self._to_point, self.edges[n]["pos"].split()))
+        """Return the control points of an arc, in the direction of its arrow."""
+        points = tuple(map(self._to_point, self.edges[n]["pos"].split()))
+        return points[::-1] if self.edges[n].get("dir") == "back" else points
 
     def label(self, n: int) -> Point | None:
         """Return the centre of an arc's label."""
@@ -158,20 +184,20 @@ class Positions:
 def run_graphviz(dot: str, engine: str = "dot") -> Positions:
     """Lay out DOT source. Raises AnalysisError if Graphviz is unavailable."""
     data = json.loads(render(dot, "json", engine))
-    left, low, right, high = (float(x) for x in data.get("bb", "0,0,0,0").split(","))
+    bounds = Box(*map(float, data.get("bb", "0,0,0,0").split(",")))
     objects = {o["name"]: o for o in data.get("objects", ())}
-    return Positions(
-        Box(left, low, right, high), objects, {int(e["id"]): e for e in data.get("edges", ())}
-    )
+    return Positions(bounds, objects, {int(e["id"]): e for e in data.get("edges", ())})
 
 
 def compute_layout(diagram: Diagram) -> Layout:
     """Lay out a diagram. Raises AnalysisError if it is too large or Graphviz is unavailable.
 
-    Frames constrain a layout in ways that are hard to foresee, so several are tried.
+    Frames constrain a layout in ways that are hard to foresee, so several ways to fold a closed
+    net are tried.
     """
     candidates = [diagram]
-    if len(diagram.nodes) in SEARCHED_SIZES and any(node.frames for node in diagram.nodes):
+    has_frames = any(node.frames for node in diagram.nodes)
+    if has_frames and len(diagram.nodes) in SEARCHED_SIZES and not diagram.arrivals:
         places = [n for n, node in enumerate(diagram.nodes) if node.kind == "place"]
         roots = [None, *places[:: math.ceil(len(places) / SEARCHED_ROOTS)]]
         candidates += [
@@ -207,12 +233,37 @@ def _measure_clutter(diagram: Diagram, layout: Layout) -> float:
     return float(clutter)
 
 
+def interpolate(a: Point, b: Point, t: float) -> Point:
+    """Return the point at the fraction t of the way from a to b."""
+    return a[0] + (b[0] - a[0]) * t, a[1] + (b[1] - a[1]) * t
+
+
+def split_curve(piece: Sequence[Point], t: float) -> list[Point]:
+    """Return the part of a Bézier curve from 0 to t, by de Casteljau's algorithm."""
+    points = []
+    while piece:
+        points.append(piece[0])
+        piece = [interpolate(a, b, t) for a, b in pairwise(piece)]
+    return points
+
+
+def sample_spline(curve: Sequence[Point]) -> list[Point]:
+    """Return nine points on each segment of a spline, including both ends."""
+    pieces = (curve[k : k + 4] for k in range(0, len(curve) - 1, 3))
+    return [split_curve(piece, step / 8)[-1] for piece in pieces for step in range(9)]
+
+
+def to_spline(path: Sequence[Point]) -> list[Point]:
+    """Return the control points of straight cubic segments."""
+    points = [path[0]]
+    for start, end in pairwise(path):
+        points += [interpolate(start, end, k / 3) for k in (1, 2, 3)]
+    return points
+
+
 def _attach_label(at: Point, curve: Sequence[Point]) -> Point:
     """Return the position of an arc's label, which Graphviz sometimes leaves far from the arc."""
-    t = np.linspace(0, 1, 9)[:, None]
-    weights = np.hstack([(1 - t) ** 3, 3 * t * (1 - t) ** 2, 3 * t**2 * (1 - t), t**3])
-    points = np.vstack([weights @ curve[k : k + 4] for k in range(0, len(curve) - 1, 3)])
-    x, y = min(points.tolist(), key=lambda point: math.dist(point, at))
+    x, y = min(sample_spline(curve), key=lambda point: math.dist(point, at))
     return at if math.dist((x, y), at) < HEIGHT / 2 else (x, y - NAME_SIZE)
 
 
@@ -231,18 +282,18 @@ def _lay_out(diagram: Diagram) -> Layout | None:
     positions = run_graphviz(to_dot(diagram, blank=True))
     if any("pos" not in edge for edge in positions.edges.values()):
         return None
-    column = assign_columns(diagram)
-    frames = list(list_frames(diagram))
+    frames = number_frames(diagram).items()
     centres = tuple(_centre(node, positions.at(f"n{n}")) for n, node in enumerate(diagram.nodes))
-    curves = [_curve(line, positions.curve(n), column) for n, line in enumerate(diagram.lines)]
+    curves = [positions.curve(n) for n in range(len(diagram.lines))]
     return Layout(
         positions.width,
         positions.height,
         centres,
         _spread_arc_ends(diagram, curves, centres),
         {n: _attach_label(at, c) for n, c in enumerate(curves) if (at := positions.label(n))},
-        {key: positions.box(f"cluster_{n}") for n, key in enumerate(frames)},
-        {key: positions.at(f"cluster_{n}", "lp") for n, key in enumerate(frames)},
+        {key: positions.box(f"cluster_{n}") for key, n in frames},
+        {key: positions.at(f"cluster_{n}", "lp") for key, n in frames},
+        tuple(positions.extent(f"n{n}") for n in range(len(centres))),
     )
 
 
@@ -265,8 +316,13 @@ def _spread_arc_ends(
         sides[line.transition, points[0][0] > x].append(points)
     for arcs in sides.values():
         spacing = min(ARC_SPACING, HEIGHT / len(arcs))
-        for k, points in enumerate(sorted(arcs, key=_direction)):
-            shift = (k - (len(arcs) - 1) / 2) * spacing
+        arcs.sort(key=_direction)
+        middle = (len(arcs) - 1) / 2
+        # In an open net, the flatter of two arcs stays straight, which it is on the main path.
+        if diagram.arrivals and len(arcs) == 2:
+            middle = int(sum(map(_direction, arcs)) < 0)
+        for k, points in enumerate(arcs):
+            shift = (k - middle) * spacing
             points[:2] = [(x, y + shift) for x, y in points[:2]]
     return tuple(tuple(points[::step]) for points, step in zip(outwards, steps, strict=True))
 
@@ -274,7 +330,7 @@ def _spread_arc_ends(
 def _direction(points: Sequence[Point]) -> float:
     """Return the angle below the horizontal at which the first segment of a spline leaves."""
     x, y = points[0]
-    next_x, next_y = np.average(points[:4], axis=0, weights=(1, 3, 3, 1))
+    next_x, next_y = split_curve(points[:4], 0.5)[-1]
     return math.atan2(next_y - y, abs(next_x - x))
 
 
@@ -282,10 +338,6 @@ def _centre(node: Node, at: Point) -> Point:
     """Return the centre of a node's shape, given that of the shape with its labels."""
     if node.look is Look.PLACE:
         return at
-    above = measure_text([node.label], NAME_SIZE)[1]
+    above = 0 if node.is_box else measure_text([node.label], NAME_SIZE)[1] + GAP
     below = GAP + measure_text(node.notes, NOTE_SIZE)[1] if node.notes else 0
-    return at[0], at[1] + (above + GAP - below) / 2
-
-
-def _curve(line: Line, points: Sequence[Point], column: Mapping[int, int]) -> tuple[Point, ...]:
-    return tuple(reversed(points)) if points_left(line, column) else tuple(points)
+    return at[0], at[1] + (above - below) / 2

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from spn.core.net.model import ArcKind
-from spn.viz.diagram.dot import MAX_DOTS, Frames, frame_title, list_frames
+from spn.viz.diagram.dot import MAX_DOTS, Frames, frame_title, number_frames
 from spn.viz.diagram.model import Diagram, Line, Look, Node, drop_arrangement
 from spn.viz.theme import LIGHT, Theme
 
@@ -31,7 +31,7 @@ def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
     diagram = drop_arrangement(diagram)
     lines = [
         "flowchart LR",
-        *_inside(diagram, (), {frames: n for n, frames in enumerate(list_frames(diagram))}, "  "),
+        *_inside(diagram, (), number_frames(diagram), "  "),
     ]
     lines += [f"  {_arc(line)}" for line in diagram.lines]
     for look in Look:
@@ -76,7 +76,7 @@ def _node(node: Node) -> str:
     marks = [node.marking] if node.marking else []
     if node.tokens:
         marks.append("●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens))
-    text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.notes]))
+    text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.caption, *node.notes]))
     return f'(("{text}"))' if node.look is Look.PLACE else f'["{text}"]'
 
 

@@ -7,11 +7,12 @@ encloses an instance, and a *link* frame the transfers that share a link.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import replace
 from enum import StrEnum
 from itertools import chain
-from typing import Final
+from typing import Final, Literal, TypeVar
 
 from spn.core.expr.nodes import ONE
 from spn.core.expr.text import to_text
@@ -30,6 +31,10 @@ from spn.viz.diagram.labels import (
 LINE_LENGTH: Final = 30  # characters of a note
 MAX_LINES: Final = 5  # per node, including the ellipsis
 MAX_FLUSHES: Final = 6  # arcs of one transition that are drawn
+MOVING: Final = (ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH)  # the arcs that move tokens
+
+Notation = Literal["bars", "boxes"]
+T = TypeVar("T")
 
 
 class Look(StrEnum):
@@ -60,7 +65,7 @@ class Frame:
     """A labelled cluster.
 
     ``members`` names the copies of each link on a path. ``heat`` is the link utilisation in [0, 1]
-    if results are shown.
+    if results are shown. ``part`` numbers the pieces of a frame that continues over several rows.
     """
 
     kind: FrameKind
@@ -68,6 +73,7 @@ class Frame:
     note: str = ""
     members: tuple[tuple[str, ...], ...] = ()
     heat: float | None = None
+    part: int = 0
 
 
 @immutable(kw_only=True)
@@ -82,6 +88,8 @@ class Node:
         The nodes of the net that it stands for, with one tuple for the copies of each declaration.
     caption, notes : tuple of str
         The lines inside a box, and those beside the node. ``details`` has them in full.
+    is_box : bool
+        Whether it is a box with its name inside, and neither a circle nor a bar.
     frames : tuple of Frame
         The enclosing frames, outermost first.
     tokens : int
@@ -95,6 +103,7 @@ class Node:
     label: str
     places: tuple[tuple[str, ...], ...] = ()
     transitions: tuple[tuple[str, ...], ...] = ()
+    is_box: bool = False
     caption: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     frames: tuple[Frame, ...] = ()
@@ -121,11 +130,6 @@ class Node:
     def name(self) -> str:
         """The name of the first member."""
         return (self.transitions or self.places)[0][0]
-
-    @property
-    def is_box(self) -> bool:
-        """Whether it is neither a circle nor a bar."""
-        return self.look not in (Look.PLACE, Look.IMMEDIATE)
 
     @property
     def is_closed(self) -> bool:
@@ -189,6 +193,7 @@ class Diagram:
     legend: Legend | None = None
     footnotes: tuple[Footnote, ...] = ()
     cycle: tuple[int, ...] = ()  # the nodes that an overview puts on one line
+    arrivals: tuple[int, ...] = ()  # the nodes at which the jobs of an open net enter
     # Hints for a layered layout: the node to start from, and the column at which to turn back.
     root: int | None = None
     turn: int | None = None
@@ -204,19 +209,33 @@ class Diagram:
 
 
 def drop_arrangement(diagram: Diagram) -> Diagram:
-    """Prepare an overview for a format without regions, and without captions inside boxes."""
+    """Prepare an overview for a format without regions."""
     if not diagram.cycle:
         return diagram
-    nodes = tuple(replace(n, caption=(), notes=n.caption + n.notes) for n in diagram.nodes)
     lines = tuple(
         replace(line, place=place, region=())
         for line in diagram.lines
         for place in line.region or (line.place,)
     )
-    plain = replace(diagram, nodes=nodes, lines=lines, cycle=())
+    plain = replace(diagram, lines=lines, cycle=())
     if diagram.is_flat:
         return plain
-    return replace(plain, root=diagram.cycle[0], turn=2 * len(nodes))
+    return replace(plain, root=diagram.cycle[0], turn=2 * len(diagram.nodes))
+
+
+def find_arrivals(arcs: Iterable[tuple[T, ArcKind, Hashable]]) -> list[T]:
+    """Return the transitions that add tokens, and take none that they do not put back.
+
+    Each of `arcs` is a transition, the kind of the arc, and a place.
+    """
+    taken = defaultdict(set)
+    given = defaultdict(set)
+    for transition, kind, place in arcs:
+        if kind is ArcKind.OUTPUT:
+            given[transition].add(place)
+        elif kind in MOVING:
+            taken[transition].add(place)
+    return [transition for transition in given if taken[transition] < given[transition]]
 
 
 def strip_indices(name: str) -> str:
@@ -233,7 +252,13 @@ def choose_look(t: Transition) -> Look:
     return LOOKS.get(unwrap_scaled(t.distribution)[0].family, Look.GENERAL)
 
 
-def describe_net(net: Net, units: Units = WITH_UNITS, title: str = "", doc: str = "") -> Diagram:
+def describe_net(
+    net: Net,
+    units: Units = WITH_UNITS,
+    title: str = "",
+    doc: str = "",
+    notation: Notation | None = None,
+) -> Diagram:
     """Build the diagram that has every node of a net, labelled with values."""
     links = {link.name: link for link in net.links}
     instances = {i.name: Frame(FrameKind.COMPONENT, i.name, i.component) for i in net.instances}
@@ -278,13 +303,15 @@ def describe_net(net: Net, units: Units = WITH_UNITS, title: str = "", doc: str 
                 look=choose_look(t),
                 label=label,
                 transitions=((t.name,),),
+                is_box=notation == "boxes" and isinstance(t, Timed),
                 notes=tuple(wrapped),
                 frames=frames,
                 details="\n".join(notes),
                 doc=t.doc,
             )
         )
-    return Diagram(title or net.name or "net", doc, tuple(nodes), tuple(lines))
+    arrivals = tuple(find_arrivals((x.transition, x.kind, (x.place, x.label)) for x in lines))
+    return Diagram(title or net.name or "net", doc, tuple(nodes), tuple(lines), arrivals=arrivals)
 
 
 def _find_instance(name: str, instances: Mapping[str, Frame]) -> tuple[str, tuple[Frame, ...]]:

@@ -7,7 +7,7 @@ replicas show their average, which keeps the measures symmetric for the solver.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from itertools import product
 from typing import Final
@@ -16,6 +16,7 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Node as Expression
 from spn.core.expr.nodes import Tokens
+from spn.core.expr.symbols import add_all
 from spn.core.formatting import common_unit, estimate, number, percent, with_unit
 from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model
@@ -153,28 +154,19 @@ def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], M
         n = len(copies)
         replicas = 1 if model.figures else n  # The colours of an imported node are added up.
         if node.kind == "place":
-            tokens = _sum([Tokens(name) for name in copies])
-            expressions["tokens", node.name] = Average(tokens / replicas)
+            expressions["tokens", node.name] = Average(add_all(map(Tokens, copies)) / replicas)
             continue
         if node.is_closed and "." in node.name:
             n = len({name.rpartition(".")[0] for name in copies})  # instances
         if n == len(copies):  # An array inside a box has no single throughput.
-            expressions["throughput", node.name] = _sum(list(map(Throughput, copies))) / replicas
+            expressions["throughput", node.name] = add_all(map(Throughput, copies)) / replicas
         if node.name in single:
             parts = [name for names in node.transitions for name in names if name in single]
-            expressions["use", node.name] = _sum([Utilisation(name) for name in parts]) / n
+            expressions["use", node.name] = add_all(map(Utilisation, parts)) / n
         for frame in node.frames:
             if frame.kind is FrameKind.LINK:
                 expressions |= {
-                    ("link", link[0]): _sum([Utilisation(name) for name in link]) / len(link)
+                    ("link", link[0]): add_all(map(Utilisation, link)) / len(link)
                     for link in frame.members
                 }
     return {key: Measure(name=" of ".join(key), body=body) for key, body in expressions.items()}
-
-
-def _sum(terms: Sequence[Expression]) -> Expression:
-    """Add terms as a balanced tree to limit the expression depth."""
-    if len(terms) == 1:
-        return terms[0]
-    half = len(terms) // 2
-    return _sum(terms[:half]) + _sum(terms[half:])

@@ -19,6 +19,7 @@ from spn.core.net.model import INPUT, OUTPUT
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Index, Key, Outline, Path
 from spn.lang.syntax import ast
+from spn.viz.diagram.model import find_arrivals
 
 ALL: Final = "all"  # opens every instance
 MAX_NODES: Final = 32  # A larger diagram is laid out in layers, and not around its cycle.
@@ -60,6 +61,8 @@ class Overview:
         The index that numbers the workers.
     is_full : bool
         Whether every declaration is drawn on its own.
+    arrivals : list of Key
+        The transitions at which jobs enter, if the net is drawn as an open one.
     cycle : list of NodeGroup
         The nodes of the plate that a worker passes in one step, in order.
         Empty if the net is to be laid out in layers.
@@ -76,6 +79,12 @@ class Overview:
             _connect(*(self.group_of[end] for end in connection.ends))
         is_flat = all(len(key.path) == 1 for key in self.keys)
         self.is_full = ALL in opened or (is_flat and not self.plate)
+        self.arrivals = []
+        if not outline.roles["compute"]:  # The failures of a worker also come from nowhere.
+            self.arrivals = find_arrivals(
+                (wiring.transition.key, arc.kind, (place, arc.factors))
+                for wiring, arc, place in outline.connections
+            )
         self.cycle: list[NodeGroup] = []
         if self.is_full:
             if ALL not in opened and MAX_LAYERED < len(self.keys) <= MAX_NODES:

@@ -17,7 +17,16 @@ import graphviz
 
 from spn.viz.diagram.dot import NAME_SIZE, NOTE_SIZE, frame_title, measure_shape, measure_text
 from spn.viz.diagram.grid import Grid, Pair, choose_port, get_pair
-from spn.viz.diagram.layout import MARGIN, Box, Layout, Point, enclose, run_graphviz
+from spn.viz.diagram.layout import (
+    MARGIN,
+    Box,
+    Layout,
+    Point,
+    centre_box,
+    enclose,
+    run_graphviz,
+    to_spline,
+)
 from spn.viz.diagram.model import Diagram, FrameKind, Line, Look, Node
 
 # Distances in points.
@@ -43,7 +52,7 @@ def count_contacts(layout: Layout) -> int:
     contacts = 0
     for one, other in permutations(paths, 2):
         for point in one:
-            spot = Box(*point, *point).grow(1.5)
+            spot = enclose([point]).grow(1.5)
             contacts += any(_crosses(start, end, spot) for start, end in pairwise(other))
     return contacts
 
@@ -85,7 +94,7 @@ class _Pinning:
         lowest = max((box.bottom for box in own), default=0.0)
         labels = {}
         for n, (line, path) in enumerate(zip(self.diagram.lines, paths, strict=True)):
-            extent = [Box(*point, *point) for point in path]
+            extent = [enclose([point]) for point in path]
             if line.label:
                 labels[n] = self._place_label(n, path)
                 extent.append(labels[n])
@@ -103,21 +112,20 @@ class _Pinning:
             frames[key] = Box(inner.left, inner.top - height, right, inner.bottom)
             titles[key] = (inner.left + PADDING + width / 2, inner.top - height / 2 + CLEARANCE)
         bounds = enclose([*boxes, *frames.values()]).grow(MARGIN)
-
-        def shift(point: Point) -> Point:
-            return point[0] - bounds.left, point[1] - bounds.top
-
-        return Layout(
+        layout = Layout(
             bounds.width,
             bounds.height,
-            tuple(map(shift, centres)),
-            tuple(tuple(map(shift, curve)) for curve in self._route(paths, shapes)),
-            {n: shift(box.centre) for n, box in labels.items()},
-            {key: box.move(*shift((0, 0))) for key, box in frames.items()},
-            {key: shift(at) for key, at in titles.items()},
+            tuple(centres),
+            tuple(map(tuple, self._route(paths, shapes))),
+            {n: box.centre for n, box in labels.items()},
+            frames,
+            titles,
             widths=tuple(box.width for box in shapes),
-            texts=tuple(shift((box.centre[0], box.top)) for box in texts),
-            regions={key: box.move(*shift((0, 0))) for key, box in regions.items()},
+            texts=tuple((box.centre[0], box.top) for box in texts),
+            regions=regions,
+        )
+        return layout.move(
+            lambda at: (at[0] - bounds.left, at[1] - bounds.top), bounds.width, bounds.height
         )
 
     # --- nodes
@@ -367,11 +375,6 @@ def _measure_label(node: Node) -> tuple[float, float]:
     return max(widths), sum(heights)
 
 
-def centre_box(width: float, height: float) -> Box:
-    """Return a box around the origin."""
-    return Box(-width / 2, -height / 2, width / 2, height / 2)
-
-
 def _crosses(start: Point, end: Point, box: Box) -> bool:
     """Check whether a segment has a point within a box."""
     (x0, y0) = start
@@ -402,14 +405,6 @@ def find_border(inside: complex, outside: complex, box: Box, is_round: bool) -> 
         else:
             outside = middle
     return outside
-
-
-def to_spline(path: Sequence[Point]) -> list[Point]:
-    """Return the control points of straight cubic segments."""
-    points = [path[0]]
-    for (x0, y0), (x1, y1) in pairwise(path):
-        points += [(x0 + (x1 - x0) * k / 3, y0 + (y1 - y0) * k / 3) for k in (1, 2, 3)]
-    return points
 
 
 def _format_points(points: Sequence[Point]) -> str:

@@ -34,7 +34,7 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
-from spn.viz.diagram.layout import Box, Point, enclose
+from spn.viz.diagram.layout import Box, Point, enclose, split_curve
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
 from spn.viz.diagram.scene import Circle, Polygon, Rectangle, Scene, Shape, ShapeGroup, Spline, Text
 
@@ -71,7 +71,7 @@ class _Block:
 
     texts: list[Text]
     group: ShapeGroup
-    box: Floats
+    box: Box
     moved: Point = (0.0, 0.0)
 
 
@@ -90,12 +90,8 @@ class _Pieces:
 
     def select(self, selected: Ints) -> _Pieces:
         """Return the pieces with the given indices, in that order."""
-        return _Pieces(
-            self.boxes[:, selected],
-            self.chords[:, selected],
-            self.radii[selected],
-            self.owners[selected],
-        )
+        arrays = self.boxes, self.chords, self.radii, self.owners
+        return _Pieces(*(array[..., selected] for array in arrays))
 
 
 @immutable()
@@ -170,9 +166,7 @@ def find_overlaps(scene: Scene) -> list[Overlap]:
     index = _index_scene(scene)
     overlaps: dict[Overlap, None] = {}
     for n, block in enumerate(index.blocks):
-        lines, obstacles = index.collisions(
-            n, np.array([_list_sides(text_box(t)) for t in block.texts]).T
-        )
+        lines, obstacles = index.collisions(n, np.array([text_box(t) for t in block.texts]).T)
         for line, obstacle in zip(lines.tolist(), obstacles.tolist(), strict=True):
             overlaps[Overlap(block.texts[line].text, *index.name(obstacle))] = None
     return list(overlaps)
@@ -191,7 +185,7 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     if not len(index.collisions(n, index.texts[:, n : n + 1])[0]):
         return False
     offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
-    positions = block.box[:, None] + np.tile(offsets, (2, 1))
+    positions = np.array(block.box)[:, None] + np.tile(offsets, (2, 1))
     position, obstacle = index.collisions(n, positions)
     # Each pair is encoded as one number, so that an arc counts once however many chords are hit.
     pairs = np.unique(position * len(costs) + obstacle)
@@ -208,7 +202,7 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
 
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
     """Yield offsets along a frame's top, along both sides of an arc, or all around a node."""
-    label = Box(*block.box.tolist())
+    label = block.box
     x, y = label.centre
     shapes = (s for s in block.group.items if isinstance(s, Shape))
     shape = next((s for s in shapes if s.css in ("shape", "curve")), None)
@@ -270,20 +264,12 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
         kind = _classify_group(group)
         for shape in shapes:
             lines += ((len(obstacles), curve) for curve in _list_curves(shape, kind))
-            solids += (
-                (*_list_sides(box), radius, len(obstacles))
-                for box, radius in _list_solids(shape, kind)
-            )
+            solids += ((*box, radius, len(obstacles)) for box, radius in _list_solids(shape, kind))
         for css in ("label", "note"):
             texts = [s for s in group.items if isinstance(s, Text) and s.css == css and s.text]
             if texts:
-                blocks.append(
-                    _Block(
-                        texts,
-                        group,
-                        np.array(_list_sides(enclose([text_box(t) for t in texts]).grow(PADDING))),
-                    )
-                )
+                box = enclose(map(text_box, texts)).grow(PADDING)
+                blocks.append(_Block(texts, group, box))
         obstacles.append((kind, group.title or group.data.get("name", "")))
     axis = int(scene.height > scene.width)
     pieces = _build_pieces(solids, lines)
@@ -325,19 +311,9 @@ def _list_solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
     """Yield a filled shape's bounding box and radius, which is infinite except for discs."""
     match shape:
         case Polygon(points=points):
-            xs = [x for x, _ in points]
-            ys = [y for _, y in points]
-            yield (
-                Box(
-                    min(xs) - LINE_PADDING,
-                    min(ys) - LINE_PADDING,
-                    max(xs) + LINE_PADDING,
-                    max(ys) + LINE_PADDING,
-                ),
-                math.inf,
-            )
+            yield enclose(points).grow(LINE_PADDING), math.inf
         case Circle(x=x, y=y, r=r, css="shape"):
-            yield Box(x - r, y - r, x + r, y + r), r
+            yield Box(x, y, x, y).grow(r), r
         case Rectangle(css="shape", x=x, y=y, width=width, height=height) if kind != "edge":
             yield Box(x, y, x + width, y + height), math.inf
 
@@ -377,16 +353,9 @@ def _split_into_chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Fl
     ).astype(np.int64)
     piece = np.repeat(np.arange(len(owner)), steps)
     step = np.arange(len(piece)) - np.repeat(np.cumsum(steps) - steps, steps)
-    ends = [_evaluate_curves(points[:, :, piece], (step + k) / steps[piece]) for k in (0, 1)]
+    controls = list(points[:, :, piece].swapaxes(0, 1))
+    ends = [split_curve(controls, (step + k) / steps[piece])[-1] for k in (0, 1)]
     return np.concatenate(ends), owner[piece]
-
-
-def _evaluate_curves(points: Floats, t: Floats) -> Floats:
-    """Evaluate each cubic Bézier curve at its parameter ``t``."""
-    a, b, c, d = points.swapaxes(0, 1)
-    return np.asarray(
-        (1 - t) ** 3 * a + 3 * t * (1 - t) ** 2 * b + 3 * t * t * (1 - t) * c + t**3 * d
-    )
 
 
 # --- geometry -------------------------------------------------------------------------------------
@@ -397,10 +366,6 @@ def text_box(text: Text) -> Box:
     width = text_width(text.text, text.size) / WIDTH_MARGIN
     left = text.x if text.start else text.x - width / 2
     return Box(left, text.y - ASCENDER * text.size, left + width, text.y + DESCENDER * text.size)
-
-
-def _list_sides(box: Box) -> tuple[float, float, float, float]:
-    return box.left, box.top, box.right, box.bottom
 
 
 def _boxes_overlap(a: Floats, b: Floats) -> Flags:

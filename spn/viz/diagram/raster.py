@@ -104,14 +104,9 @@ def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) 
     match s:
         case Circle(x=x, y=y, r=r):
             axes.add_artist(patches.Circle((x, y), r, **style))
-        case Rectangle(x=x, y=y, width=width, height=height, r=r) if r:
-            axes.add_artist(
-                patches.FancyBboxPatch(
-                    (x, y), width, height, boxstyle=f"round,pad=0,rounding_size={r}", **style
-                )
-            )
-        case Rectangle(x=x, y=y, width=width, height=height):
-            axes.add_artist(patches.Rectangle((x, y), width, height, **style))
+        case Rectangle(x=x, y=y, width=width, height=height, r=r):
+            outline = f"round,pad=0,rounding_size={r}"
+            axes.add_artist(patches.FancyBboxPatch((x, y), width, height, outline, **style))
         case Spline(points=points):
             codes: Sequence[Any] = [Path.MOVETO, *[Path.CURVE4] * (len(points) - 1)]
             axes.add_artist(patches.PathPatch(Path(points, codes), capstyle="butt", **style))

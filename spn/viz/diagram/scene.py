@@ -24,14 +24,16 @@ from spn.viz.diagram.dot import (
     NOTE_SIZE,
     RADIUS,
     Frames,
+    choose_fill,
     choose_ink,
+    choose_text_colour,
     flow_width,
     frame_title,
     measure_shape,
     place_fill,
 )
 from spn.viz.diagram.labels import wrap_text
-from spn.viz.diagram.layout import MARGIN, Box, Layout, Point
+from spn.viz.diagram.layout import MARGIN, Box, Layout, Point, centre_box, interpolate, split_curve
 from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
 from spn.viz.diagram.model import Diagram, Footnote, FrameKind, Legend, Line, Look, Node
 
@@ -153,7 +155,7 @@ def build_scene(diagram: Diagram, layout: Layout) -> Scene:
         width, height = measure_shape(node, is_arranged=bool(diagram.cycle))
         if diagram.cycle:
             width = layout.widths[n]
-        box = Box(x - width / 2, y - height / 2, x + width / 2, y + height / 2)
+        box = centre_box(width, height).move(x, y)
         nodes.append(_draw_node(node, box, layout.texts[n] if diagram.cycle else None))
         halos += _draw_halo(node, box)
     background = ShapeGroup("frames", (*frames, *regions, *halos))
@@ -225,21 +227,24 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     for title, scale, last in (
         ("mean tokens", "tokens", legend.tokens),
         ("utilisation", "use", "100 %"),
+        ("throughput", "", legend.throughput),
     ):
-        items += [
-            Rectangle(left + k * step, top, step, 9, fill=f"{scale}:{k / 7:.2f}") for k in range(8)
-        ]
-        items += _label_scale(left, left + 8 * step, top, title, last)
-        left += 8 * step + 32
-    points = [
-        (left, top + 4),
-        (left + 8 * step, top + 4.5 - FLOW_WIDTH / 2),
-        (left + 8 * step, top + 4.5 + FLOW_WIDTH / 2),
-        (left, top + 5),
-    ]
-    items.append(Polygon(tuple(points), fill="ink"))
-    items += _label_scale(left, left + 8 * step, top, "throughput", legend.throughput)
-    left += 8 * step + 32
+        right = left + 8 * step
+        if scale:
+            items += [
+                Rectangle(left + k * step, top, step, 9, fill=f"{scale}:{k / 7:.2f}")
+                for k in range(8)
+            ]
+        else:  # a wedge, from the thinnest line to the thickest
+            wedge = (
+                (left, top + 4),
+                (right, top + 3),
+                (right, top + 3 + FLOW_WIDTH),
+                (left, top + 5),
+            )
+            items.append(Polygon(wedge, fill="ink"))
+        items += _label_scale(left, right, top, title, last)
+        left = right + 32
     items.append(Text(left, top + 8, legend.method, NOTE_SIZE, start=True, fill="note"))
     width = max(drawing.width, left + text_width(legend.method, NOTE_SIZE) + MARGIN)
     return replace(
@@ -252,11 +257,11 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
 
 def _label_scale(left: float, right: float, top: float, title: str, last: str) -> list[Shape]:
     below = top + 9 + LINE_HEIGHT * NOTE_SIZE
-    ends = [
+    return [
         Text(left, below, "0", NOTE_SIZE, start=True, fill="note"),
         Text(right, below, last, NOTE_SIZE, fill="note"),
+        Text((left + right) / 2, below, title, NOTE_SIZE, fill="note"),
     ]
-    return [*ends, Text((left + right) / 2, below, title, NOTE_SIZE, fill="note")]
 
 
 # --- frames ---------------------------------------------------------------------------------------
@@ -276,7 +281,7 @@ def _draw_frame(key: Frames, layout: Layout) -> ShapeGroup:
         items.append(replace(border, stroke=colour, fill="", line=HALO, css="halo"))
     items.append(replace(border, css="shape"))
     lines = frame_title(frame)
-    items += _stack_lines(
+    items += stack_lines(
         lines, (x, y - LINE_HEIGHT * NOTE_SIZE * len(lines) / 2), NOTE_SIZE, text, "label"
     )
     data = {"name": frame.title}
@@ -312,10 +317,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
         items.append(ShapeGroup("tokens", tuple(_draw_tokens(node, box))))
         data["tokens"] = str(node.tokens)
     else:
-        fills = {Look.IMMEDIATE: ink, Look.DETERMINISTIC: "ink"}
-        if beside:  # These are the background of a text.
-            fills |= {Look.GENERAL: "box", Look.DETERMINISTIC: "note"}
-        fill = fills.get(node.look, node.look.value)
+        fill = choose_fill(node)
         shape = Rectangle(box.left, box.top, box.width, box.height, 5 if node.is_closed else 0)
         items.append(replace(shape, stroke=ink, fill=fill, line=line_width, css="shape"))
         data["timing"] = node.look.value
@@ -328,23 +330,20 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
 
 def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
     x, y = box.centre
-    ink = choose_ink(node)
-    if beside is None:
-        gap = 0 if node.look is Look.PLACE else GAP
-        yield from _stack_lines(
-            [node.label], (x, box.top - gap - LINE_HEIGHT * NAME_SIZE), NAME_SIZE, ink, "label"
-        )
-        yield from _stack_lines(node.notes, (x, box.bottom + gap), NOTE_SIZE, "note", "note")
-        return
+    gap = 0 if node.look is Look.PLACE else GAP
+    below = beside or (x, box.bottom + gap)
     if not node.is_box:
-        yield from _stack_lines([node.label], beside, NAME_SIZE, ink, "label")
-        beside = beside[0], beside[1] + LINE_HEIGHT * NAME_SIZE
+        height = LINE_HEIGHT * NAME_SIZE
+        above = beside or (x, box.top - gap - height)
+        yield from stack_lines([node.label], above, NAME_SIZE, choose_ink(node), "label")
+        if beside:
+            below = beside[0], beside[1] + height
     else:
         names = wrap_text(node.label, BOX_LENGTH)
-        colour = "paper" if node.look is Look.DETERMINISTIC else "ink"
+        colour = choose_text_colour(node)
         top = y - LINE_HEIGHT * (NAME_SIZE * len(names) + NOTE_SIZE * len(node.caption)) / 2
-        yield from _stack_lines(names, (x, top), NAME_SIZE, colour, "name")
-        caption = _stack_lines(
+        yield from stack_lines(names, (x, top), NAME_SIZE, colour, "name")
+        caption = stack_lines(
             node.caption,
             (x, top + LINE_HEIGHT * NAME_SIZE * len(names)),
             NOTE_SIZE,
@@ -352,11 +351,11 @@ def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
             "caption",
         )
         yield from (replace(text, italic=True) for text in caption)
-    for text in _stack_lines(node.notes, beside, NOTE_SIZE, "note", "label"):
+    for text in stack_lines(node.notes, below, NOTE_SIZE, "note", "label" if beside else "note"):
         yield replace(text, fill="added") if text.text in node.added_notes else text
 
 
-def _stack_lines(
+def stack_lines(
     lines: Sequence[str], top: Point, size: float, colour: str, css: str
 ) -> Iterator[Text]:
     """Centre lines of text below a point."""
@@ -401,7 +400,7 @@ def _draw_arc(
 ) -> ShapeGroup:
     line_width = flow_width(line)
     ink = choose_ink(line)
-    heads, rest = _draw_heads(line.kind, curve, max(1.0, line_width / 2.2), ink)
+    heads, rest = draw_heads(curve, line.kind, max(1.0, line_width / 2.2), ink)
     items: list[Shape | ShapeGroup] = [
         Spline(rest, stroke=ink, line=line_width, dashed=line.kind is ArcKind.TEST, css="curve"),
         *heads,
@@ -409,41 +408,27 @@ def _draw_arc(
     if label is not None:
         size = NOTE_SIZE if diagram.cycle else ARC_SIZE
         texts = line.label.splitlines()
-        items += _stack_lines(
+        items += stack_lines(
             texts, (label[0], label[1] - LINE_HEIGHT * size * len(texts) / 2), size, ink, "label"
         )
     place = diagram.nodes[line.place]
     transition = diagram.nodes[line.transition]
     data = {"place": place.name, "transition": transition.name}
-    first, last = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
-    title = f"{first.full} → {last.full}" + (f": {line.label}" if line.label else "")
+    title = " → ".join(diagram.nodes[end].full for end in line.ends) + (
+        f": {line.label}" if line.label else ""
+    )
     name = f"{transition.name}-{line.kind}-{place.name}" + (f"-{line.label}" if line.label else "")
     return ShapeGroup(f"arc {line.kind}", tuple(items), format_id("arc", name), title, data)
 
 
-def draw_arrow(curve: Sequence[Point]) -> tuple[tuple[Point, ...], list[Shape]]:
-    """Return the trimmed curve and the head of a plain arrow."""
-    heads, rest = _draw_heads(ArcKind.INPUT, curve, 1.0, "ink")
-    return rest, heads
-
-
-def _draw_heads(
-    kind: ArcKind, curve: Sequence[Point], scale: float, ink: str
+def draw_heads(
+    curve: Sequence[Point], kind: ArcKind = ArcKind.INPUT, scale: float = 1.0, ink: str = "ink"
 ) -> tuple[list[Shape], tuple[Point, ...]]:
     """Return an arc's head shapes and its trimmed curve."""
     if kind is ArcKind.INHIBITOR:
         rest = trim_spline(curve, 2 * INHIBITOR_RADIUS)
-        end = curve[-1]
-        back = rest[-1]
-        return [
-            Circle(
-                (end[0] + back[0]) / 2,
-                (end[1] + back[1]) / 2,
-                INHIBITOR_RADIUS,
-                stroke=ink,
-                fill="paper",
-            )
-        ], rest
+        x, y = interpolate(curve[-1], rest[-1], 0.5)
+        return [Circle(x, y, INHIBITOR_RADIUS, stroke=ink, fill="paper")], rest
     heads: list[Shape] = []
     rest = tuple(curve)
     for _ in range(2 if kind is ArcKind.FLUSH else 1):
@@ -477,23 +462,8 @@ def trim_spline(curve: Sequence[Point], length: float) -> tuple[Point, ...]:
     high = 1.0
     for _ in range(20):
         t = (low + high) / 2
-        if math.dist(_split(points[-4:], t)[-1], end) > length:
+        if math.dist(split_curve(points[-4:], t)[-1], end) > length:
             low = t
         else:
             high = t
-    return (*points[:-4], *_split(points[-4:], low))
-
-
-def _split(piece: Sequence[Point], t: float) -> tuple[Point, Point, Point, Point]:
-    """Return the part of a cubic Bézier curve from 0 to t, by de Casteljau's algorithm."""
-
-    def between(a: Point, b: Point) -> Point:
-        return a[0] + (b[0] - a[0]) * t, a[1] + (b[1] - a[1]) * t
-
-    a, b, c, d = piece
-    ab = between(a, b)
-    bc = between(b, c)
-    cd = between(c, d)
-    abc = between(ab, bc)
-    bcd = between(bc, cd)
-    return a, ab, abc, between(abc, bcd)
+    return (*points[:-4], *split_curve(points[-4:], low))

@@ -8,7 +8,7 @@ one node.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from textwrap import wrap
 from typing import Final
 
@@ -32,7 +32,8 @@ from spn.viz.diagram.scene import (
     ShapeGroup,
     Spline,
     Text,
-    draw_arrow,
+    draw_heads,
+    stack_lines,
 )
 from spn.viz.theme import LIGHT, Theme
 
@@ -221,7 +222,7 @@ def states_scene(graph: StateGraph) -> Scene:
     nodes = tuple(_box(node, n, *positions.at(f"n{n}")) for n, node in enumerate(graph.nodes))
     arcs = []
     for n, arc in enumerate(graph.arcs):
-        rest, heads = draw_arrow(positions.curve(n))
+        heads, rest = draw_heads(positions.curve(n))
         x, y = positions.label(n) or (0.0, 0.0)
         label = Text(x, y + ASCENT * NOTE_SIZE, arc.label, NOTE_SIZE, fill="note", css="label")
         title = ", ".join(arc.transitions)
@@ -264,35 +265,26 @@ def _fill(node: StateNode) -> str:
 
 def _box(node: StateNode, n: int, x: float, y: float) -> ShapeGroup:
     width, height = _size(node)
-    style = {"stroke": "ink", "fill": _fill(node), "css": "shape"}
-    items: list[Shape] = [
-        Rectangle(
-            x - width / 2,
-            y - height / 2,
-            width,
-            height,
-            5,
-            line=2.0 if node.initial else 1.0,
-            dashed=node.kind == "vanishing",
-            **style,
-        )
-    ]
-    texts = [(line, "note") for line in node.notes] + [(line, "ink") for line in node.lines]
-    items += _lines(texts, x, y)
+    border = Rectangle(
+        x - width / 2,
+        y - height / 2,
+        width,
+        height,
+        5,
+        stroke="ink",
+        fill=_fill(node),
+        line=2.0 if node.initial else 1.0,
+        dashed=node.kind == "vanishing",
+        css="shape",
+    )
+    items: list[Shape] = [border]
+    top = y - LINE_HEIGHT * NOTE_SIZE * len(node.notes + node.lines) / 2
+    for lines, colour in ((node.notes, "note"), (node.lines, "ink")):
+        items += stack_lines(lines, (x, top), NOTE_SIZE, colour, "")
+        top += LINE_HEIGHT * NOTE_SIZE * len(lines)
     return ShapeGroup(
         f"state {node.kind}".strip(),
         tuple(items),
         id=f"state-{n}",
         data={"name": " ".join(node.lines)},
     )
-
-
-def _lines(texts: Sequence[tuple[str, str]], x: float, y: float) -> Iterator[Text]:
-    for k, (text, role) in enumerate(texts):
-        yield Text(
-            x,
-            y + (k - (len(texts) - 1) / 2) * LINE_HEIGHT * NOTE_SIZE + ASCENT * NOTE_SIZE,
-            text,
-            NOTE_SIZE,
-            fill=role,
-        )

@@ -25,6 +25,7 @@ MAX_ARRANGED: Final = 13  # A net with a longer cycle is laid out in layers.
 CAPTION_LENGTH: Final = 20
 NOTE_LENGTH: Final = 26
 MAX_LINES: Final = 2
+MAX_LAYERED_LINES: Final = 3  # Layers have more room below a node than the rows of a grid.
 
 _SIGNS: Final = {
     " * ": " × ",
@@ -44,7 +45,7 @@ class Wording:
     Attributes
     ----------
     is_arranged : bool
-        Whether the nodes are arranged around the cycle, with their names inside the boxes.
+        Whether the nodes are arranged around the cycle.
     size : str
         The parameter that is written as N, or "".
     long_texts : dict
@@ -54,8 +55,8 @@ class Wording:
     def __init__(self, overview: Overview) -> None:
         self.overview = overview
         self.outline = outline = overview.outline
-        is_small = len(overview.groups) <= MAX_NODES
-        self.is_arranged = is_small and 0 < len(overview.cycle) <= MAX_ARRANGED
+        is_small = len(overview.groups) <= MAX_NODES and 0 < len(overview.cycle) <= MAX_ARRANGED
+        self.is_arranged = is_small and not overview.arrivals
         self.size = self._find_size()
         self.long_texts: dict[str, str] = {}
         roots = (outline[key].statement for key in overview.keys if len(key.path) == 1)
@@ -104,7 +105,8 @@ class Wording:
         limit = 1.3 * length
         if len(lines) == 1 and len(text) > limit:  # as in backward[min(passes, n + j − 1)]
             lines = re.split(r"(?<=\w)(?=\[)", text, maxsplit=1)
-        if len(lines) <= MAX_LINES and all(len(line) <= limit for line in lines):
+        most = MAX_LINES if self.is_arranged else MAX_LAYERED_LINES
+        if len(lines) <= most and all(len(line) <= limit for line in lines):
             return lines
         return [self.long_texts.setdefault(text, f"note {len(self.long_texts) + 1}")]
 

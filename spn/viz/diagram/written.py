@@ -27,6 +27,7 @@ from spn.viz.diagram.model import (
     FrameKind,
     Look,
     Node,
+    Notation,
     choose_look,
     strip_indices,
 )
@@ -37,9 +38,9 @@ MARKING_LENGTH: Final = 7  # characters inside a large circle
 _CHOICE_CLAUSES: Final = ("when", "priority", "weight")
 
 
-def describe_overview(overview: Overview, net: Net) -> Diagram:
+def describe_overview(overview: Overview, net: Net, notation: Notation | None = None) -> Diagram:
     """Build a diagram. `net` supplies the members of its nodes, and any values of their delays."""
-    return _Describer(overview, net).build()
+    return _Describer(overview, net, has_boxes=notation != "bars").build()
 
 
 def list_members(outline: Outline, net: Net) -> dict[Key, list[str]]:
@@ -58,7 +59,8 @@ def list_members(outline: Outline, net: Net) -> dict[Key, list[str]]:
 
 
 class _Describer:
-    def __init__(self, overview: Overview, net: Net) -> None:
+    def __init__(self, overview: Overview, net: Net, *, has_boxes: bool) -> None:
+        self.has_boxes = has_boxes
         self.overview = overview
         self.outline = overview.outline
         self.net = net
@@ -81,6 +83,9 @@ class _Describer:
             self.arcs.lines,
             footnotes=tuple(self._list_footnotes(shown)),
             cycle=tuple(self.arcs.number[group] for group in cycle),
+            arrivals=tuple(
+                self.arcs.number[self.overview.group_of[key]] for key in self.overview.arrivals
+            ),
         )
 
     def _list_indices(self, key: Key) -> list[Index]:
@@ -158,16 +163,20 @@ class _Describer:
         clauses = [*self._list_clauses(group), *self.arcs.notes[group]]
         labels = self._name_owners(group, [(text, w.transition.key) for text, w in clauses])
         arguments = list(self.wording.list_arguments(group))
-        notes = [*arguments, *labels.values()]
-        node = replace(node, look=look, details="\n".join(caption + notes))
-        if not self.wording.is_arranged:
-            return replace(node, notes=self.wording.fit_all(caption + notes, NOTE_LENGTH))
-        if not (self.overview.is_full or self._has_rival(group)):
+        details = "\n".join([*caption, *arguments, *labels.values()])
+        if self.wording.is_arranged and not (self.overview.is_full or self._has_rival(group)):
             clauses = [*self._list_clauses(group, omit="priority"), *self.arcs.notes[group]]
         notes = [*arguments, *(labels[text] for text, _ in clauses)]
         added = [labels[text] for text, wiring in clauses if self.wording.is_added_wiring(wiring)]
+        is_box = self.has_boxes and look is not Look.IMMEDIATE
+        if not is_box:
+            notes = caption + notes
+            caption = []
         return replace(
             node,
+            look=look,
+            details=details,
+            is_box=is_box,
             caption=self.wording.fit_all(caption, CAPTION_LENGTH),
             notes=self.wording.fit_all(notes, NOTE_LENGTH),
             added_notes=self.wording.fit_all(added, NOTE_LENGTH),
@@ -365,7 +374,9 @@ class _Describer:
             title = f"{self.wording.name_worker()} {self.wording.format_range(self.overview.plate)}"
             frames.append(Frame(FrameKind.PLATE, title.strip()))
         path = group.titles[0].path
-        if path[1:] and not self.wording.is_arranged:
+        # In an open net, the plate already frames an array of instances.
+        is_plate = frames and self.overview.arrivals and path[:1] == self.overview.worker
+        if path[1:] and not (self.wording.is_arranged or is_plate):
             use = self.outline[Key(Kind.INSTANCE, path[:1])].statement
             assert isinstance(use, ast.Use)
             if sum(key.path[0] == path[0] for key in self.overview.keys) > 1:

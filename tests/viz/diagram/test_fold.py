@@ -53,18 +53,6 @@ def test_all_arcs_of_a_folded_cycle_join_neighbours() -> None:
         )
 
 
-def test_an_open_net_begins_with_its_source() -> None:
-    net = NetBuilder("queue")
-    net.place("queue")
-    net.timed("serve", "queue", (), rate=2)
-    net.timed("arrive", (), "queue", rate=1)
-    assert columns(net.build()) == {
-        ("transition", "arrive"): 1,
-        ("place", "queue"): 2,
-        ("transition", "serve"): 1,
-    }
-
-
 def test_the_way_back_is_written_from_right_to_left() -> None:
     lines = [line.strip() for line in to_dot(describe_net(ring(2))).splitlines()]
     assert '"place p0" -> "transition t0":t' in lines

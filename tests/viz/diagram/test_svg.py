@@ -44,7 +44,7 @@ def test_the_parameter_server() -> None:
         "train": (
             "transition-train",
             "general",
-            ["train", "lognormal 180 ms cv 0.08", "servers ∞"],
+            ["train", "lognormal 180 ms", "cv 0.08", "servers ∞"],
         ),
         "push": ("transition-push", "transfer", ["push", "97.5 MiB"]),
         "absorb": ("transition-absorb", "exponential", ["absorb", "exp 12 ms"]),

@@ -1,0 +1,117 @@
+"""Column assignment for an open net, which is drawn in the direction in which its jobs move.
+
+An *arrival* is a transition that adds tokens without taking any, and a net that has one is *open*.
+*Jobs* are the tokens that come from arrivals. A *resource*, such as an idle server, is a place whose
+tokens a transition takes together with others, and that meets one of these conditions:
+
+- Jobs can reach the place only through a transition that takes its tokens.
+- It starts with tokens, is needed by tokens from a place that starts empty, and lies on a cycle.
+  Kanban cards need this rule, because an order at the end of the line also releases a card.
+
+Each node that jobs pass is to the right of those before it, except where jobs return. Any other
+node is amid its neighbours, so a resource lies between the transitions that take and release it.
+
+Only the diagram is examined, because an overview is drawn without building the net. For the same reason,
+:mod:`spn.structural.job_route` does not apply, which also needs to be told where jobs end.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection
+from itertools import pairwise
+from statistics import fmean
+from typing import Final
+
+from spn.core.net.model import ArcKind
+from spn.structural.gradient_arcs import find_reachable
+from spn.viz.diagram.fold import assign_columns, rank_nodes
+from spn.viz.diagram.model import MOVING, Diagram
+
+# How strongly Graphviz straightens the arcs of the main path, and those within other branches.
+MAIN_WEIGHT: Final = 100
+BRANCH_WEIGHT: Final = 10
+
+
+class Flow:
+    """The way of the jobs through a diagram that has arrivals.
+
+    Attributes
+    ----------
+    column : dict
+        The column of each node. The arrivals are in column 0.
+    order : list
+        The nodes from top to bottom: resources, the main path, and then other branches.
+    weights : dict
+        How important it is that an arc is straight, by its tail and head. The default is 1.
+    """
+
+    def __init__(self, diagram: Diagram) -> None:
+        self._successors = jobs = _follow_jobs(diagram)
+        self.column = rank_nodes(jobs, {})
+        main_path = self._find_main_path()
+        self.weights = {}
+        for tail, heads in jobs.items():
+            if len(heads) == 1 and self.column[heads[0]] == self.column[tail] + 1:
+                self.weights[tail, heads[0]] = BRANCH_WEIGHT
+        self.weights |= dict.fromkeys(pairwise(main_path), MAIN_WEIGHT)
+        if any(node.is_closed for node in diagram.nodes):  # Leave room for resources between boxes.
+            self.column = {node: 2 * column for node, column in self.column.items()}
+        self._add_other_nodes(diagram)
+        self.order = sorted(self.column, key=lambda n: (n in jobs, n not in main_path, n))
+
+    def _find_main_path(self) -> list[int]:
+        """Return a longest path from an arrival to a node at which jobs leave."""
+        nodes = sorted(self._successors, key=self.column.__getitem__, reverse=True)
+        path = [min(nodes, key=lambda node: bool(self._successors[node]))]
+        for node in nodes:
+            if path[0] in self._successors[node] and self.column[node] < self.column[path[0]]:
+                path.insert(0, node)
+        return path
+
+    def _add_other_nodes(self, diagram: Diagram) -> None:
+        """Give columns to the nodes that jobs do not pass, beginning next to those that they do."""
+        neighbours = defaultdict(list)
+        for line in diagram.lines:
+            neighbours[line.place].append(line.transition)
+            neighbours[line.transition].append(line.place)
+        for node in find_reachable(self.column, neighbours.__getitem__):
+            if node in self.column:
+                continue
+            taken = [self.column[other] for other in neighbours[node] if other in self.column]
+            # Of two equally good columns, a condition of the jobs takes the left one. What it
+            # depends on, such as the failure and repair of a machine, continues to the right.
+            bias = 0.1 if self._successors.keys().isdisjoint(neighbours[node]) else -0.1
+            target = fmean(taken) + bias
+            free = set(range(1, max(taken) + 2)).difference(taken)
+            self.column[node] = min((abs(column - target), column) for column in free)[1]
+        self.column = assign_columns(diagram) | self.column  # for parts that no arc connects
+
+
+def _follow_jobs(diagram: Diagram) -> dict[int, list[int]]:
+    """Return the successors of each node that jobs pass, with the arrivals first."""
+    successors = defaultdict(list)
+    predecessors = defaultdict(set)
+    for line in diagram.lines:
+        if line.kind in MOVING:
+            tail, head = line.ends
+            successors[tail].append(head)
+            predecessors[head].add(tail)
+
+    def reach(start: Collection[int], ends: Collection[int] = ()) -> Collection[int]:
+        return find_reachable(start, successors.__getitem__, ends)
+
+    marked = {n for n, node in enumerate(diagram.nodes) if node.tokens or node.marking}
+    resources = set()
+    for line in diagram.lines:
+        place = line.place
+        partners = predecessors[line.transition] - {place}
+        if line.kind is ArcKind.INPUT and partners:
+            takers = successors[place]
+            is_lent = place in marked and partners - marked and place in reach(takers)
+            # A closed box can both take a resource and contain an arrival.
+            if is_lent or place not in reach(set(diagram.arrivals).difference(takers), takers):
+                resources.add(place)
+    for heads in successors.values():
+        heads[:] = (head for head in heads if head not in resources)
+    return {node: successors[node] for node in reach(diagram.arrivals)}
