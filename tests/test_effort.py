@@ -55,7 +55,7 @@ EXPECTED = {
     "prediction": Effort(nets=38, solves=25, firings=5_111_842),
     "ssp": Effort(nets=26, solves=13, firings=2_060_200),
     "server": Effort(nets=23, solves=15, firings=3_918_413),
-    "plan": Effort(nets=97, solves=34, firings=17_100_608),
+    "plan": Effort(nets=74, solves=20, firings=8_331_328),
     "comparison": Effort(nets=42, solves=3, firings=1_508_058),
     "sweep": Effort(nets=102, solves=100, firings=165_033_728),
     "solve": Effort(nets=1, solves=1, firings=0),

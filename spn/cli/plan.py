@@ -18,8 +18,9 @@ class Plan(PredictionCommand):
     """Find the cheapest way to train by a deadline, or the fastest within a budget.
 
     Searches over the number of workers, the mechanism, sharding, pipeline stages, accumulation and
-    bucket size. Prints the best plan and the Pareto front: the plans that no other plan beats in
-    both time and cost. Exits with 1 if no plan meets the goal.
+    bucket size. Among plans within 5 % of the best, prefers one that fits in memory, and then one
+    that meets the goal at the slow end of its interval. Also prints the Pareto front: the plans that
+    no other plan beats in both time and cost. Exits with 1 if no plan meets the goal.
 
     Describe the training with -p batch, a length (-p steps, epochs, samples or tokens) and -p price
     (per worker and hour). You can add the model's config.json, and -p global_batch (by default the

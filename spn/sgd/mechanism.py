@@ -331,6 +331,11 @@ def read_bundled(file: str) -> Mechanism:
     return Mechanism(name=canonical_name(stem), source=source, base=base, is_bundled=True)
 
 
+def is_zero3(what: object) -> bool:
+    """Return whether a mechanism is requested as ZeRO-3, for which the library has only FSDP."""
+    return isinstance(what, str) and "zero" in what.lower() and canonical_name(what) == "fsdp"
+
+
 def find_mechanism(what: MechanismSource) -> Mechanism:
     """Return a bundled mechanism such as ``"all-reduce"``, or that in a file or a model.
 

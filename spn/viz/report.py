@@ -49,12 +49,16 @@ def build_report(
         charts = (*measures, *list_staleness_charts(table))
     blocks = result.blocks(verbose=True) if verbose else result.document_blocks()
     content = [_to_block(block) for block in blocks]
-    content[len(table.summary) : len(table.summary)] = charts
-    content[:0] = list_maps(table)  # It says at a glance what takes many sentences.
     lead: tuple[Block, ...] = ()
     if title:
-        lead = (Prose("\n\n".join(table.summary), "lead"),)
-        del content[: len(table.summary)]
+        # A prediction's summary is preceded by any warning that puts it in doubt.
+        alerts = table.alerts if isinstance(table, Prediction) else []
+        warnings = (Prose(alert.headline(), "warning") for alert in alerts)
+        lead = (*warnings, Prose("\n\n".join(table.summary), "lead"))
+        content[: len(alerts) + len(table.summary)] = charts
+    else:
+        content[len(table.summary) : len(table.summary)] = charts
+    content[:0] = list_maps(table)  # It says at a glance what takes many sentences.
     is_comparison = len(models) > 1
     if is_comparison:
         sections = [Section("Side by side", tuple(_compare_drawings(models, table))), *sections]
@@ -81,16 +85,30 @@ def build_prediction_report(prediction: Prediction, command: str) -> Document:
     """Assemble the answer, its charts, timelines and the net."""
     if "steps" not in prediction.measures:  # Its net would show the library's example times.
         return build_report(prediction, [], command, title="Memory", charts=list_charts(prediction))
-    is_plan = isinstance(prediction, Recommendation)
-    return build_report(
+    report = build_report(
         prediction,
         [replace(prediction.focus.load(), warnings=(), parameters=())],
         command,
-        title="Training plan" if is_plan else "Throughput prediction",
+        title="Throughput prediction",
         charts=list_charts(prediction),
         sections=list_sections(prediction),
         verbose=True,
     )
+    return _fold_details(report, prediction) if isinstance(prediction, Recommendation) else report
+
+
+def _fold_details(report: Document, plans: Recommendation) -> Document:
+    """End the report of a plan after its front and its settings, with the rest folded away."""
+    results, *others = report.sections
+    decisive = list(map(_to_block, plans.decisive_blocks(verbose=True)))
+    if len(plans.rows) > 1:  # The first chart then shows the front.
+        decisive.append(results.blocks[0])
+    shown = tuple(block for block in results.blocks if block in decisive)
+    rest = tuple(block for block in results.blocks if block not in decisive)
+    folded = [Folded("Step time, memory and inputs", rest)]
+    folded += [Folded(section.title, section.blocks) for section in others]
+    sections = Section("Results", shown), Section("Details", tuple(folded))
+    return replace(report, title="Training plan", sections=sections)
 
 
 def _to_block(block: ResultBlock) -> Block:

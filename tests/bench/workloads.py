@@ -80,7 +80,7 @@ def search():
     plans = spn.plan(
         deadline="3 d", cluster="h100-efa", bandwidth=rates, params=params, seed=1, n_jobs=1
     )
-    assert plans.details["search"]["fitting"] >= 1000, plans.details
+    assert plans.details["search"]["candidates"] >= 1000, plans.details
     return read_usage()
 
 

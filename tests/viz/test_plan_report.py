@@ -14,8 +14,11 @@ def open_report(tab, result, folder):
 def test_a_plan_leads_with_its_answer(tab, tmp_path):
     plans = spn.plan(deadline="2 h", workers=[2, 8], params=JOB, n_jobs=1)
     text = open_report(tab, plans, tmp_path)
-    parts = "Cheapest plan", "Time against cost", "Predicted throughput", "Where the time goes"
+    parts = "Recommended plan", "Time against cost", "Pareto front of", "Settings of the plan"
     assert sorted(parts, key=text.index) == list(parts)
+    assert "Where the time goes" not in text
+    tab.click("text=Step time, memory and inputs")
+    assert "Where the time goes" in tab.inner_text("body")
     assert "worker 7" in tab.content()
     assert tab.evaluate("document.documentElement.scrollWidth <= innerWidth")
 

@@ -39,6 +39,9 @@ _UNGATED_TYPES = (
 # Keys of architectures that are not one stack of attention and feed-forward layers.
 _OTHER_ARCHITECTURES = ("is_encoder_decoder", "vision_config", "kv_lora_rank", "state_size")
 _LEARNED_POSITIONS = ("bert", "distilbert", "gpt2", "gpt_bigcode", "opt", "roberta", "xlm-roberta")
+# The classes of transformers that predict tokens, such as LlamaForCausalLM and GPT2LMHeadModel.
+# "LM" alone would also match XLMRobertaModel.
+_LANGUAGE_HEADS = re.compile("CausalLM|MaskedLM|LMHead|DoubleHeads|PreTraining|Generation")
 
 
 class Activations(NamedTuple):
@@ -81,6 +84,8 @@ class Transformer:
         Parameters outside the layers.
     patches : int
         Tokens of an image, or 0 for text.
+    is_quantised : bool
+        Whether the weights are stored in fewer bits than `dtype` has.
     is_understood : bool
         Whether these figures can be trusted. Otherwise they are those of a usual transformer.
     """
@@ -102,6 +107,7 @@ class Transformer:
     is_gated: bool
     has_dropout: bool
     has_experts: bool
+    is_quantised: bool
     is_understood: bool
 
     def estimate_activations(
@@ -220,7 +226,9 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
         patches = (get("image_size") // get("patch_size")) ** 2 + 1  # with the class token
         embeddings = hidden * (patches + get("num_channels", default=3) * get("patch_size") ** 2)
     else:
-        logits = 0 if "Classification" in str(config.get("architectures")) else get("vocab_size")
+        classes = config.get("architectures")
+        if not classes or _LANGUAGE_HEADS.search(str(classes)):
+            logits = get("vocab_size")
         is_tied = config.get(
             "tie_word_embeddings", not is_gated or kind.startswith(("gemma", "cohere", "smollm3"))
         )
@@ -250,5 +258,6 @@ def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
         is_gated=is_gated,
         has_dropout=any(map(config.get, ("resid_pdrop", "hidden_dropout_prob", "dropout"))),
         has_experts=experts > 1,
+        is_quantised=bool(config.get("quantization_config")),
         is_understood=kind in CHECKED_TYPES and not has_unread_layers,
     )

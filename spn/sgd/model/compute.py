@@ -42,13 +42,17 @@ def _find_missing(inputs: Inputs) -> str:
     return ""
 
 
-def estimate_compute(inputs: Inputs) -> Inputs:
+def estimate_compute(inputs: Inputs, *, adds_recomputation: bool = False) -> Inputs:
     """Add ``compute``, ``mfu`` and ``peak_flops`` to the inputs, unless something is missing.
 
     A weight takes two operations per token in the forward pass, two for the gradient of its input
     and, if it is trained, two for its own gradient. Causal attention is counted as by Kaplan et al.
     (2020), arXiv:2001.08361, table 1.
+
+    With `adds_recomputation`, the result describes the same job with recomputed activations.
     """
+    if adds_recomputation:
+        inputs = inputs.with_terms(recompute=True)
     if _find_missing(inputs):
         return inputs
     terms = inputs.terms
@@ -62,7 +66,8 @@ def estimate_compute(inputs: Inputs) -> Inputs:
     forward_attention = 2 * shape.layers * shape.queries * terms.sample_tokens
     operations = (2 + min(1, trained_share)) * forward_products + 3 * forward_attention
     mfu = terms.mfu or inputs.cluster.mfu or empirical.MFU
-    if terms.recompute and not terms.mfu:  # By its definition, mfu does not count repeated work.
+    # By its definition, mfu does not count repeated work.
+    if adds_recomputation or (terms.recompute and not terms.mfu):
         mfu *= operations / (operations + forward_products + forward_attention)
     seconds = inputs.batch * terms.sample_tokens * operations / (inputs.tensor * peak_flops * mfu)
 

@@ -182,12 +182,6 @@ class Inputs:
         return self.given_terms.memory or self.cluster.memory or recorded or math.inf
 
     @property
-    def has_guessed_size(self) -> bool:
-        """Whether the size of the model comes from a configuration that is not understood."""
-        shape = self.given_terms.shape
-        return bool(shape and not shape.is_understood and self.derived & {"parameters", "weights"})
-
-    @property
     def has_half_precision(self) -> bool:
         """Whether the parameters and gradients are known to have 16 bits."""
         dtype = self.given_terms.dtype

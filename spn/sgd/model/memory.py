@@ -109,6 +109,12 @@ class Memory:
             return leaves_half and (1 + MEMORY_MARGIN) * self.peak <= (1 - HEADROOM) * capacity
         return self.judge(capacity) is MemoryVerdict.FITS
 
+    def is_expected_to_fit(self, capacity: float) -> bool:
+        """Return whether the estimate leaves room for the driver, even if its range does not."""
+        if self.judge(capacity) is MemoryVerdict.TIGHT:
+            return self.peak <= (1 - HEADROOM) * capacity
+        return self.has_room(capacity)
+
     def add_to_both(self, name: str, size: float) -> Memory:
         """Return a copy with more bytes of a part that is held throughout."""
         backward = self.backward | {name: self.backward.get(name, 0) + size}
@@ -145,8 +151,6 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, f
                 state = reduce(_remove_part, _AVOIDABLE, state)
             least = activations.scale(*empirical.LEAST_ACTIVATIONS)
             low = _add_activations(state, least, values).peak
-    if inputs.has_guessed_size:
-        return memory  # With its default range of 0 to infinity, the verdict is unknown.
     return replace(memory, low=low, high=(1 + MEMORY_MARGIN) * largest.upper_bound)
 
 
@@ -361,7 +365,8 @@ def _find_layer_shares(inputs: Inputs, weights: float) -> tuple[float, float]:
     FSDP usually wraps each transformer layer as a unit, which leaves the embeddings outside. A
     model of unknown shape is taken for a transformer of the usual proportions.
     """
-    if shape := inputs.terms.shape:
+    shape = inputs.terms.shape
+    if shape and shape.is_understood:
         outside = shape.embeddings / shape.parameters
         return (1 - outside) / (inputs.settings.layers or shape.layers), outside
     if inputs.settings.layers:

@@ -5,8 +5,9 @@ process the global batch in whole passes: 512 samples in passes of 8 on 16 worke
 accumulation of 4. "What is searched" in docs/how-to/plan.md lists the choices.
 
 Simulating all candidates would take too long, so the search prunes them by their memory and by a
-lower bound on their step time. The bound starts from a *relaxation*, in which workers only compute
-and wait for each other, and adds the update and the transfers that computation cannot hide. A bound
+lower bound on their step time. The bound consists of the mean computation, the update, and the
+transfers that computation cannot hide. Without a trace, it includes the wait for the slowest worker.
+A bound
 that is too low only costs simulations, but one that is too high can lose the best plan. See
 test_search_agrees_with_exhaustive_evaluation in tests/sgd/planning/test_planning.py.
 """
@@ -17,26 +18,29 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
+
+from scipy.special import ndtri
 
 from spn.core.errors import ModelError
 from spn.core.immutable import immutable
 from spn.sgd.empirical import COARSE_LAYERS
 from spn.sgd.job.workload import has_other_traffic
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
 from spn.sgd.prediction.advice import find_bucket_size, list_other_buckets
 from spn.sgd.prediction.basis import Basis
-from spn.sgd.prediction.breakdown import INSTANT
 
 # These limits are judgements that keep the search short. A user can give any other value.
 MAX_STAGES = 32  # of a pipeline, unless the layers are given
 SHARDED_NODES = (1, 2, 4, 8, 16)  # nodes that share one copy of the model in hybrid sharding
 
 
-@immutable(kw_only=True, eq=False)
+@immutable(kw_only=True, slots=False, eq=False)
 class Candidate:
     """A plan for one profile on one cluster.
 
@@ -61,6 +65,12 @@ class Candidate:
         """The traits of the mechanism."""
         return self.plan.mechanism.traits
 
+    @cached_property
+    def crowding(self) -> float:
+        """The share of a device that the plan fills, or 0 if there is no doubt that it fits."""
+        capacity = self.basis.inputs.capacity
+        return 0.0 if self.memory.has_room(capacity) else self.memory.peak / capacity
+
     def improves_on(self, other: Candidate) -> bool:
         """Return whether `other` differs only in gathering its parameters a second time.
 
@@ -76,55 +86,51 @@ class Candidate:
             and self.plan.mechanism.list_changes(mechanism) == {"reshard"}
         )
 
-    @property
-    def relaxed_work(self) -> float:
-        """The mean seconds that a worker computes from one barrier to the next."""
-        return self.values["compute"] * self._count_passes()
+    @cached_property
+    def least_duration(self) -> float:
+        """A lower bound on the seconds of the run."""
+        # Rounding keeps equal bounds equal, so that the simplest plan is tried first.
+        return float(f"{self.length.time(self._bound_step_time()):.11g}")
 
-    def _count_passes(self) -> float:
-        """Return the passes between two barriers. Sharded parameters are gathered in every pass."""
-        return 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
-
-    def relax(self) -> TrainingPlan:
-        """Return a plan that only computes from one barrier to the next. Many candidates share it."""
-        passes = self._count_passes()
-        replicas = self.plan.workers // int(self.values.get("stages", 1))
-        plan = TrainingPlan(find_mechanism("all-reduce"), replicas, coarse=True)
-        idle = {"update": 0, "loading": 0, "per_node": 1}
-        return plan.with_params({**INSTANT, **idle, "accumulation": passes})
-
-    def bound_step_time(self, relaxed: float) -> float:
-        """Return a lower bound in seconds, given the step time of the `relaxed` plan."""
+    def _bound_step_time(self) -> float:
         mechanism = self.plan.mechanism
         if not (mechanism.is_standard and self.traits >= {Trait.SYNCHRONOUS, Trait.COLLECTIVES}):
             return 0.0  # The reasoning below need not hold for other nets.
         values = self.values
+        inputs = self.basis.inputs
         passes = values["accumulation"]
+        loss = (inputs.settings.scaling_loss or 0.0) * inputs.count_doublings(self.plan.workers)
+        work = passes * values["compute"] * (1 + loss)
+        if inputs.job is None and "step" not in inputs.params:
+            # The slowest of n workers is expected beyond the quantile n / (n + 1). Accumulated passes
+            # average out, unless each of them waits for sharded parameters.
+            replicas = values["workers"] / values.get("stages", 1)
+            averaged = 1 if Trait.SHARDED_PARAMETERS in self.traits else passes
+            work *= 1 + values["spread"] * ndtri(replicas / (replicas + 1)) / math.sqrt(averaged)
         stages = values.get("stages", 1)
         transfer = self._bound_transfer()
         update = values["update"] / stages
-        if Trait.SHARDED_OPTIMIZER in self.traits and self.basis.inputs.job:
+        if Trait.SHARDED_OPTIMIZER in self.traits and inputs.job:
             # A traced update shrinks with the shard, at most by this factor.
             update /= values["workers"]
         # The last layer's transfer overlaps nothing, and the others slow the computation.
-        inputs = self.basis.inputs
         last_layer_share = 1 / inputs.get_count("layers", COARSE_LAYERS)
         if inputs.job or inputs.params.keys() & {"parameter_bytes", "gradient_bytes"}:
             last_layer_share = 0.0  # Layers have unequal sizes, so the last may be tiny.
         exposed = transfer * (last_layer_share + (1 - last_layer_share) * values["contention"])
         if Trait.SHARDED_PARAMETERS in self.traits:
-            return passes * max(relaxed + exposed, transfer) + update
+            return max(work + passes * exposed, passes * transfer) + update
         if Trait.SHARDED_OPTIMIZER in self.traits:  # Half of the transfer follows the update.
             exposed = (exposed + transfer) / 2
         if Trait.PIPELINE not in self.traits:
             # Either the device or the link is the limit. The link is idle until the last pass.
-            return max(relaxed + exposed, (passes - 1) * values["compute"] + transfer) + update
+            return max(work + exposed, (passes - 1) * values["compute"] + transfer) + update
         # The bubble is the idle time while the pipeline fills and drains.
         bubble = (stages - 1) * values["compute"] * passes / values["microbatches"]
         if mechanism.own_names & {"chunks", "deferred"}:  # Interleaved and zero-bubble shorten it.
             bubble = 0.0
         # The first stage ends last, and then reduces its gradients.
-        busy = (relaxed + bubble) / stages
+        busy = (work + bubble) / stages
         if last_layer_share:
             return busy + transfer + update
         return max(busy, transfer) + update
@@ -240,10 +246,27 @@ def _list_settings(
         yield from (base | {"shards": shards} for shards in reversed(groups))
         return
     yield base
-    if Trait.BUCKETS in traits and inputs.settings.bucket is None and workers > 1:
+    # The best bucket depends on when each gradient is ready, which only a trace shows.
+    if Trait.BUCKETS in traits and inputs.job and inputs.settings.bucket is None and workers > 1:
         current = find_bucket_size(values)
-        # All buckets below one layer behave alike, and so do all that hold the whole model.
-        smallest = 0 if inputs.job else values["size"] / values["layers"]
         for bucket in list_other_buckets(current):
-            if max(bucket, current) > smallest and min(bucket, current) < values["size"]:
+            if min(bucket, current) < values["size"]:  # All that hold the whole model behave alike.
                 yield base | {"bucket": bucket}
+
+
+def add_recomputation(candidates: Sequence[Candidate]) -> Iterator[Candidate]:
+    """Yield the candidates with recomputed activations, as far as their speed can be estimated."""
+    bases = {}
+    for basis in {candidate.basis for candidate in candidates}:
+        given = basis.given
+        is_open = given.terms.recompute is None and given.terms.estimates_activations
+        if is_open and "compute" in given.derived:
+            moved = basis.move(estimate_compute(given, adds_recomputation=True))
+            bases[basis] = replace(moved, posterior=basis.posterior)
+    for candidate in candidates:
+        if candidate.basis in bases:
+            basis = bases[candidate.basis]
+            assert basis.inputs.settings.compute is not None
+            values = {**candidate.values, "compute": basis.inputs.settings.compute}
+            memory = estimate_memory(basis.inputs, candidate.plan.mechanism, values)
+            yield replace(candidate, basis=basis, values=values, memory=memory)

@@ -1,7 +1,8 @@
 """The result of :func:`spn.plan`, and the goal that it serves.
 
 With a deadline, the best plan is the cheapest that meets it. With only a budget, it is the fastest
-within that budget. If no plan meets the goal, the *nearest* one exceeds its limits by the smallest
+within that budget. A plan that is nearly as good is recommended instead if it is more likely to
+work. If no plan meets the goal, the *nearest* one exceeds its limits by the smallest
 factor. The *front* is the Pareto front of time and cost, which shows what another goal would
 change.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
-from typing import Any
+from typing import Any, NamedTuple
 
 from spn.core.display import ResultBlock
 from spn.core.formatting import count, format_memory
@@ -32,12 +33,33 @@ from spn.sgd.prediction.result import (
 )
 
 SHOWN_PLANS = 7  # without --verbose: the chosen plan and three neighbours on each side
+# Plans that differ by less than this share count as equally good. It is a judgement, and small
+# beside the interval of any prediction.
+TOLERANCE = 0.05
 
 
 def get_time_and_cost(row: Row) -> tuple[float, float]:
     """Return the expected seconds and cost of a run, without rounding errors that would break ties."""
     cost = row.measures[find_cost(row.measures)].value
     return row.measures["duration"].value, float(f"{cost:.9g}")
+
+
+class Rank(NamedTuple):
+    """A key that is smallest for the best run, or else for the nearest one.
+
+    ``excess`` is the factor by which the goal is exceeded, or 1 if it is met. The ``objective`` is
+    the cost under a deadline, and otherwise the time. The ``other`` of these breaks ties.
+    """
+
+    excess: float
+    objective: float
+    other: float
+
+    def is_near(self, best: Rank) -> bool:
+        """Return whether this is about as good as the `best`, or better."""
+        if best.excess > 1:
+            return self.excess <= (1 + TOLERANCE) * best.excess
+        return self.excess <= 1 and self.objective <= (1 + TOLERANCE) * best.objective
 
 
 @immutable()
@@ -47,14 +69,13 @@ class Goal:
     deadline: float = math.inf
     budget: float = math.inf
 
-    def rank(self, duration: float, cost: float) -> tuple[float, float, float]:
-        """Return a key that is smallest for the best run, or else for the nearest one.
-
-        The key holds the factor by which the goal is exceeded (1 if it is met), the objective, and
-        the other quantity to break ties.
-        """
+    def rank(self, duration: float, cost: float) -> Rank:
+        """Return the sort key of a run. Rounding keeps numerical errors from breaking ties."""
+        duration, cost = (float(f"{x:.9g}") for x in (duration, cost))
         excess = max(1, duration / self.deadline, cost / self.budget)
-        return (excess, cost, duration) if self.deadline < math.inf else (excess, duration, cost)
+        if self.deadline < math.inf:
+            return Rank(excess, cost, duration)
+        return Rank(excess, duration, cost)
 
     def judge(self, row: Row, capacity: float) -> tuple[list[str], list[str]]:
         """Return the constraints that a plan violates, and the sentences that present it."""
@@ -75,14 +96,9 @@ class Goal:
                 margins.append(
                     f"The {name} of {format_limit(limit)} {verdict} at the slow end of the interval."
                 )
-        lead = "Cheapest plan that meets the deadline"
+        lead = "Recommended plan"
         if violated:
             lead = f"No plan stays within {' and '.join(violated.values())}. The nearest plan"
-        elif self.deadline == math.inf:
-            lead = "Fastest plan within the budget"
-        is_tight = row.result and row.result.details.get("memory_verdict") == "tight"
-        if is_tight and "memory" not in violated:
-            margins.append("Its memory is tight, and no plan with more room meets the goal.")
         return list(violated), [
             f"{lead}: {describe_plan(row)}.",
             describe_run(row.measures),
@@ -111,6 +127,8 @@ def _list_settings(row: Row) -> Iterator[str]:
     for name in ("batch", "tensor", "stages", "shards", passes):
         if name in plan and (plan[name] > 1 or name == "batch"):
             yield f"{name}={plan[name]:g}"
+    if plan.get("recompute"):
+        yield "recompute=true"
     if "bucket" in plan:
         yield f"bucket_cap_mb={plan['bucket'] / 2**20:g}"
 
@@ -131,8 +149,6 @@ class Recommendation(Prediction):
         The best plan or, if none is feasible, the one that comes closest. ``focus`` is its model.
     violated : sequence of str
         Which of "deadline", "budget" and "memory" it exceeds.
-    trials : tuple of Row
-        If the choice depends on an uncertain input, the best plan for each of up to three values.
     launch : Launch or None
         The settings of the best plan for the framework.
     """
@@ -140,7 +156,6 @@ class Recommendation(Prediction):
     goal: Goal
     nearest: Row
     violated: Sequence[str]
-    trials: tuple[Row, ...] = ()
     launch: Launch | None = None
 
     @property
@@ -150,11 +165,14 @@ class Recommendation(Prediction):
 
     @property
     def front(self) -> list[Row]:
-        """The plans that no other beats in both time and cost, from the cheapest to the fastest."""
-        front: list[Row] = []
+        """The chosen plan and those that no other beats in both time and cost, the slowest first."""
+        front = []
+        lowest_cost = math.inf
         for row in sorted(self.rows, key=get_time_and_cost):
-            if not front or get_time_and_cost(row)[1] < get_time_and_cost(front[-1])[1]:
+            _, cost = get_time_and_cost(row)
+            if cost < lowest_cost or row is self.nearest:
                 front.append(row)
+            lowest_cost = min(lowest_cost, cost)
         return front[::-1]
 
     def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
@@ -163,17 +181,20 @@ class Recommendation(Prediction):
         yield "front", [row in front for row in self.rows]
         yield "best", [row is self.best for row in self.rows]
 
-    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
-        """Yield the best plan, the Pareto front, the settings for the framework and the inputs."""
+    def decisive_blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
+        """Yield the best plan, the Pareto front and the settings for the framework."""
         yield from self.leading_blocks(verbose)
         if self.launch:
             yield self.launch.to_table()
+
+    def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
+        """Yield the blocks by which to decide, and then the memory and the inputs."""
+        yield from self.decisive_blocks(verbose)
         if verbose:
             yield self._describe_search()
             yield from self._explanation_blocks(verbose)
             yield from self._input_blocks(verbose)
             return
-        yield from self._advice_blocks()
         if convert_row(self.nearest).get("memory_verdict") != "fits":
             yield from self.memory.splitlines()[:1]
         yield from self._input_blocks(verbose, ("measured", "estimated", "fitted", "assumed"))
@@ -181,8 +202,7 @@ class Recommendation(Prediction):
     def _describe_search(self) -> str:
         search = self.details["search"]
         return (
-            f"The search considered {count(search['candidates'], 'plan')}. It ruled out "
-            f"{search['candidates'] - search['fitting']:,} for their memory, and simulated the "
+            f"The search considered {count(search['candidates'], 'plan')}, and simulated the "
             f"{search['simulated']:,} most promising."
         )
 
@@ -237,6 +257,5 @@ class Recommendation(Prediction):
             "nearest": nearest,
             "violated": self.violated,
             "launch": self.launch and asdict(self.launch),
-            "trials": [dict(row.coordinates) for row in self.trials],
         }
         return Prediction.to_dict(self) | dict(value_to_json(extra))

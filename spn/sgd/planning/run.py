@@ -7,15 +7,15 @@
 2. Calibrate each profile on the first network, and list its candidates on all networks.
 3. Find the *finalists* by branch and bound: the fastest candidate for each network and number of
    workers that is not pruned.
-4. Predict the best finalist with intervals.
-5. Repeat the search at both ends of the most uncertain input. Plans that then win are *rivals*,
-   which the user should try too.
+4. Predict the best finalist with intervals. If their slow end misses the goal, try those that are
+   nearly as good.
 """
 
 from __future__ import annotations
 
 import math
 import os
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import partial
@@ -23,36 +23,33 @@ from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-import numpy as np
-
 from spn.core.errors import DataError, ModelError, make_error, require
-from spn.core.expr.dimensions import BANDWIDTH
+from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import count, format_memory
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
-from spn.core.result_table import Row
+from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
 from spn.lang.overrides import Setting
 from spn.sgd.caveat import make_caveat
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
-from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
-from spn.sgd.model.scenario import TrainingPlan, list_parameters, try_plans
+from spn.sgd.model.memory import MemoryVerdict
+from spn.sgd.model.scenario import TrainingPlan, try_plans
 from spn.sgd.model.settings import is_sequence, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
-from spn.sgd.planning.result import Goal, Recommendation, describe_plan, get_time_and_cost
-from spn.sgd.planning.search import FRONT_TOLERANCE, SCREENING_PRECISION, Search
+from spn.sgd.planning.result import TOLERANCE, Goal, Recommendation, name_plan
+from spn.sgd.planning.search import Search
 from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.basis import Basis, fit_basis
 from spn.sgd.prediction.breakdown import break_down
 from spn.sgd.prediction.checks import check_effects, check_parameters, check_size, require_step_time
 from spn.sgd.prediction.frameworks import describe_launch
-from spn.sgd.prediction.intervals import summarise_result
-from spn.sgd.prediction.measured import Run, find_changed_passes, read_runs
-from spn.sgd.prediction.plans import resolve_workers
-from spn.sgd.prediction.priors import Prior
+from spn.sgd.prediction.measured import Run, read_runs
+from spn.sgd.prediction.plans import choose_mechanism, resolve_workers
 from spn.sgd.prediction.request import (
     Mechanisms,
     Request,
@@ -62,8 +59,7 @@ from spn.sgd.prediction.request import (
     split_options,
     with_unknowns,
 )
-from spn.sgd.prediction.result import Assumption, format_quantity
-from spn.sgd.prediction.sensitivity import find_dominant, measure_effects
+from spn.sgd.prediction.result import Assumption, Prediction, format_count, format_quantity
 from spn.sgd.prediction.solve import add_interval, predict_plans
 from spn.simulation.estimators.base import PRECISION
 
@@ -108,8 +104,9 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
 
     The search varies the workers, mechanism, sharding, pipeline stages, accumulation and buckets.
     It keeps the given or the recorded ``global_batch``. Without one, or if ``accumulation`` is
-    given, it keeps the batch per worker. A plan whose memory is tight is chosen only if no other
-    meets the goal.
+    given, it keeps the batch per worker. Among plans within 5 % of the best, it prefers one that
+    fits in memory, and then one that meets the goal at the slow end of its interval. If nothing
+    fits, it tries recomputation, provided that the speed is estimated from a ``config.json``.
 
     Parameters
     ----------
@@ -176,14 +173,16 @@ def _read_variants(
     """Return the inputs of one profile for each cluster and rate, by the name of that network."""
     networks = list(product(clusters, request.rates))
     values = _distribute(request.params, _PER_CLUSTER, len(networks))
-    variants = {}
+    variants: dict[str, Inputs] = {}
     job = None  # The trace is read once, for the first network.
     for (cluster, rate), params in zip(networks, values, strict=True):
         reader_options = request.reader_options | {"job": job}
         variant = replace(request, params=params, rates=[rate], reader_options=reader_options)
-        inputs = read_request(variant, files, cluster, has_runs=has_runs)
+        inputs = read_request(variant, files, cluster)
         job = inputs.job
-        if job is None and not has_runs:
+        # Runs can supply the time of a pass, unless the speed of another cluster is estimated.
+        is_estimated = any("compute" in other.derived for other in variants.values())
+        if job is None and (is_estimated or not has_runs):
             require_step_time(inputs, request.mechanisms or choose_mechanisms(inputs), params)
         variants[_name_network(inputs.cluster, rate)] = inputs
     require(len(variants) == len(networks), "clusters", "of different names", list(variants))
@@ -296,7 +295,7 @@ def _list_all_candidates(
         first = next(iter(variants.values()))
         searched = request.mechanisms or choose_mechanisms(first)
         counts = list(_list_batches(first, reference, request.workers)) or [first.tensor]
-        basis = _fit_profile(first, searched, counts, request.values, measured, context)
+        basis = _fit_profile(first, searched, counts, request, measured, context)
         # Calibration rescales a given distribution (`align_means`), which all networks need.
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
@@ -363,12 +362,15 @@ def _fit_profile(
     inputs: Inputs,
     mechanisms: list[Mechanism],
     counts: list[int],
-    requested_values: Mapping[str, Setting],
+    request: Request,
     measured: Measured | None,
     context: Context,
 ) -> Basis:
     """Check the inputs of one profile, and calibrate them with its trace and the measured runs."""
-    params = with_unknowns(inputs, requested_values)
+    params = with_unknowns(inputs, request.values)
+    if "global_batch" not in request.values:
+        # Only the plans keep a recorded global batch. The runs are read as in a prediction.
+        inputs = inputs.with_terms(global_batch=None)
     for mechanism in mechanisms:
         is_usable = "accumulation" in mechanism.parameters
         require(is_usable, "a mechanism in a plan", "built on library/workload.spn", mechanism.name)
@@ -376,56 +378,46 @@ def _fit_profile(
     list(check_parameters(inputs, mechanisms, params))
     if "size" not in params:
         check_size(inputs, mechanisms, counts)
-    default = find_mechanism(inputs.job.mechanism) if inputs.job else mechanisms[0]
+    default = mechanisms[0] if request.mechanisms and not inputs.job else choose_mechanism(inputs)
     runs: list[Run] = []
-    warnings: list[str] = []
+    notes = request.warnings
     if measured is not None:
-        declared = list_declared(mechanisms)
-        if "global_batch" in requested_values:
-            runs, warnings = read_runs(measured, [default], declared, inputs)
-        else:  # Only the plans keep the recorded global batch. The runs are read as in a prediction.
-            run_inputs = inputs.with_terms(global_batch=None)
-            runs, warnings = read_runs(measured, [default], declared, run_inputs)
-            runs = [_keep_recorded_passes(run, inputs) for run in runs]
+        runs, warnings = read_runs(measured, [default], list_declared(mechanisms), inputs)
+        notes = list(map(make_caveat, warnings))
     # Pipelines are left out, since the search has yet to choose their stages.
     unstaged = [m for m in mechanisms if "stages" not in m.parameters]
-    notes = [*map(make_caveat, warnings), *check_effects(inputs, unstaged, [max(counts)], runs)]
+    notes = [*notes, *check_effects(inputs, unstaged, [max(counts)], runs)]
     plans = [TrainingPlan(m, n) for m in unstaged for n in counts]
     return fit_basis(
         inputs, plans or [TrainingPlan(mechanisms[0], counts[0])], params, runs, notes, context
     )
 
 
-def _keep_recorded_passes(run: Run, inputs: Inputs) -> Run:
-    """Give a run the recorded accumulation, where the plans' global batch would imply another."""
-    if inputs.job is None or inputs.terms.global_batch is None:
-        return run
-    if not find_changed_passes(run.plan, inputs):
-        return run
-    recorded = {"accumulation": inputs.get_count("accumulation")}
-    return replace(run, plan=run.plan.with_params(recorded))
-
-
 def _find_finalists(
-    search: Search, candidates: list[Candidate], admitted: list[Candidate]
-) -> list[Candidate]:
-    """Return the best plan on each hardware, or else the one that needs the least memory."""
-    precision = search.context.options.get("precision") or PRECISION
-    if groups := search.screen(admitted):
-        # Only on the best hardware is it worth resolving ties at the full precision.
-        tied = min(groups, key=lambda group: min(map(search.rank, group)))
-        search.evaluate(tied, precision)
-        tied[:] = search.select_fastest(tied)
+    search: Search, candidates: list[Candidate]
+) -> tuple[list[Candidate], list[Candidate]]:
+    """Return the best plan on each hardware, and those of them that may be recommended.
+
+    If no plan fits in memory, both lists have only the one that needs the least.
+    """
+    if search.feasible:
+        groups = defaultdict(list)
+        for candidate in search.feasible:
+            groups[candidate.hardware].append(candidate)
+        # Of the plans on one hardware, the first of the shortlist overwrites the others.
+        preferred = {c.hardware: c for c in reversed(search.shortlist(search.feasible))}
+        best = {key: min(group, key=search.rank) for key, group in groups.items()} | preferred
     elif search.failures:
         raise next(iter(search.failures.values()))
     else:
-        groups = [[min(candidates, key=lambda c: c.memory.peak / c.basis.inputs.capacity)]]
-    # Candidates are listed from the simplest, which therefore wins a tie.
-    finalists = [_restore_schedule(group[0]) for group in groups]
-    search.evaluate(finalists, precision)
-    if not (solved := [c for c in finalists if c in search.results]):
-        raise search.failures[finalists[0]]
-    return solved
+        smallest = min(candidates, key=lambda c: c.memory.peak / c.basis.inputs.capacity)
+        best = preferred = {smallest.hardware: smallest}
+    finalists = [_restore_schedule(candidate) for _, candidate in sorted(best.items())]
+    search.evaluate(finalists, search.context.options.get("precision") or PRECISION)
+    solved = [c for c in finalists if c in search.results]
+    if not (eligible := [c for c in solved if c.hardware in preferred]):
+        raise next(iter(search.failures.values()))
+    return solved, search.shortlist(eligible)
 
 
 def _restore_schedule(candidate: Candidate) -> Candidate:
@@ -460,6 +452,8 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
     }
     if shows_batch:
         coordinates["batch"] = inputs.batch
+    if inputs.terms.recompute and not inputs.job:
+        coordinates["recompute"] = True
     return coordinates | {
         "tensor": inputs.tensor,
         "accumulation": candidate.values["accumulation"],
@@ -467,40 +461,40 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
     }
 
 
-def _search(
-    candidates: list[Candidate], goal: Goal, context: Context
-) -> tuple[Search, list[Candidate], list[Candidate]]:
-    """Return the search, the candidates that its limit on memory admits, and the finalists.
-
-    A plan whose memory is tight may fail to run. Such plans are admitted only in a second search,
-    if the first misses the goal. The two searches share their simulations.
-    """
-    search = Search(context, goal)
-    roomy = [c for c in candidates if search.admits(c, c.memory)]
-    wider = Search(context, goal, needs_room=False, rows=search.rows)
-    possible = [c for c in candidates if wider.admits(c, c.memory)]
-    if roomy:
-        finalists = _find_finalists(search, candidates, roomy)
-        meets_goal = min(map(search.rank, finalists))[0] <= 1
-        if search.feasible and (meets_goal or roomy == possible):
-            return search, roomy, finalists
-    return wider, possible, _find_finalists(wider, candidates, possible)
+def _predict_safest(search: Search, shortlist: list[Candidate]) -> tuple[Candidate, Prediction]:
+    """Predict the first plan that meets the goal even at the slow end, or else the very first."""
+    predictions: dict[Candidate, Prediction] = {}
+    slowdowns: dict[str, float] = {}
+    for candidate in shortlist:
+        # Intervals take simulations, and those of plans on one cluster are about equally wide.
+        duration = search.get_duration(candidate)
+        slowdown = slowdowns.get(candidate.cluster)
+        if slowdown and search.rank(candidate, slowdown * duration).excess > 1:
+            continue
+        table = ResultTable(rows=(search.rows[candidate],), seed=search.context.seed)
+        prediction, _ = predict_plans(candidate.basis, [candidate.plan], search.context, table)
+        longest = prediction.rows[0].measures["duration"].high
+        if search.rank(candidate, longest).excess <= 1:
+            return candidate, prediction
+        predictions[candidate] = prediction
+        slowdowns[candidate.cluster] = longest / duration
+    return shortlist[0], predictions[shortlist[0]]
 
 
 def _recommend(
     candidates: list[Candidate], goal: Goal, context: Context, explain: bool, percentiles: bool
 ) -> Recommendation:
     """Search the candidates, and predict and present the best one."""
-    search, admitted, finalists = _search(candidates, goal, context)
+    search = Search(context, goal)
+    candidates = search.run(candidates)
+    finalists, shortlist = _find_finalists(search, candidates)
     shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
     rows = {}
     for finalist in finalists:
         estimate = _estimate_without_interval(finalist, search.results[finalist])
         rows[finalist] = Row(_describe_candidate(finalist, shows_batch), estimate)
-    best = min(rows, key=lambda c: goal.rank(*get_time_and_cost(rows[c])))
+    best, prediction = _predict_safest(search, shortlist)
     inputs = best.basis.inputs
-    table = search.tabulate(best)
-    prediction, _ = predict_plans(best.basis, [best.plan], context, table)
     result = prediction.rows[0].result
     rows[best] = replace(rows[best], result=result)
     if explain and result:
@@ -510,27 +504,25 @@ def _recommend(
         prediction = replace(prediction, breakdowns=breakdowns)
 
     violated, summary = goal.judge(rows[best], inputs.capacity)
+    summary.insert(1, _describe_job(inputs))
+    if not violated:
+        summary += _explain_choice(search, best, shortlist[0])
     summary += _explain_limit(best, candidates, goal, violated)
-    rivals, sentences = _check_robustness(search, admitted, best, shows_batch)
-    summary += sentences
+    if prediction.next_measurement and best.cluster != candidates[0].cluster:
+        advice = f"Runs count for the first cluster, so then list {best.cluster} first."
+        prediction = replace(prediction, next_measurement=f"{prediction.next_measurement} {advice}")
 
     # The settings that the search chose are results, not assumptions.
-    assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
+    chosen = rows[best].coordinates.keys() & {"recompute", *dict(best.plan.params)}
+    assumptions = [a for a in prediction.assumptions if a.name not in chosen]
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
-    simulated = sum(c in search.results for c in admitted)
     prediction = replace(
         prediction.with_notes(*_list_doubts(search, best)),
         rows=tuple(rows.values()),
         summary=tuple(summary),
         assumptions=tuple(assumptions),
-        details={
-            "search": {
-                "candidates": len(candidates),
-                "fitting": len(admitted),
-                "simulated": simulated,
-            }
-        },
+        details={"search": {"candidates": len(candidates), "simulated": len(search.results)}},
     )
     inherited = {field.name: getattr(prediction, field.name) for field in fields(prediction)}
     inherited["units"] = {"bucket": ("MiB", 2**20)}
@@ -539,9 +531,45 @@ def _recommend(
         goal=goal,
         nearest=rows[best],
         violated=violated,
-        trials=(rows[best], *rivals) if rivals else (),
         launch=None if violated else describe_launch(inputs, best.plan, best.values),
     )
+
+
+def _describe_job(inputs: Inputs) -> str:
+    """Name the model, the length of training and the price, so that the answer stands alone."""
+    terms = inputs.terms
+    model = (
+        f"a model with {format_quantity(inputs.gradient_bytes * inputs.tensor, DATA)} of gradients"
+    )
+    if terms.parameters:
+        model = f"{format_count(terms.parameters)} parameters"
+    if terms.shape:
+        model += f" of {terms.shape.kind} ({terms.shape.path})"
+    elif inputs.job:
+        model = f"the model of {inputs.job.path}"
+    given = terms.to_dict()
+    length = " of ".join(f"{format_count(given[name])} {name}" for name in LENGTHS if name in given)
+    price = f", at {terms.price:g} per device hour" if terms.price else ""
+    return f"The job trains {model} for {length}{price}."
+
+
+def _explain_choice(search: Search, best: Candidate, first: Candidate) -> Iterator[str]:
+    """Say what a plan gives up for its safety, and whether its memory remains in doubt.
+
+    The `first` plan of the shortlist would have been chosen by memory alone.
+    """
+    adjective = "cheapest" if search.goal.deadline < math.inf else "fastest"
+    optimum = min([best, *search.feasible], key=search.rank)
+    loss = search.rank(best).objective / search.rank(optimum).objective - 1
+    has_more_room = best.crowding < optimum.crowding - TOLERANCE
+    if has_more_room or best is not first:
+        name = name_plan(Row(_describe_candidate(optimum, shows_batch=False)))
+        flaw = "has less room in memory" if has_more_room else "may miss the goal"
+        yield f"This plan is within {max(100 * loss, 0.1):.1f} % of the {adjective} plan, {name}, which {flaw}."
+    if best.memory.judge(best.basis.capacity) is MemoryVerdict.TIGHT:
+        yield (
+            f"Its memory is tight, and no plan within 5 % of the {adjective} has much more room."
+        )
 
 
 def _explain_limit(
@@ -549,7 +577,9 @@ def _explain_limit(
 ) -> Iterator[str]:
     """Say how to get a better plan, if memory or the range of the search prevented one."""
     is_largest = best.plan.workers == max(c.plan.workers for c in candidates)
-    if "memory" in violated and "activations" in best.memory.backward:
+    if "memory" in violated and best.basis.inputs.terms.recompute:
+        yield "Even recomputation is not enough: try a smaller batch, or more workers."
+    elif "memory" in violated and "activations" in best.memory.backward:
         yield (
             "Activations shrink with a smaller batch, or with recomputation (-p recompute=true "
             "beside a config.json). That repeats the forward pass, so a given compute must be "
@@ -557,30 +587,6 @@ def _explain_limit(
         )
     elif is_largest and (violated or goal.deadline == math.inf):
         yield f"The search ended at {count(best.plan.workers, 'worker')}. {_advise_growth(best)}."
-
-
-def _check_robustness(
-    search: Search, candidates: Sequence[Candidate], best: Candidate, shows_batch: bool
-) -> tuple[list[Row], list[str]]:
-    """Return the plans that win at other values of the most uncertain input, and a description."""
-    inputs = best.basis.inputs
-    outcomes = {best.plan: summarise_result(inputs, best.plan, search.results[best])}
-    effects = measure_effects(best.basis.calibrated, outcomes, search.context)[best.plan]
-    # The scaling loss slows all plans of one size alike, so it is not worth two more searches.
-    effects = {prior: effect for prior, effect in effects.items() if prior.name != "scaling_loss"}
-    prior = find_dominant(effects)
-    if prior is None or best.memory.peak > inputs.capacity:
-        return [], []
-    rivals = []
-    sentences = []
-    for candidate, value, result in _list_rivals(search, candidates, best, prior):
-        rivals.append(Row(_describe_candidate(candidate, shows_batch), result))
-        sentences.append(f"With {prior.name} at {value}, the best is {describe_plan(rivals[-1])}.")
-    if rivals:
-        sentences.append(
-            f"So the choice depends on {prior.name}: these {len(rivals) + 1} plans are worth a trial."
-        )
-    return rivals, sentences
 
 
 def _advise_growth(largest: Candidate) -> str:
@@ -612,45 +618,6 @@ def _estimate_without_interval(candidate: Candidate, result: Result) -> Result:
         if estimate.interval and name != "memory":
             measures[name] = replace(estimate, interval=(math.nan, math.nan))
     return replace(predicted, measures=measures)
-
-
-def _list_rivals(
-    search: Search, candidates: Sequence[Candidate], best: Candidate, prior: Prior
-) -> Iterator[tuple[Candidate, str, Result]]:
-    """Search again with two other values of an input, and yield the plans that then beat `best`."""
-    calibrated = best.basis.calibrated
-    fast, slow = calibrated.extremes[prior]
-    low, high = calibrated.ranges[prior.name]
-    if not low < calibrated.values[prior.name] < high:
-        # The estimate, such as a nominal rate, is already at the fast end. Try the middle instead.
-        fast = {prior.name: math.sqrt(low * high)}
-    # Pipelines have the largest nets, and on a slow link no bound rules them out.
-    candidates = [c for c in candidates if Trait.PIPELINE not in c.traits or c in search.results]
-    seen = {(best.cluster, best.plan)}
-    for values in (fast, slow):
-        inputs = calibrated.inputs.with_params(values)
-        basis = replace(best.basis, calibrated=replace(calibrated, inputs=inputs))
-        parameters = list_parameters(inputs, [best.plan])
-        changed = {name: float(parameters[name].value) for name in values if name in parameters}
-        variants = {
-            c: replace(c, basis=basis, values={**c.values, **changed})
-            for c in (best, *candidates)
-            if c.basis is best.basis
-        }
-        repeated = Search(
-            search.context, search.goal, wants_front=False, needs_room=search.needs_room
-        )
-        repeated.evaluate([variants[best]], SCREENING_PRECISION)
-        repeated.screen(list(variants.values()))
-        if variants[best] not in repeated.feasible:
-            continue
-        winner = min((c for c in variants.values() if c in repeated.feasible), key=repeated.rank)
-        # A rival must clearly reduce the excess over the goal, or else the objective.
-        gains = np.divide(repeated.rank(variants[best]), repeated.rank(winner))[:2]
-        if gains.max() > 1 + FRONT_TOLERANCE and (winner.cluster, winner.plan) not in seen:
-            seen.add((winner.cluster, winner.plan))
-            value = format_quantity(values[prior.name], prior.parameter.dimension, 2)
-            yield winner, value, add_interval(basis, winner.plan, repeated.results[winner], {})
 
 
 def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:

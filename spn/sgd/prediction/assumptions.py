@@ -34,7 +34,7 @@ from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.model.variants import NEGLIGIBLE, choose_graph, is_traced_bucket
 from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import Assumption, format_quantity, format_time
+from spn.sgd.prediction.result import Assumption, format_count, format_quantity, format_time
 from spn.sgd.prediction.sensitivity import describe_range
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
@@ -147,6 +147,8 @@ def _list_values(
     if inputs.tensor > 1:
         _restore_node_values(inputs, listed)
     listed |= {entry.name: entry for entry in list_terms(inputs, plan.workers)}
+    if "compute" in fitted:  # The assumed share of the peak rate was only its starting point.
+        listed.pop("mfu", None)
     if job:
         listed |= {a.name: a for a in _structural_assumptions(inputs, job, configuration)}
     return listed
@@ -222,11 +224,13 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
         if name in ("mfu", "peak_flops"):
             text = f"{value:.3g}"
         yield Assumption(name, value, text, "assumed" if name in inputs.derived else "given")
-    if shape := terms.shape:
+    shape = terms.shape
+    if shape and shape.is_understood:
         # With adapters, the given `parameters` are only the trained ones.
         name = "parameters" if terms.parameters in (None, shape.parameters) else "all parameters"
-        unit, suffix = (1e9, "B") if shape.parameters >= 999.5e6 else (1e6, "M")
-        text = f"{shape.parameters / unit:.3g}{suffix} in {shape.layers} layers"
+        text = f"{format_count(shape.parameters)} in {shape.layers} layers"
+        if not (shape.logits or shape.patches):
+            text += " without a language-model head"
         yield Assumption(name, shape.parameters, text, "estimated", shape.path)
 
 

@@ -121,7 +121,8 @@ def fit_basis(
         unknown.append("compute")
     # That time already includes the scaling loss of the job in which it was measured.
     timed_workers = inputs.job.devices if inputs.job else inputs.tensor
-    if "compute" in unknown:
+    is_timed_by_runs = "compute" in unknown or (runs and "mfu" in inputs.derived)
+    if is_timed_by_runs:
         timed_workers = min(run.workers for run in runs)
     inputs = replace(inputs, timed_workers=timed_workers)
 
@@ -132,8 +133,8 @@ def fit_basis(
 
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
     posterior = fit_runs(inputs, runs, priors, context)
-    is_pass_timed = inputs.job or ("compute" in inputs.params and "compute" not in unknown)
-    is_contradicted = is_pass_timed and posterior.warnings
+    is_pass_timed = inputs.job or ("compute" in inputs.params and not is_timed_by_runs)
+    is_contradicted = is_pass_timed and posterior.is_contradicted
     warnings += map(make_caveat, check_passes(runs, inputs.job, are_explained=not is_contradicted))
     return Basis(inputs, posterior, posterior.apply(inputs), replay, warnings, counted)
 

@@ -22,11 +22,12 @@ from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_variation
 from spn.sgd.job.workload import build_workload, has_other_traffic, time_other_collectives
-from spn.sgd.mechanism import Trait
+from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.variants import needs_schedule
+from spn.sgd.prediction.frameworks import ZERO3_CAVEAT
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
 from spn.sgd.prediction.result import Assumption, format_time
 from spn.traces.fitting.independence import independence
@@ -196,6 +197,9 @@ def _check_mechanism(
             f"copies: trace two ranks of {name}, or set -p backend=nccl"
         )
         yield make_caveat(message, "W0804")
+    has_lower_stage = job.recording.facts.get("zero_stage") in (0, 1, 2)
+    if has_lower_stage and mechanism.is_equivalent(find_mechanism("fsdp")):
+        yield ZERO3_CAVEAT
     is_wrapped = Trait.SHARDED_PARAMETERS in mechanism.traits
     if is_wrapped and job.has_layers and inputs.settings.layers is None and outcome.load:
         message = (

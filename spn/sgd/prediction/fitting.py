@@ -21,6 +21,10 @@ well. `fit_runs` takes four steps:
 4. It predicts each run from the others (*leave-one-out cross-validation*), so that the error which is
    printed beside a run is not flattered by the fit.
 
+A few runs can have several explanations. One slow run on four nodes may be due to the network or to
+the computation, and the cost has a minimum for each. If the mode needs an implausible input, the
+other minima are therefore sought too. The output lists them, and the intervals cover them.
+
 The thresholds below are judgements. "Scaling series" in docs/validation.md measures their result on
 published runs, and tests/sgd/prediction/test_fitting.py checks it on jobs with known inputs.
 """
@@ -28,13 +32,15 @@ published runs, and tests/sgd/prediction/test_fitting.py checks it on jobs with 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
+from copy import copy
 from dataclasses import replace
 from itertools import chain, compress
+from operator import attrgetter
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.core.note import Note
@@ -51,11 +57,12 @@ from spn.sgd.model.scenario import (
     read_values,
     try_plans,
 )
+from spn.sgd.prediction.explanations import warn_implausible
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import Posterior, Scores, Values, convert_scores
 from spn.sgd.prediction.priors import MAX_SCORE, Prior
-from spn.sgd.prediction.result import format_quantity, format_time
+from spn.sgd.prediction.result import format_time
 
 # An iteration takes up to n * k simulations, and a halving n, so both are limited.
 MAX_ITERATIONS = 8
@@ -66,12 +73,12 @@ COST_TOLERANCE = 1.0
 # so that a resource is the bottleneck there if it plausibly can be.
 IMPLAUSIBLE_SCORE = 2.5
 RESTART_SCORE = 4.0
+MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
 # The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
 # or if they move the score by more than the second.
 INFORMED_DEVIATION = 0.9
 INFORMED_SCORE = 0.25
 MAX_RESIDUAL = 3.0  # The three-sigma rule: a larger residual or score is a contradiction.
-MIN_RATE_SHARE = 0.01  # of a stated rate; milliseconds that are read as seconds give about 0.001
 # The factors on a demand in a finite difference. A simulation is precise to about 3 %, so a smaller
 # change would drown in its noise. A larger one would leave the range in which the net is linear.
 MIN_DIFFERENCE_FACTOR = 1.25
@@ -110,7 +117,9 @@ def fit_runs(
         return Posterior(list_priors)
     runs = [replace(run, is_comparable=has_same_values(inputs, run)) for run in runs]
     fit = _Fit(inputs, runs, list_priors, context)
-    fit.find_mode()
+    fit = fit.find_mode()
+    explanations = fit.list_explanations()
+    fit = next(iter(explanations.values()), fit)
     fit.reset_uninformed_inputs()
     covariance = fit.estimate_covariance()
     extremes = fit.find_interval_ends(covariance)
@@ -125,7 +134,14 @@ def fit_runs(
     else:  # The intervals allow for the noise already.
         misfit = max(0.0, errors[worst] - fit.noise[worst])
     mode = fit.label_scores(fit.scores)
-    warnings += _warn_contradicted(mode)
+    overruled = [p for p, z in mode.items() if p.shape == "measured" and abs(z) > MAX_RESIDUAL]
+    is_contradicted = bool(warnings or overruled)
+    if explanations:
+        scores = {prior: other.label_scores(other.scores) for prior, other in explanations.items()}
+        warnings.append(warn_implausible(scores))
+        # The input that matters with the fewest workers carries the others into all intervals.
+        carrier = min(explanations, key=lambda prior: prior.min_workers)
+        extremes[carrier] += list(scores.values())[1:]
     return Posterior(
         list_priors,
         scores=mode,
@@ -134,6 +150,7 @@ def fit_runs(
         runs=tuple((run, run.workers / t) for run, t in zip(runs, held_out_times, strict=True)),
         misfit=misfit,
         warnings=tuple(warnings),
+        is_contradicted=is_contradicted,
     )
 
 
@@ -145,30 +162,6 @@ def _warn_unexplained(run: Run, modelled: float) -> Note:
         "or let the runs determine one of them, as in -p compute=fit"
     )
     return make_caveat(message, "W0809", abs(modelled / run.step_time - 1))
-
-
-def _warn_contradicted(scores: Scores) -> Iterator[Note]:
-    """Warn of fitted values that are better explained by a wrong description of the runs."""
-    for prior, score in scores.items():
-        if abs(score) <= MAX_RESIDUAL:
-            continue
-        value = prior.compute_value(score)
-        before = format_quantity(prior.stated, prior.parameter.dimension)
-        after = format_quantity(value, prior.parameter.dimension)
-        if prior.shape == "measured":
-            message = (
-                f"the runs contradict the traced or benchmarked {prior.name} of {before}, so "
-                f"{after} is used. Check their settings, and name their mechanism, as in "
-                "--measured ddp:8=910ms"
-            )
-            yield make_caveat(message, "W0809")
-        elif prior.is_rate and value < MIN_RATE_SHARE * prior.stated:
-            message = (
-                f"the runs are so slow that a {prior.name} of {after} is used instead of {before}. "
-                "Check their units: a column step_time is in seconds, and step_ms in milliseconds. "
-                "If the links really are this slow, give their rate"
-            )
-            yield make_caveat(message, "W0809")
 
 
 class _Fit:
@@ -246,39 +239,52 @@ class _Fit:
         entries = zip(self.priors, scores.tolist(), self.free, strict=True)
         return {prior: score for prior, score, is_free in entries if is_free or score != 0}
 
+    @property
+    def cost(self) -> float:
+        """The cost at the current point."""
+        return self._compute_cost(self.scores)
+
     def list_free(self) -> list[Prior]:
         return list(compress(self.priors, self.free))
 
     # --- step 1: the posterior mode ---------------------------------------------------------------
 
-    def find_mode(self) -> None:
-        """Minimise the cost, with restarts that look for a hidden bottleneck.
+    def find_mode(self) -> _Fit:
+        """Return the fit of least cost, after restarts that look for a hidden bottleneck.
 
         While computation hides the transfers, the bandwidth has no effect, so no derivative leads
         to a link that is slow enough to limit the step. The same holds for the guessed update time
         of a server. If the runs remain unexplained, each such input is tried from its slow end.
         """
         self._descend()
+        best = self
         for j, prior in enumerate(self.priors):
-            can_saturate = prior.is_rate or prior.deviation == GUESS_ERROR
-            if can_saturate and self.scores[j] < IMPLAUSIBLE_SCORE and self._lacks_bottleneck():
-                self._restart_from_slow_end(j)
+            if (
+                _can_saturate(prior)
+                and best.scores[j] < IMPLAUSIBLE_SCORE
+                and best._lacks_bottleneck()
+            ):
+                best = min(best._restart(best.scores, j, self.free), best, key=attrgetter("cost"))
+        return best
 
     def _lacks_bottleneck(self) -> bool:
         """Return whether the net is too fast, or is slow enough only with an implausible input."""
         is_too_fast = np.log(self.measured / self.times) > MAX_RESIDUAL * self.noise
-        return bool(is_too_fast.any() or self.scores.max() > IMPLAUSIBLE_SCORE)
+        # An input with a tail explains any run, and `list_explanations` tries its alternatives.
+        is_implausible = (self.scores > IMPLAUSIBLE_SCORE) & [not p.has_tail for p in self.priors]
+        return bool(is_too_fast.any() or is_implausible.any())
 
-    def _restart_from_slow_end(self, j: int) -> None:
-        """Descend from a very slow value of input j, and keep the better of the two minima."""
-        previous = self.scores, self.times, self.noise, self.outcomes, self.jacobian.copy()
-        previous_cost = self._compute_cost(self.scores)
-        self.scores = self.scores.copy()
-        self.scores[j] = RESTART_SCORE
-        self.times, self.noise, self.outcomes = self._simulate(self.scores)
-        self._descend()
-        if self._compute_cost(self.scores) > previous_cost:
-            self.scores, self.times, self.noise, self.outcomes, self.jacobian = previous
+    def _restart(self, scores: Floats, j: int, free: Flags) -> _Fit:
+        """Return a copy whose `free` inputs have descended from a very slow value of input j."""
+        fit = copy(self)
+        fit.free = free
+        fit.jacobian = self.jacobian.copy()
+        fit.scores = scores.copy()
+        fit.scores[j] = min(RESTART_SCORE, self.priors[j].tail + 1)
+        fit.times, fit.noise, fit.outcomes = fit._simulate(fit.scores)
+        fit._descend()
+        fit.free = self.free
+        return fit
 
     def _descend(self, has_jacobian: bool = False) -> None:
         """Move to a local minimum of the cost by successive linearisation."""
@@ -302,11 +308,10 @@ class _Fit:
 
         That is so if no move lowers the cost, or if the simulation confirms the whole move.
         """
-        cost = self._compute_cost(self.scores)
         for halvings in range(MAX_HALVINGS + 1):
             times, noise, outcomes = self._simulate(proposal)
             residuals = np.log(times / self.measured) / self.noise
-            if residuals @ residuals + proposal @ proposal < cost + COST_TOLERANCE:
+            if residuals @ residuals + proposal @ proposal < self.cost + COST_TOLERANCE:
                 was_linear = (abs(np.log(times / self._extrapolate(proposal))) < noise / 2).all()
                 # The noise weighs the runs, so the minimum has moved if it changed by over a half.
                 has_same_weights = np.allclose(noise, self.noise, rtol=0.5)
@@ -327,6 +332,31 @@ class _Fit:
         """
         shares = shifts / self.times[:, None]
         return bool(abs(shares.sum(axis=1)).max() < SMALL_MOVE and abs(shares).max() < SMALL_MOVE)
+
+    def list_explanations(self) -> dict[Prior, _Fit]:
+        """Return the implausible input of the mode, if any, and those that could take its place.
+
+        Each comes with its fit, and the one of least cost comes first. To save simulations, a
+        substitute is fitted while the other inputs keep their values.
+        """
+        excess = np.array(list(map(_measure_excess, self.priors, self.scores)))
+        if not (excess > 0).any():
+            return {}
+        suspect = self.priors[np.argmax(excess)]
+        start = self.scores.copy()
+        start[np.argmax(excess)] = MEDIAN_SCORE
+        fits = {suspect: self}
+        affected_runs = [priors for priors in self.priors_by_run if suspect in priors]
+        for j, prior in enumerate(self.priors):
+            is_unlimited = _can_saturate(prior) or prior.name in ("compute", "scaling_loss")
+            if is_unlimited and prior != suspect and all(prior in run for run in affected_runs):
+                fits[prior] = self._restart(start, j, np.arange(len(start)) == j)
+        best, *others = sorted(fits, key=lambda prior: fits[prior].cost)
+        if best != suspect:
+            fits[best]._descend()
+        # If even the best fit is poor, the others are no explanations either.
+        limit = min(fits[best].cost + MAX_RESIDUAL**2, MAX_SCORE**2)
+        return {best: fits[best]} | {p: fits[p] for p in others if fits[p].cost < limit}
 
     # --- step 2: inputs about which the runs say nothing ------------------------------------------
 
@@ -394,7 +424,7 @@ class _Fit:
         def compute_cost(position: Floats) -> list[float]:
             return [self._compute_cost(self.scores + position @ directions)]
 
-        limit = NonlinearConstraint(compute_cost, -np.inf, self._compute_cost(self.scores) + Z**2)
+        limit = NonlinearConstraint(compute_cost, -np.inf, self.cost + Z**2)
         optimum = minimize(np.dot, axis, args=(-axis,), method="SLSQP", constraints=limit, tol=0.01)
         # If the optimiser fails, the end of a normal posterior is used.
         position = optimum.x if optimum.success else Z * axis
@@ -407,7 +437,7 @@ class _Fit:
         then exceeds its minimum by more than Z² and the tolerance, the runs contradict that value, so
         try a shorter move. The shortest move is kept in any case, which errs towards a wide interval.
         """
-        limit = self._compute_cost(self.scores) + Z**2 + COST_TOLERANCE
+        limit = self.cost + Z**2 + COST_TOLERANCE
         start = self.scores.copy()
         for fraction in (1, 0.8, 0.6, 0.4):
             start[j] = fraction * end
@@ -491,9 +521,9 @@ class _Fit:
             plan = self._build_plan(i, scores)
             outcome = self.outcomes[i]
             for prior in priors:
-                if prior not in scores:
-                    continue
                 j = self.priors.index(prior)
+                if not self.free[j]:
+                    continue
                 if prior.name == "fixed_share":
                     # If `compute` is uncertain too, its demand already contains this one.
                     if all(other.name != "compute" for other in priors):
@@ -573,6 +603,21 @@ class _Fit:
             bounds = -MAX_SCORE, MAX_SCORE
             scores[self.free] = least_squares(list_residuals, scores[self.free], bounds=bounds).x
         return scores
+
+
+def _measure_excess(prior: Prior, score: float) -> float:
+    """Return by how much a score exceeds those that are plausible for an input."""
+    # A link that delivers all of its nominal rate is rare, but no reason for doubt.
+    if prior.is_unknown or (prior.shape == "share" and score < 0):
+        return -math.inf
+    if prior.has_tail:  # Outside its 90 % interval, it may be far off, and so may its alternatives.
+        return abs(score) - Z
+    return abs(score) - (MAX_RESIDUAL if prior.shape == "measured" else IMPLAUSIBLE_SCORE)
+
+
+def _can_saturate(prior: Prior) -> bool:
+    """Return whether an input is the speed of a link, or of a server that was never timed."""
+    return prior.is_rate or prior.deviation == GUESS_ERROR
 
 
 def scale_pass(batch: float, fixed_share: float, timed_batch: float) -> float:

@@ -13,10 +13,17 @@ from collections.abc import Iterator, Mapping
 
 from spn.core.immutable import immutable
 from spn.core.table import Column, Table
+from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import ZERO_STAGES, Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan
 
+# docs/reference/prediction.md discusses the difference.
+ZERO3_CAVEAT = make_caveat(
+    "zero3 is modelled as PyTorch's FSDP. In two reports on small models, DeepSpeed's ZeRO-3 was up "
+    "to 5 times slower: time a run of it, and add that with --measured",
+    "W0804",
+)
 _MECHANISMS = {
     "PyTorch": {
         "all-reduce": "DistributedDataParallel",

@@ -31,7 +31,6 @@ from spn.sgd.prediction.request import Request, find_default_mechanism, find_mis
 from spn.sgd.prediction.result import Prediction, format_peak, tabulate
 from spn.sgd.prediction.verdicts import (
     add_memory,
-    check_shape,
     describe_memory,
     describe_peak,
     estimate_peak,
@@ -145,7 +144,7 @@ def predict_memory(request: Request, inputs: Inputs) -> MemoryPrediction:
     # Without a capacity there are no verdicts, and the user needs every size to choose a device.
     if request.workers is None and inputs.capacity < math.inf and len(rows) > MAX_ROWS:
         prediction = _abridge(prediction)
-    return prediction.with_notes(*warnings, *check_shape(inputs))
+    return prediction.with_notes(*warnings)
 
 
 def _abridge(prediction: MemoryPrediction) -> MemoryPrediction:

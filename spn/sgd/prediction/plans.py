@@ -46,16 +46,18 @@ def list_plans(
     """Check the request, and return the plans to predict, the measured runs and warnings."""
     job = inputs.job
     workers = request.workers
-    mechanisms = request.mechanisms or [_choose_mechanism(inputs)]
+    mechanisms = request.mechanisms or [choose_mechanism(inputs)]
     params = with_unknowns(inputs, request.values)
     if job is None and measured is None and not (params or any(m.presets for m in mechanisms)):
         help = "give a profiling trace, or describe the job with --measured or -p"
         raise make_error(DataError, "E0840", "there is nothing to predict from", help=help)
-    warnings: list[Note] = list(check_parameters(inputs, mechanisms, params))
+    warnings = list(check_parameters(inputs, mechanisms, params))
     runs: list[Run] = []
     if measured is not None:
         runs, remarks = read_runs(measured, mechanisms, list_declared(mechanisms), inputs)
         warnings += map(make_caveat, remarks)
+    else:
+        warnings += request.warnings
     if job is None and not runs:
         require_step_time(inputs, mechanisms, params)
 
@@ -71,7 +73,7 @@ def list_plans(
     return list(starmap(TrainingPlan, product(mechanisms, counts))), runs, warnings
 
 
-def _choose_mechanism(inputs: Inputs) -> Mechanism:
+def choose_mechanism(inputs: Inputs) -> Mechanism:
     """Return the mechanism for a request that names none."""
     if "compute" in inputs.derived:
         # The job is known only from a transformer's config.json. Few of those fit without sharding.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import field, replace
 
 from spn.core.immutable import immutable
 from spn.core.note import Note
@@ -61,13 +61,15 @@ class Posterior:
         The posterior mode and standard deviation of the score of each fitted input.
     extremes : mapping
         For each input that affects a run, all scores at the fast and the slow end of its 90 %
-        interval.
+        interval. Further entries are other explanations of the runs, which intervals must cover.
     runs : tuple of (Run, float)
         Each run with its leave-one-out prediction in steps per second, or NaN if there is none.
     misfit : float
         The error of the worst run's log step time that noise does not explain.
     warnings : tuple
         Contradictions between the runs and the model or its inputs.
+    is_contradicted : bool
+        Whether the runs remain unexplained, or overrule a measured input.
     """
 
     list_priors: Callable[[Inputs], list[Prior]]
@@ -77,6 +79,7 @@ class Posterior:
     runs: tuple[tuple[Run, float], ...] = ()
     misfit: float = 0.0
     warnings: tuple[Note, ...] = ()
+    is_contradicted: bool = False
 
     def apply(self, inputs: Inputs) -> CalibratedInputs:
         """Apply the posterior to a request, which may be for another network than the runs."""
@@ -85,6 +88,7 @@ class Posterior:
         shares = {p.name: z for p, z in self.scores.items() if p.shape == "share" and not p.is_rate}
         scores = {prior: shares[prior.name] for prior in priors if prior.name in shares}
         scores.update(self.scores)
+        priors = [self._transfer_pass(prior, scores) for prior in priors]
         ranges = {}
         extremes = {}
         for prior in priors:
@@ -95,7 +99,7 @@ class Posterior:
                 half_width = Z * self.deviations.get(prior, 1.0)
                 limits = [self.scores[prior] - half_width, self.scores[prior] + half_width]
             else:
-                limits = [end[prior] for end in ends]
+                limits = [end[prior] for end in ends[:2]]
             ranges[prior.name] = sorted(map(prior.compute_value, limits))
             extremes[prior] = [convert_scores(priors, end) for end in ends]
         fitted = convert_scores(priors, scores)
@@ -103,6 +107,20 @@ class Posterior:
         return CalibratedInputs(
             inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes
         )
+
+    def _transfer_pass(self, prior: Prior, scores: dict[Prior, float]) -> Prior:
+        """Return a prior, updated if it is that of a pass on another device than the runs used.
+
+        If a pass on an A100 took 1.2 times its estimate, so does one on an H100. But devices differ
+        in the share of their peak rate that a job reaches, so the prior keeps its width. A pass
+        with recomputation is treated alike.
+        """
+        timed = next((p for p in self.scores if p.name == prior.name == "compute"), prior)
+        if timed == prior:
+            return prior
+        prior = replace(prior, centre=math.log(timed.compute_value(scores[timed]) / timed.stated))
+        scores[prior] = 0.0
+        return prior
 
     def _find_measured_link(self, link: Prior) -> Prior | None:
         """Return the nominal link of the runs that is closest to one on which nothing was run."""
@@ -123,7 +141,7 @@ class Posterior:
         slower_by = math.log(max(source.scale, SLOW_LINK) / max(link.scale, SLOW_LINK))
         if source in scores:
             scores[link] = link.transfer_score(source, scores[source], max(slower_by, 0.0))
-        fast, slow = self.extremes[source]
+        fast, slow, *_ = self.extremes[source]
         best = min(-Z, link.transfer_score(source, fast[source], max(slower_by, 0.0)))
         worst = link.transfer_score(source, slow[source], 0.0)
         if slower_by < 0:

@@ -48,6 +48,9 @@ MAX_EXPONENT = 20.0
 # The deviation of the logarithm of a value that only the runs can give, as with `-p compute=fit`.
 # Its 90 % interval spans a factor of 140 each way, so that the first guess hardly matters.
 UNKNOWN_DEVIATION = 3.0
+# Where the tail of an estimated pass begins; see `Prior`. That of a preset's link begins earlier, at
+# Z. A run on several nodes that takes three times the estimate is thus blamed on the network first.
+ESTIMATE_TAIL = 3.0
 
 
 @immutable()
@@ -73,6 +76,9 @@ class Prior:
         If not 0, only a run on a link of this rate settles the parameter.
     is_nominal : bool
         Whether `scale` is the rate at which a link is sold.
+    tail : float
+        The score beyond which the value is as good as unknown, because it was never observed on the
+        user's hardware. A preset is usually good to 25 %, but a broken link can have any rate.
     """
 
     name: str
@@ -85,6 +91,7 @@ class Prior:
     min_workers: int = field(default=1, compare=False)
     link_rate: float = 0.0
     is_nominal: bool = False
+    tail: float = MAX_SCORE
 
     @property
     def is_rate(self) -> bool:
@@ -96,13 +103,20 @@ class Prior:
         """Whether only the runs can give the parameter a value."""
         return self.deviation == UNKNOWN_DEVIATION
 
+    @property
+    def has_tail(self) -> bool:
+        """Whether the value may be off by any factor."""
+        return self.tail < MAX_SCORE
+
     def compute_value(self, score: float) -> float:
         """Return the value at a score."""
         score = max(-MAX_SCORE, min(score, MAX_SCORE))
+        excess = score - max(-self.tail, min(score, self.tail))
         if self.shape == "measured" and (self.is_rate or score < 0):
             # This stretches the tails, but leaves the ends of the 90 % interval where they are.
             score = math.sinh(score) * Z / math.sinh(Z)
-        exponent = self.centre + self.deviation * (-score if self.is_rate else score)
+        shift = self.deviation * score + UNKNOWN_DEVIATION * excess
+        exponent = self.centre + (-shift if self.is_rate else shift)
         if self.shape == "share":
             return self.clip(self.scale * float(expit(exponent)))
         return self.clip(self.scale * math.exp(max(-MAX_EXPONENT, min(exponent, MAX_EXPONENT))))
@@ -215,7 +229,9 @@ def _describe_estimated_compute(shape: Transformer, parameter: Parameter) -> Pri
     seconds = float(parameter.value)
     has_small_kernels = shape.has_experts or seconds < shape.layers * empirical.SHORT_LAYER
     centre, deviation = empirical.SMALL_KERNEL_ERROR if has_small_kernels else empirical.MFU_ERROR
-    return Prior("compute", seconds, "guessed", seconds, centre, deviation, parameter)
+    return Prior(
+        "compute", seconds, "guessed", seconds, centre, deviation, parameter, tail=ESTIMATE_TAIL
+    )
 
 
 def interpolate_links(rate: float, slow: float, fast: float) -> float:
@@ -254,8 +270,12 @@ def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanis
         return Prior(p.name, rate, "share", rate, 1.0, (1.0 - logit(1 / sharing)) / Z, p)
     elif inputs.job and inputs.job.link and level.source == inputs.job.link.source:
         error = empirical.RUN_ERROR  # The rate comes from the trace of this very job.
+    elif level.origin == "given":
+        # The links within a node need no configuration, so they are seldom broken.
+        tail = Z if p.name == "bandwidth" else MAX_SCORE
+        return Prior(p.name, rate, "measured", rate, 0.0, empirical.PRESET_ERROR, p, tail=tail)
     else:
-        error = empirical.PRESET_ERROR if level.origin == "given" else empirical.BENCHMARK_ERROR
+        error = empirical.BENCHMARK_ERROR
     return Prior(p.name, rate, "measured", rate, 0.0, error, p)
 
 
@@ -318,7 +338,7 @@ def _describe_update(
         yield Prior("update", update, "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
     elif job is None and work and not is_stated:
         median, deviation = empirical.OVERHEAD
-        if runs and "compute" in inputs.params:
+        if runs and "compute" in inputs.params and "mfu" not in inputs.derived:
             # The runs cannot move a given time, so this has to hold any fixed part that it lacks,
             # as when the user has scaled it down from a larger batch.
             median, deviation = empirical.FIXED_SHARE

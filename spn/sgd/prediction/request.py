@@ -22,12 +22,13 @@ from spn.core.errors import DataError, ModelError, make_error, require, suggest
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
+from spn.core.note import Note
 from spn.experiments.runner import Context
 from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
-from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism
+from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, is_zero3
 from spn.sgd.model.compute import advise_step_time, estimate_compute
 from spn.sgd.model.inputs import (
     ClusterSource,
@@ -41,6 +42,7 @@ from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.settings import CORRECTIONS, SETTINGS, convert_value, split_values
 from spn.sgd.model.terms import Dtype, Terms, check_terms, convert_global_batch, parse_params
 from spn.sgd.prediction import intervals
+from spn.sgd.prediction.frameworks import ZERO3_CAVEAT
 from spn.sgd.prediction.priors import ALL
 from spn.solvers import Simulation
 
@@ -51,6 +53,9 @@ EXACT = "exact"  # as a parameter name, lists the inputs that are certain
 # A logged rate and a logged step time can be averages over different steps. The value is a
 # judgement, well below the factor of 2 by which a forgotten pass or worker changes the rate.
 RATE_TOLERANCE = 0.2
+# Counted as a usual transformer, an unknown architecture has had up to 8 times too many parameters.
+# A given number below this share of that count therefore cannot be the whole model.
+ADAPTER_SHARE = 0.05
 _READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 
 
@@ -72,6 +77,8 @@ class Request:
         Whether to model only the total time and bytes of a step.
     reader_options : dict
         Keywords for :func:`spn.read_profile`.
+    warnings : list of Note
+        Doubts about the mechanisms, which apply unless there are measured runs.
     """
 
     mechanisms: list[Mechanism]
@@ -80,6 +87,7 @@ class Request:
     params: dict[str, Setting]
     coarse: bool
     reader_options: dict[str, Any]
+    warnings: list[Note]
 
     @property
     def values(self) -> dict[str, Setting]:
@@ -121,6 +129,7 @@ def parse_request(
     preset_workers = presets.pop("workers", None)
     if workers is None and preset_workers is not None:
         workers = int(parse_quantity(preset_workers, "workers", "count"))
+    names = split_values(mechanism)
     return Request(
         mechanisms=mechanisms,
         workers=list(workers) if isinstance(workers, Iterable) else workers,
@@ -128,6 +137,7 @@ def parse_request(
         params=presets | params,
         coarse=detail == "coarse",
         reader_options=reader_options,
+        warnings=[ZERO3_CAVEAT] if any(map(is_zero3, names)) else [],
     )
 
 
@@ -191,13 +201,10 @@ def _read_mechanisms(
     return mechanisms, shared
 
 
-def read_request(
-    request: Request, sources: JobSources, cluster: ClusterSource | None, *, has_runs: bool
-) -> Inputs:
+def read_request(request: Request, sources: JobSources, cluster: ClusterSource | None) -> Inputs:
     """Read the files, and add the given values and what follows from them.
 
-    Parameters that are to be fitted get no value. `has_runs` says whether measured runs will be
-    fitted, in which case the time of a pass need not be estimated.
+    Parameters that are to be fitted get no value.
     """
     mechanisms = request.mechanisms
     values = {name: value for name, value in request.values.items() if not _is_unknown(value)}
@@ -218,7 +225,7 @@ def read_request(
     if exact:
         inputs = _mark_exact(inputs, exact, mechanisms)
     inputs = _add_peak_setup(inputs, mechanisms)
-    is_timed = bool(inputs.job or has_runs or request.params.keys() & {"compute", "step"})
+    is_timed = bool(inputs.job or request.params.keys() & {"compute", "step"})
     return _estimate_missing_time(inputs, mechanisms, is_timed)
 
 
@@ -304,6 +311,8 @@ def _read_sources(
     inputs = read(settings=settings)
     if shape:
         has_size = bool(settings.size or (inputs.job and inputs.job.size))
+        if not (inputs.job and inputs.job.size):
+            _require_model_size(shape, terms, values)
         derived = _describe_weights(shape, terms, has_size)
         terms, settings = parse_params(derived | values, request.mechanisms)
         if not has_size:
@@ -328,6 +337,30 @@ def _separate_shape(sources: JobSources) -> tuple[list[JobSource], Transformer |
     return others, shapes[0] if shapes else None
 
 
+def _require_model_size(shape: Transformer, terms: Terms, values: Mapping[str, Setting]) -> None:
+    """Ask for the parameters or the bytes of a model whose configuration does not show them."""
+    if not shape.is_understood:
+        message = f"the layers or experts of {shape.path} (type {shape.kind!r}) are not understood"
+        if values.keys().isdisjoint({"parameters", "size"}):
+            help = (
+                "give the number of trained parameters, as in -p parameters=7B. For adapters, also "
+                "give the bytes of the whole model as -p weights=SIZE"
+            )
+            raise make_error(DataError, "E0840", message, help=help)
+        has_adapters = terms.parameters and terms.parameters < ADAPTER_SHARE * shape.parameters
+        if has_adapters and "weights" not in values:
+            help = "so few parameters seem to be adapters: give the bytes of the whole model as -p weights=SIZE"
+            raise make_error(DataError, "E0840", message, help=help)
+    if shape.is_quantised and "weights" not in values:
+        message = f"{shape.path} describes a quantised model, so the size of its weights is unknown"
+        help = (
+            "give the bytes that the loaded model takes as -p weights=SIZE, which is about the size "
+            "of its files unless it is dequantised. If you train adapters, as in QLoRA, also give "
+            "their number as -p parameters=N"
+        )
+        raise make_error(DataError, "E0840", message, help=help)
+
+
 def _describe_weights(shape: Transformer, terms: Terms, has_size: bool) -> dict[str, Setting]:
     """Return the values that a model's shape implies, given whether its gradients are known."""
     dtype = terms.dtype or shape.dtype
@@ -335,6 +368,8 @@ def _describe_weights(shape: Transformer, terms: Terms, has_size: bool) -> dict[
         message = f"{shape.path} does not say in which precision the model is trained"
         raise make_error(DataError, "E0840", message, help="give -p dtype=bf16 or -p dtype=fp32")
     values: dict[str, Setting] = {"dtype": str(dtype)}
+    if not shape.is_understood:
+        return values
     # Far fewer trained parameters than the model has are adapters, as in LoRA, which come on top of
     # the frozen weights. The limit of one half is a judgement.
     if terms.parameters and terms.parameters < shape.parameters / 2:

@@ -16,14 +16,14 @@ from dataclasses import asdict, replace
 from typing import Any, Literal, Self, get_args
 
 from spn.core.display import ResultBlock
-from spn.core.expr.dimensions import BANDWIDTH, DATA, TIME, Dimension
+from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME, Dimension
 from spn.core.formatting import count, format_memory, number, quantity
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
 from spn.core.table import Align, Column, Table, drop_empty_columns
-from spn.sgd.caveat import GENERAL_CODE, get_weight
+from spn.sgd.caveat import GENERAL_CODE, IMPLAUSIBLE_CODE, get_weight
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile, Recording
 from spn.sgd.model.configuration import Configuration
@@ -63,6 +63,12 @@ _INPUT_LABELS = {
     "size": "gradient size",
     "bucket": "bucket size",
     "overhead": "overhead of collectives",
+}
+_VALUE_PHRASES = {
+    "compute": "a forward and backward pass takes {}",
+    "update": "the optimizer's update takes {}",
+    "bandwidth": "the network between nodes delivers {}",
+    "local_bandwidth": "the links within a node deliver {}",
 }
 _SHARE_PHRASES = {
     "spread": "computing time varies by {}",
@@ -351,8 +357,13 @@ class Prediction(ResultTable):
             caveats.setdefault((note.message, note.scope), coded)
         return sorted(caveats.values(), key=get_weight, reverse=True)
 
+    @property
+    def alerts(self) -> list[Note]:
+        """The warnings that precede the summary, because they put all of it in doubt."""
+        return [caveat for caveat in self.caveats if caveat.code == IMPLAUSIBLE_CODE]
+
     def _select_caveats(self, verbose: bool) -> Iterator[Note]:
-        caveats = self.caveats
+        caveats = [c for c in self.caveats if c not in self.alerts]
         shown = [c for c in caveats if get_weight(c) >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
         for caveat in caveats:
             is_essential = caveat.kind in _FAILURES or caveat.code in _ALWAYS_SHOWN
@@ -361,6 +372,7 @@ class Prediction(ResultTable):
 
     def leading_blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the summary, the checks and caveats, and the table."""
+        yield from self.alerts
         yield from self.summary
         if self.runs:
             yield _describe_calibration(self.runs)
@@ -443,7 +455,7 @@ class Prediction(ResultTable):
             entries = [a for a in self.assumptions if a.origin == origin and _is_key_input(a)]
             if entries:
                 yield f"{self._name_origin(origin)}: {', '.join(map(_describe_input, entries))}."
-        hidden = len(self.caveats) - len(list(self._select_caveats(verbose)))
+        hidden = len(self.caveats) - len(self.alerts) - len(list(self._select_caveats(verbose)))
         more = f" and {count(hidden, 'more warning')}" if hidden else ""
         seed = "" if self.seed is None else f" Seed {self.seed}."
         yield f"Add --verbose to see all inputs{more}.{seed}"
@@ -512,9 +524,15 @@ def _is_key_input(entry: Assumption) -> bool:
 def _describe_input(entry: Assumption) -> str:
     text = f"{_INPUT_LABELS.get(entry.name, entry.name)} {entry.text}"
     if entry.name in _SHARE_PHRASES and entry.origin != "given":
-        percentage = f"{number(100 * float(entry.value), 3)} %"
-        text = f"{_SHARE_PHRASES[entry.name].format(percentage)} ({entry.name})"
+        text = describe_value(entry.name, float(entry.value), NUMBER)
     return replace(entry, text=_INPUT_PHRASES.get(text, text)).describe()
+
+
+def describe_value(name: str, value: float, dimension: Dimension) -> str:
+    """Say in plain words what it means that an input has a value."""
+    if name in _SHARE_PHRASES:
+        return _SHARE_PHRASES[name].format(f"{number(100 * value, 3)} %") + f" ({name})"
+    return _VALUE_PHRASES.get(name, name + " is {}").format(format_quantity(value, dimension))
 
 
 def _describe_calibration(runs: Sequence[tuple[Run, float]]) -> str:
@@ -698,6 +716,15 @@ def format_amount(value: float) -> str:
     value = float(f"{value:.3g}")
     decimals = 2 - math.floor(math.log10(value)) if 0 < value < math.inf else 0
     return f"{value:,.{max(0, decimals)}f}"
+
+
+def format_count(value: float) -> str:
+    """Format a number as counts of parameters and tokens are usually written, such as 8.03B."""
+    rounded = float(f"{value:.3g}")
+    for suffix, unit in (("T", 1e12), ("B", 1e9), ("M", 1e6)):
+        if rounded >= unit:
+            return f"{rounded / unit:g}{suffix}"
+    return f"{value:,g}"
 
 
 def _format_percent(share: float) -> str:

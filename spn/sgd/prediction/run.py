@@ -140,7 +140,7 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
     with Context.from_options("simulate", options).session() as context:
         # 1. Read
         traces, measured = separate_recordings(traces, measured, reader_options)
-        inputs = read_request(request, traces, cluster, has_runs=measured is not None)
+        inputs = read_request(request, traces, cluster)
         if measured is None and validate is None and asks_only_memory(inputs, request.mechanisms):
             return predict_memory(request, inputs)
 

@@ -229,7 +229,8 @@ def suggest_measurement(
     prior = causes[plan]
     inputs = calibrated.inputs
     if prior.name in inputs.derived:  # No size is named, since the model may not fit on one device.
-        advice = f"time any run and add --mechanism {plan.mechanism} --measured WORKERS=TIME"
+        run = "a run within one node" if runs else "any run"
+        advice = f"time {run} and add --measured {plan.mechanism}:WORKERS=TIME"
         return _format_suggestion(calibrated, prior, advice)
     has_server = Trait.SERVER in plan.mechanism.traits
     if prior.name in calibrated.fitted or prior.name == QUEUE or has_server:
@@ -273,7 +274,7 @@ def _format_suggestion(calibrated: CalibratedInputs, prior: Prior, advice: str) 
 def describe_cause(calibrated: CalibratedInputs, prior: Prior) -> str:
     """Say in plain words what is unknown about an input."""
     if prior.name in calibrated.inputs.derived:
-        return "no step was timed, so the job's share of the device's peak speed (mfu) is a guess"
+        return "no run shows which share of this device's peak speed the job reaches (mfu)"
     values = describe_range(calibrated, prior)
     if prior.name in _SHARE_CAUSES:
         percentages = (100 * share for share in calibrated.ranges[prior.name])

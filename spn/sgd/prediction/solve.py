@@ -133,7 +133,7 @@ def predict_plans(
             _cluster_name=inputs.cluster.name,
             _memory_matters=verdicts.is_memory_relevant(inputs, rows.values()),
         )
-    notes = *basis.warnings, *_check_memory(inputs, rows), *verdicts.check_shape(inputs), *warnings
+    notes = *basis.warnings, *_check_memory(inputs, rows), *warnings
     return prediction.with_notes(*notes, *caveats, *violations), results
 
 

@@ -9,14 +9,12 @@ module only presents that estimate, and names the inputs that would decide an un
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import replace
 
 from spn.core.formatting import count, format_memory
-from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.core.result_table import Row
-from spn.sgd.caveat import make_caveat
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, MemoryVerdict, find_optimizer_ratio, list_parts
 from spn.sgd.model.scenario import TrainingPlan
@@ -65,17 +63,6 @@ def format_range(peak: Estimate | Memory) -> str:
     return f"{low} to {high}"
 
 
-def check_shape(inputs: Inputs) -> Iterator[Note]:
-    """Warn about an architecture whose configuration may mean something else."""
-    shape = inputs.terms.shape
-    if shape and inputs.has_guessed_size:
-        yield make_caveat(
-            f"the layers or experts of {shape.path} (type {shape.kind!r}) are not understood, so "
-            f"its {shape.parameters:,} parameters are a guess: give -p parameters=N, and for "
-            "adapters also -p weights=SIZE"
-        )
-
-
 def is_memory_relevant(inputs: Inputs, rows: Iterable[Row]) -> bool:
     """Return whether the user asked about memory, or the job may come close to filling a device."""
     given = inputs.given_terms
@@ -111,7 +98,7 @@ def describe_peak(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: 
         size += f" (range {format_range(memory)})"
     if capacity < math.inf:
         size += f" of {format_memory(capacity)}"
-    if memory.is_lower_bound and not inputs.has_guessed_size:
+    if memory.is_lower_bound:
         size += ", a lower bound without activations"
     setup = f"{plan.mechanism} with {count(plan.workers, 'worker')}"
     text = f"{setup}: {size}. {_explain_verdict(inputs, memory, capacity)}"
@@ -129,8 +116,6 @@ def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:
         return f"The job {verdict}."
     needs = ["-p memory=SIZE"] if math.isinf(capacity) else []
     shape = inputs.terms.shape
-    if inputs.has_guessed_size:
-        needs.append("the size of the model")
     if memory.is_lower_bound and shape and not shape.is_understood:
         needs.append("-p peak_memory=SIZE or -p activation_memory=SIZE")
     elif memory.is_lower_bound and shape:

@@ -52,8 +52,68 @@ def test_only_an_assumed_mfu_is_uncertain(predict):
     assert step.high < 1.2 * step.value
 
 
-def test_a_run_replaces_the_estimate(predict):
-    assert predict({}, measured={1: "20 s"})["step_time"] == pytest.approx([20], rel=0.01)
+def list_codes(table):
+    return [note.code for note in table.caveats]
+
+
+@pytest.mark.parametrize(("factor", "is_far"), [(0.9, False), (1.5, False), (4, True), (20, True)])
+def test_a_run_on_one_device_updates_the_estimate(predict, factor, is_far):
+    seconds = factor * 3 * FORWARD / A100
+    table = predict({"memory": "1 TB"}, measured={1: seconds})
+    assert table["step_time"] == pytest.approx([seconds], rel=0.01)
+    assert table["mechanism"] == ["fsdp"]
+    assert list_codes(table) == (["W0810"] if is_far else [])
+
+
+@pytest.mark.heavy
+def test_a_slow_run_on_several_nodes_is_blamed_on_the_network(predict):
+    """In issue 708 of pytorch/torchtitan, four nodes were only as fast as one."""
+    one_pass = 3 * FORWARD / A100
+    table = predict({}, workers=[8, 16], measured={16: 4.5 * one_pass})
+    node = table.rows[0].measures["step_time"]
+    assert node.value == pytest.approx(one_pass, rel=0.1)
+    assert node.high > 0.95 * 4.5 * one_pass  # The devices may be slow instead.
+    assert table["step_time"][1] == pytest.approx(4.5 * one_pass, rel=0.05)
+    assert find_input(table, "bandwidth").origin == "fitted"
+    first_line = str(table).splitlines()[0]
+    assert "W0810" in first_line and "assumes that the network" in first_line
+    assert "if a forward and backward pass takes" in first_line and "time 8 workers" in first_line
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("factor", "cause"), [(1.1, "bandwidth"), (4.4, "compute")])
+def test_a_run_on_one_node_decides(predict, factor, cause):
+    one_pass = 3 * FORWARD / A100
+    runs = {8: factor * one_pass, 16: 4.5 * one_pass}
+    table = predict({}, workers=[8, 16], measured=runs)
+    assert table["step_time"] == pytest.approx(list(runs.values()), rel=0.05)
+    node = table.rows[0].measures["step_time"]
+    assert node.high < 1.2 * node.low
+    is_network_slow = find_input(table, "bandwidth").value < 0.5 * 50e9
+    assert is_network_slow == (cause == "bandwidth")
+    assert "time 8 workers" not in str(table)
+
+
+def test_an_implausible_scaling_loss_comes_first():
+    """Without traffic, only the loss can make 8 workers three times as slow as one."""
+    params = {"compute": 1, "size": "1 B", "exact": "bandwidth,spread,update"}
+    table = spn.predict(params=params, bandwidth=1e9, workers=8, measured={8: 3}, **QUICK)
+    first_line = str(table).splitlines()[0]
+    assert "W0810" in first_line and "each doubling" in first_line
+
+
+@pytest.mark.heavy
+def test_another_device_reaches_the_same_share_of_its_estimate(tmp_path):
+    params = PASS | {"samples": 1000, "spread": 0, "price": [2.5, 3], "memory": "1 TB"}
+    options = {"deadline": "1 d", "workers": 1, "measured": {1: 1.3 * 3 * FORWARD / A100}} | QUICK
+    config = write_config(tmp_path, LLAMA)
+    plans = spn.plan(config, cluster="a100-efa,h100-efa", params=params, **options)
+    assert plans.best["cluster"] == "h100-efa"
+    step = plans.best.measures["step_time"]
+    assert step.value == pytest.approx(1.3 * 3 * FORWARD / (0.45 * 989e12), rel=0.02)
+    assert step.high > 2 * step.low  # Nothing has run on that device.
+    with pytest.raises(SpnError, match="peak_flops"):
+        spn.plan(config, cluster=["a100-efa", spn.Cluster()], params=params, **options)
 
 
 def test_a_peak_of_memory_does_not_replace_the_estimate(predict):
@@ -65,7 +125,18 @@ def test_a_peak_of_memory_does_not_replace_the_estimate(predict):
 def test_a_run_cannot_beat_the_peak_rate(predict, share):
     table = predict({}, measured={1: 3 * FORWARD / (share * 312e12)})
     assert ("is impossible" in str(table)) == (share > 1)
+
+
+def test_a_run_that_cannot_have_fitted(predict):
+    table = predict({}, measured={1: 3 * FORWARD / A100}, mechanism="ddp")
     assert "if it was sharded" in str(table)
+
+
+@pytest.mark.parametrize(
+    ("name", "warns"), [("zero3", True), ("ddp,ZeRO-3", True), ("fsdp", False)]
+)
+def test_zero3_is_modelled_as_fsdp(predict, name, warns):
+    assert ("DeepSpeed's ZeRO-3" in str(predict({}, mechanism=name))) == warns
 
 
 def test_only_active_experts_compute(predict):
@@ -104,7 +175,7 @@ def test_own_cluster(predict, tmp_path):
     [
         ({"dtype": "fp32"}, {}, "rate in 32 bits"),
         ({"tensor": 16}, {}, "at most per_node"),
-        ({}, {"model_type": "zamba"}, "known architecture"),
+        ({"parameters": "7B"}, {"model_type": "zamba"}, "known architecture"),
         ({"mfu": 0.4, "compute": 1}, {}, "was timed"),
         ({"compute": "fit"}, {}, "measured runs"),
     ],

@@ -209,14 +209,49 @@ def test_routed_experts(tmp_path):
         {"num_experts": 8, "num_experts_per_tok": 2, "decoder_sparse_step": 2},
     ],
 )
-def test_no_verdict_on_a_guessed_size(tmp_path, keys):
+def test_a_size_is_never_guessed(tmp_path, keys):
     config = write_config(tmp_path, LLAMA | keys)
     params = PASS | {"activation_memory": 1e9}
-    for capacity in (1e9, 1e13):
-        assert estimate(params | {"memory": capacity}, config)["memory_verdict"] == "unknown"
+    with pytest.raises(SpnError, match="-p parameters="):
+        estimate(params, config)
+    with pytest.raises(SpnError, match="-p weights="):
+        estimate(params | {"parameters": "20M"}, config)
+    # Fewer parameters than a usual transformer of this shape has are still the whole model.
+    small = estimate(params | {"parameters": "2B"}, config, mechanism="ddp", workers=1)
+    assert small["update_memory"] == pytest.approx(20 * 2e9)
     known = {"memory": 1e13, "parameters": "50B"}
     assert estimate(PASS | known, config)["memory_verdict"] == "unknown"
     assert estimate(params | known, config)["memory_verdict"] == "fits"
+
+
+def test_a_quantised_model_needs_its_weights(tmp_path):
+    config = write_config(tmp_path, LLAMA | {"quantization_config": {"load_in_4bit": True}})
+    for params in ({}, {"parameters": "20M"}):
+        with pytest.raises(SpnError, match=r"(?s)quantised.*-p weights="):
+            estimate(PASS | params, config)
+    row = estimate(PASS | {"parameters": "20M", "weights": "4 GB"}, config, workers=1)
+    assert row["update_memory"] == pytest.approx(4e9 + 18 * 20e6)
+
+
+@pytest.mark.parametrize(
+    ("architecture", "has_logits"),
+    [
+        ("BertModel", False),
+        ("XLMRobertaModel", False),
+        ("XLMRobertaForQuestionAnswering", False),
+        ("BertForSequenceClassification", False),
+        ("BertForMaskedLM", True),
+        ("BertForPreTraining", True),
+        ("BertLMHeadModel", True),
+    ],
+)
+def test_only_a_language_model_has_logits(tmp_path, architecture, has_logits):
+    """The loss keeps 14 bytes for each logit. The rest of this encoder takes about 7 GiB."""
+    keys = {"intermediate_size": 1536, "vocab_size": 250037, "architectures": [architecture]}
+    config = write_config(tmp_path, describe("bert", 12, 384, 12, **keys))
+    row = estimate({"dtype": "bf16", "batch": 256, "sequence": 128}, config, workers=1)
+    logits = 14 * 256 * 128 * 250037 if has_logits else 0
+    assert 5e9 < row["memory"] - logits < 13e9
 
 
 def test_other_architectures_are_refused(tmp_path):

@@ -10,6 +10,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.errors import SpnError
+from tests.sgd.model.test_memory import LLAMA, write_config
 from tests.tolerances import CALIBRATION_GUARD
 
 TRACES = Path(__file__).parents[2] / "data" / "traces"
@@ -90,7 +91,7 @@ def test_a_slow_rank_is_named(tmp_path):
 
 def test_deadline_and_budget():
     """4, 8 and 16 workers take 61.1, 33.3 and 17.4 h, and cost 733, 800 and 833."""
-    tight = plan(RUN | {"exact": "all"}, deadline="34 h")
+    tight = plan(RUN | {"exact": "all"}, deadline="34 h", workers=[4, 8])
     assert (tight["best"]["workers"], tight["best"]["cost"]) == (8, pytest.approx(800))
     assert "would be exceeded at the slow end" in tight["summary"][-1]
     plans = spn.plan(params=RUN, budget=790, workers=[2, 4, 8], mechanism="ddp", **QUICK)
@@ -263,6 +264,61 @@ def test_a_tight_plan_is_the_last_resort(deadline, mechanism, verdict):
     params = LARGE | {"batch": 1, "samples": 800, "activation_memory": 1e9, "memory": 50e9}
     best = plan(params, deadline=deadline, workers=8, mechanism="zero1,fsdp")["best"]
     assert (best["mechanism"], best["memory_verdict"]) == (mechanism, verdict)
+
+
+@pytest.mark.parametrize(("rate", "mechanism"), [("100Gbps", "zero1"), ("8Tbps", "fsdp")])
+def test_room_in_memory_is_worth_five_percent(rate, mechanism):
+    """zero1 needs 48 of 53 GB, which is tight. fsdp sends 14 GB more, in 1.1 s or in 0.014 s."""
+    params = LARGE | {"batch": 1, "samples": 800, "activation_memory": 1e9, "memory": 53e9}
+    options = {"workers": 8, "mechanism": "zero1,fsdp", "bandwidth": rate}
+    best = plan(params, deadline="1week", **options)["best"]
+    assert best["mechanism"] == mechanism
+
+
+@pytest.mark.parametrize(("hours", "workers"), [(40, 8), (34, 16), (17.5, 16)])
+def test_meeting_the_deadline_at_the_slow_end_is_worth_five_percent(hours, workers):
+    """8 and 16 workers take 33.3 and 17.4 h, and cost 800 and 833."""
+    data = plan(RUN | {"exact": "all"}, deadline=f"{hours} h")
+    assert data["best"]["workers"] == workers
+    assert any("within 4.2 % of the cheapest" in text for text in data["summary"]) == (hours == 34)
+
+
+LLAMA_3 = LLAMA | {"intermediate_size": 14336, "num_key_value_heads": 8, "vocab_size": 128256}
+LLAMA_3 |= {"dtype": "bfloat16"}
+PRETRAINING = {"price": 3, "tokens": "100B", "batch": 1, "sequence": 8192, "global_batch": 512}
+
+
+def plan_llama(folder, params, **options):
+    options = {"cluster": "h100-infiniband", "deadline": "7days", "workers": [32, 64]} | options
+    config = write_config(folder, LLAMA_3)
+    return spn.plan(config, params=PRETRAINING | params, seed=1, n_jobs=1, **options)
+
+
+@pytest.mark.heavy
+def test_a_plan_leaves_room_for_the_driver(tmp_path):
+    """zero2 is slightly faster than fsdp, but needs 79.7 of 80 GiB."""
+    plans = plan_llama(tmp_path, {})
+    assert plans.best["mechanism"] == "fsdp"
+    assert plans.best.measures["memory"].value < 0.94 * 80 * 2**30
+    assert all(text in plans.summary[1] for text in ("llama", "8.03B", "100B tokens", "3 per"))
+
+    spn.save(plans, report := tmp_path / "plan.html")
+    shown, _, folded = report.read_text().partition("<summary>Step time, memory and inputs")
+    assert "Pareto front" in shown and "Settings of the plan" in shown
+    assert "flash_attention" in folded and "flash_attention" not in shown
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("params", [{}, {"mfu": 0.4}])
+def test_recomputation_is_tried_if_nothing_fits(tmp_path, params):
+    """Recomputation repeats the forward pass, which is a third of the operations."""
+    params = params | {"batch": 2}
+    options = {"mechanism": "fsdp", "workers": 32, "explain": False}
+    plans = plan_llama(tmp_path, params, **options)
+    assert plans.best["recompute"] and plans.launch.values["recomputation"]
+    refused = plan_llama(tmp_path, params | {"recompute": False}, **options)
+    assert refused.violated == ["memory"]
+    assert plans["step_time"][0] == pytest.approx(4 / 3 * refused["step_time"][0], rel=0.02)
 
 
 @pytest.mark.slow

@@ -76,7 +76,7 @@ def test_spellings_of_a_run(measured):
 
 def test_milliseconds_given_for_seconds_are_reported():
     assert "Check their units" in str(predict({2: 1000 * time_step(2)}))
-    assert "W0809" not in str(predict({2: time_step(2, rate=2e8)}))
+    assert not predict({2: time_step(2, rate=2e8)}).caveats
 
 
 def test_a_run_that_beats_its_computation_is_unexplained():
@@ -108,17 +108,6 @@ def test_recordings_of_different_sizes(tmp_path):
     assert prediction["step_time"][0] == pytest.approx(step_time(8), rel=0.01)
     prediction = spn.predict(tmp_path / "4", measured=tmp_path / "2", workers=8, **QUICK)
     assert [run.workers for run, _ in prediction.runs] == [2, 4]
-
-
-@pytest.mark.slow
-def test_a_plan_names_its_rivals():
-    params = JOB | {"batch": 8, "samples": 1e6, "price": 1}
-    options = {"deadline": "5 h", "workers": [2, 4, 8, 16, 32, 64], "mechanism": "ddp"}
-    plans = spn.plan(params=params, **options, **QUICK)
-    sizes = [row["workers"] for row in plans.trials]
-    assert sizes[0] == 4 < sizes[-1]
-    assert "depends on bandwidth" in str(plans)
-    assert not spn.plan(params=params | {"exact": "all"}, **options, **QUICK).trials
 
 
 @pytest.mark.slow
