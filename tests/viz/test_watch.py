@@ -389,6 +389,22 @@ def test_measures_over_time_and_a_distribution(page, file):
     run_shown_command(page, "plot", file.parent)
 
 
+def test_a_service_level_and_a_time_until_over_time(page, file):
+    """The single machine works for 10 h on average, and is repaired in 2 h."""
+    measures = """
+measure prompt = P(time from fail to repair <= 100 h)
+measure first  = E(time until #up == 0)
+"""
+    file.write_text(MACHINES.replace("= 4", "= 1") + measures)
+    expect_measure(page, "working", 5 / 6)
+    choose_plot(page, "over time", "first")
+    for hours, value in read_chart(page, "plot").items():
+        assert value == pytest.approx(1 - math.exp(-float(hours) / 10), abs=1e-4)
+    page.get_by_label("Plotted measure").select_option("prompt")
+    expect(page.locator("#plot .command")).to_contain_text("--horizon")
+    assert set(read_chart(page, "plot").values()) == {1}
+
+
 def test_the_distribution_of_staleness(page, file):
     """A gradient misses on average one update by each of the other three workers."""
     file.write_text('import "sgd/async_ps.spn"')

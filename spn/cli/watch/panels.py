@@ -429,12 +429,14 @@ def _tabulate_over_time(
     end = options.values or _choose_end(model)
     until = parse_duration(end)
     (measure,) = (m for m in model.measures if m.name == options.measure)
-    # `transient` explains why the probability or the quantile of a delay has no curve.
-    is_average = measure_kinds(measure.body) in [(LONG_RUN,), atoms(measure.body)]
-    if has_curve(measure, model) or not is_average:
+    kinds = measure_kinds(measure.body)
+    is_average = all(kind == LONG_RUN or isinstance(kind, Delay) for kind in kinds)
+    if not (has_curve(measure, model) or is_average) and measure.name in _list_distributions(model):
+        return _tabulate_distribution(model, options, **run)  # Has the event happened by each time?
+    if has_curve(measure, model) or not is_average:  # `transient` explains why there is no curve.
         table = transient(model, until, of=measure.name, **run)
         return table, ["--transient", end, "--for", measure.name]
-    # A utilisation or a mean delay has no value at an instant, but it has one up to each time.
+    # A utilisation or a delay has no value at an instant, but it has one up to each time.
     model = replace(model, measures=(measure,), properties=(), sweeps=())
     simulate = partial(solve, model, replications=REPLICATIONS, **run)
     horizons = (until * (k + 1) / HORIZONS for k in range(HORIZONS))

@@ -193,7 +193,10 @@ class Sample:
 
     def constant(self, column: int) -> float | None:
         """Return the value of a reward if it is the same in all rows, else None."""
-        values = self.rows[:, 1 + column] / self.rows[:, 0]
+        rows = self.rows[self.rows[:, 0] > 0]  # A replication may end before any job has finished.
+        if not len(rows):
+            return None
+        values = rows[:, 1 + column] / rows[:, 0]
         return float(values[0]) if np.ptp(values) <= CONSTANT_TOLERANCE * abs(values[0]) else None
 
     def groups(self) -> list[ClassEstimate]:

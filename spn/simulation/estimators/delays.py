@@ -7,11 +7,15 @@ The interval of a quantile inverts the interval of the empirical distribution fu
 That is Woodruff's method (JASA 47, 1952). If 90 % ± 1 % of the tokens take at most the estimated
 90th percentile, its interval runs from the 89th to the 91st percentile of the sample. Batch means
 give the ± 1 %, because the delays of successive tokens in a queue are strongly correlated.
+
+With a horizon, independent replications take the place of the batches, and the measures are those of the
+jobs that finish before the horizon.
 """
 
 from __future__ import annotations
 
 import math
+import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
@@ -27,10 +31,11 @@ from spn.core.formatting import join_names
 from spn.core.measure import Delay, FiringRate, Measure, Reward, atoms
 from spn.core.model import Model
 from spn.core.note import Note, NoteKind
+from spn.core.result import Result
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
 from spn.simulation.engines.jobs import JobTracker, needs_clocks
-from spn.simulation.engines.protocol import StopReason
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.base import Estimates, Estimation
 from spn.simulation.estimators.batch_means import (
     BATCHES,
@@ -50,7 +55,7 @@ from spn.simulation.estimators.quantiles import (
     spanning_interval,
 )
 from spn.simulation.options import SimulationOptions
-from spn.simulation.record import observe
+from spn.simulation.record import FinalState, observe
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream, generator
 from spn.structural.job_route import JobRoute, find_job_route
 from spn.structural.token_delay import explain_ambiguity
@@ -58,6 +63,7 @@ from spn.structural.token_delay import explain_ambiguity
 # Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
 # most 8 million, in 64 MiB.
 MAX_KEPT = 16_384
+KEPT_PER_REPLICATION = 128  # likewise; a run can have 100,000 replications
 # Relative error of a delay that is a sum of many shares of a link, by judgement. In an M/D/1 queue,
 # many tokens take exactly the service time, and rounding must not put them beyond such a limit.
 ROUNDING = 1e-10
@@ -172,20 +178,14 @@ class TokenDelayEstimation(Estimation):
         engine: EngineChoice,
     ) -> None:
         super().__init__(model, options, control, until, engine)
-        if (
-            options.horizon is not None
-            or options.replications is not None
-            or options.warmup is not None
-        ):
-            message = (
-                "token delays are steady-state measures and take no horizon, warm-up or number "
-                "of replications"
-            )
+        if options.horizon is not None:
+            return
+        if options.replications is not None or options.warmup is not None:
             raise make_error(
                 AnalysisError,
                 "E0705",
-                message,
-                help="leave horizon, warmup and replications out",
+                "token delays in the long run take no warm-up or number of replications",
+                help="leave warmup and replications out, or give a horizon too",
                 span=self._first_delay().span,
             )
         if self.graph is not None and not self.graph.one_long_run:
@@ -195,6 +195,11 @@ class TokenDelayEstimation(Estimation):
                 f"token delays cannot be estimated where {self._describe_endings()}",
                 span=self._first_delay().span,
             )
+
+    def result(self) -> Result:
+        """Return the estimates, which are undefined if no job finishes before the horizon."""
+        with np.errstate(invalid="ignore"):
+            return super().result()
 
     def _first_delay(self) -> Delay:
         return self._delays()[0]
@@ -209,29 +214,30 @@ class TokenDelayEstimation(Estimation):
             self.control,
             engine,
         )
-        compiled = simulator.compiled = replace(simulator.compiled, has_stamps=True)
-        if any(needs_clocks(self.route, compiled, t) for t in self.model.net.transitions):
-            simulator.clock_rates = None  # the direct method has no clocks to follow
-            simulator.method = "event queue (jobs are followed through several servers)"
+        _enable_log(simulator, self.route)
         return simulator
-
-    def _batch_totals(self, times: Floats) -> Floats:
-        """Total a batch for each measure. Quantiles use the sum of delays, to find the warm-up."""
-        totals = []
-        for delay in self._delays():
-            if delay.within is None:
-                totals.append(times.sum())
-            else:
-                totals.append((times <= float(delay.within) * (1 + ROUNDING)).sum())
-        return np.array(totals, dtype=np.float64)
 
     def _delays(self) -> list[Delay]:
         return [reward for reward in self.rewards if isinstance(reward, Delay)]
 
     def _sample(self) -> Outcome | None:
-        self.reason = "token delays, by equal-sized batches of tokens from independent long runs"
-        self.runs = TokenBatches(self.simulator, self.route, self._batch_totals)
+        summarise = partial(_total_delays, self._delays())
         try:
+            if self.options.horizon is not None:
+                self.reason = "token delays up to the horizon, by independent replications"
+                kept = KEPT_PER_REPLICATION if any(self._list_quantiles()) else 0
+                task = partial(
+                    _follow_jobs,
+                    route=self.route,
+                    summarise=summarise,
+                    options=self.options,
+                    kept=kept,
+                )
+                return self._replicate(task, 1)
+            self.reason = (
+                "token delays, by equal-sized batches of tokens from independent long runs"
+            )
+            self.runs = TokenBatches(self.simulator, self.route, summarise)
             return self._collect(self.runs)
         except NotErgodicError as error:
             raise make_error(
@@ -245,6 +251,11 @@ class TokenDelayEstimation(Estimation):
 
     def _notes(self, sample: Outcome) -> Iterator[Note]:
         yield from super()._notes(sample)
+        names = tuple(m.name for m in self.model.measures)
+        if self.terminating:
+            message = "over a horizon, only the jobs that finish before its end are counted"
+            yield Note(f"{join_names(names)}: {message}")
+            return
         finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
         if not (finished and lost):
             return
@@ -256,7 +267,6 @@ class TokenDelayEstimation(Estimation):
         )
         if route.may_return():
             message += f", and count as new jobs if they return to {route.first}"
-        names = tuple(m.name for m in self.model.measures)
         share = float(finished / (finished + lost))
         yield Note(message, NoteKind.OTHER_EXITS, names, exits, shares=(share,))
 
@@ -267,21 +277,34 @@ class TokenDelayEstimation(Estimation):
                 if isinstance(atom, Delay) and atom.quantile is not None:
                     yield measure, float(atom.quantile)
 
+    def _assess(self, sample: Outcome) -> None:
+        """Set ``pooled`` to the delays of the sample, and assess the totals."""
+        assert isinstance(sample, Sample)
+        if self.terminating:
+            totals = 1 + len(self.rewards)
+            self.pooled = [_thin_replications(sample.each[:, 0], sample.each[:, totals:])]
+            sample = replace(sample, rows=sample.rows[:, :totals])
+        else:
+            self.pooled = self.runs.pooled
+        super()._assess(sample)
+
     def _estimate(self, sample: Outcome) -> None:
         super()._estimate(sample)
+        if not any(len(times) for run in self.pooled for times in run):
+            return  # No job has finished before the horizon, so the quantiles are undefined.
         for measure, level in self._list_quantiles():
             estimate = partial(self._quantile, measure, level)
             self.assessment.intervals[measure.name] = confirm_single_value(estimate, self.options)
             self.assessment.unseen.pop(measure.name, None)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
-        tokens = sum(len(x) for run in self.runs.pooled for x in run)
-        for measure, level in self._list_quantiles():
+        tokens = sum(len(x) for run in self.pooled for x in run)
+        for measure, level in self._list_quantiles() if tokens else ():
             yield measure.name, level, tokens, STREAMS * BATCHES * MAX_KEPT
 
     def _quantile(self, measure: Measure, level: float, confidence: float) -> QuantileInterval:
         """Estimate a measure that depends on one quantile."""
-        runs = self.runs.pooled
+        runs = self.pooled
         ordered = np.sort(np.concatenate([x for run in runs for x in run]))
         quantile = _empirical_quantile(ordered, level)
         rounding = 2 * ROUNDING * quantile
@@ -321,9 +344,62 @@ class TokenDelayEstimation(Estimation):
 
     def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
         """Bound an unobserved probability, counting batches rather than tokens as independent."""
-        return unobserved_probability_bound(
-            self.options.confidence, sample.batches * sample.streams
-        )
+        observations = sample.batches * sample.streams or sample.replications
+        return unobserved_probability_bound(self.options.confidence, observations)
+
+
+def _enable_log(simulator: Simulator, route: JobRoute) -> None:
+    """Make the trajectories of a simulator record what the observer of jobs needs."""
+    compiled = simulator.compiled = replace(simulator.compiled, has_stamps=True)
+    if any(needs_clocks(route, compiled, t) for t in simulator.net.transitions):
+        simulator.clock_rates = None  # the direct method has no clocks to follow
+        simulator.method = "event queue (jobs are followed through several servers)"
+
+
+def _total_delays(delays: list[Delay], times: Floats) -> Floats:
+    """Total some times for each measure. Quantiles use their sum, to find the warm-up."""
+    totals = []
+    for delay in delays:
+        if delay.within is None:
+            totals.append(times.sum())
+        else:
+            totals.append((times <= float(delay.within) * (1 + ROUNDING)).sum())
+    return np.array(totals, dtype=np.float64)
+
+
+def _follow_jobs(
+    simulator: Simulator,
+    route: JobRoute,
+    summarise: Callable[[Floats], Floats],
+    options: SimulationOptions,
+    kept: int,
+    repeats: int,
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
+    """Return a task that follows the jobs of one replication, from the warm-up to the horizon.
+
+    Its row has the number of finished jobs, their totals, and `kept` of their delays in random order.
+    """
+    _enable_log(simulator, route)  # Another process has a simulator of its own.
+
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
+        # The state of the replication's random numbers seeds those of the observer.
+        rng = np.random.default_rng(zlib.crc32(repr(engine.snapshot().rest).encode()))
+        tracker = JobTracker(route, simulator.compiled, engine, rng)
+        for end in (options.warmup or 0.0, options.horizon or 0.0):
+            delays = []
+            while simulator.run(engine, LOGGED_FIRINGS, end) is StopReason.FIRINGS:
+                delays.append(tracker.read_delays())
+            times = np.concatenate([*delays, tracker.read_delays()])
+        row = [len(times), *summarise(times), *np.resize(rng.permutation(times), kept)]
+        return np.array(row), FinalState(key=None, marking=engine.marking, absorbed=False, size=0)
+
+    return replicate
+
+
+def _thin_replications(counts: Floats, delays: Floats) -> list[Floats]:
+    """Return the kept delays of each replication, in which all jobs are equally likely to occur."""
+    share = min(1, delays.shape[1] / max(1, counts.max()))
+    return [row[: round(share * count)] for row, count in zip(delays, counts, strict=True)]
 
 
 def _empirical_quantile(ordered: Floats, level: float) -> float:
