@@ -453,14 +453,14 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
             "place",
             name=names[p.name],
             marking=str(p.initial),
-            **_locate(*points["place", p.name], 1, 1),
+            **_locate(points["place", p.name][0], 1, 1),
         )
         for p in net.places
     ]
     edges: list[str] = []
     for t in net.transitions:
         attributes = _attributes(t, names)
-        corner = _locate(*points["transition", t.name], _HALF_WIDTHS[attributes["type"]], 1)
+        corner = _locate(points["transition", t.name][0], _HALF_WIDTHS[attributes["type"]], 1)
         lines.append(_line("transition", name=names[t.name], **attributes, **corner))
         edges += _edges(t, place_capacities, names, points)
     # GreatSPN gives one server to a general delay, and to a rate that depends on the marking.

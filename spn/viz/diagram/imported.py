@@ -157,7 +157,7 @@ def _add_positions(diagram: Diagram, stored: Sequence[complex]) -> Diagram:
 
 def _measure_distances(points: Iterable[complex]) -> Floats:
     """Return the distance from each point to the nearest other one."""
-    coordinates = [(point.real, point.imag) for point in points]
+    coordinates = np.array([(point.real, point.imag) for point in points])
     return np.asarray(KDTree(coordinates).query(coordinates, k=[2])[0])
 
 
@@ -199,14 +199,14 @@ def _lay_out(diagram: Diagram, scale: float) -> Layout:
             way = centres[line.place] - centres[line.transition]
             offset = PARALLEL * (bundle.index(n) - (len(bundle) - 1) / 2) * 1j * way / abs(way)
             path = [point + offset for point in path]
-        for node in line.ends:
+        for owner in line.ends:
             # Some tools store the ends of an arc among its bends.
             while len(path) > 2 and abs(path[1] - path[0]) < MIN_DISTANCE / 2:
                 del path[1]
-            is_round = diagram.nodes[node].look is Look.PLACE
+            is_round = diagram.nodes[owner].look is Look.PLACE
             if not is_round:  # An arc ends on the part of a bar that is nearest to it.
-                path[0] = _clamp(path[1], shapes[node].grow(-BAR_INSET))
-            path[0] = find_border(path[0], path[1], shapes[node], is_round)
+                path[0] = _clamp(path[1], shapes[owner].grow(-BAR_INSET))
+            path[0] = find_border(path[0], path[1], shapes[owner], is_round)
             path.reverse()
         paths.append([(point.real, point.imag) for point in path])
         if line.label:
