@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import product
 from textwrap import shorten
 from typing import NamedTuple
 
@@ -127,6 +128,10 @@ def _reject_nesting(totals: dict[str, int], names: list[str], path: str) -> None
         for separator in re.finditer(r"[\W_]", name)
         if name[: separator.start()] in names and totals[name[: separator.start()]] >= totals[name]
     ]
+    # Megatron also has forward-backward beside forward-compute.
+    backward = [name for name in names if "backward" in name.lower()]
+    both = [name for name in backward if "forward" in name.lower()]
+    nested += product(both, [name for name in backward if name not in both])
     whole = max((totals[name] for name in totals if is_step_time(name)), default=0)
     largest = max(totals[name] for name in names)
     if len(unknown) > MAX_UNKNOWN_PHASES:

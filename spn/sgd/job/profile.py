@@ -192,7 +192,7 @@ class Profile:
     layout : Layout
         Degrees of parallelism of the whole job, traced or not.
     logged_workers : int
-        For a log or table of whole steps, the number of workers in its run, and otherwise 0. Such
+        For a log or table of whole steps, the number of devices in its run, and otherwise 0. Such
         steps do not show their communication, so ``workers`` is 1.
     logged_rates : dict
         The median ``tokens`` and ``samples`` per second that a log or table states, each as a list
@@ -295,7 +295,8 @@ class Profile:
     @property
     def replicas(self) -> int:
         """The batches that the recorded run processed side by side."""
-        return (self.logged_workers or self.layout.replicas) * self.process_replicas
+        logged_replicas = self.logged_workers // self.layout.tensor
+        return (logged_replicas or self.layout.replicas) * self.process_replicas
 
     def has_batch(self, batch: float) -> bool:
         """Return whether a pass had this batch, by the framework's settings or the recorder's count."""

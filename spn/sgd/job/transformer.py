@@ -164,8 +164,9 @@ def read_transformer(path: Path) -> Transformer | None:
     except ValueError as error:
         message = f"{path} does not describe a plain encoder or decoder: {error}"
         help = (
-            "leave it out, and give -p parameters=N -p dtype=bf16 with activation_memory or "
-            "peak_memory"
+            "to describe only the language model of a multimodal one, save its text_config as a "
+            "file. Otherwise leave the file out, and give -p parameters=N -p dtype=bf16 with "
+            "activation_memory or peak_memory"
         )
         raise make_error(DataError, "E0840", message, help=help) from None
 

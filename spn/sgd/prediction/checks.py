@@ -95,6 +95,13 @@ def check_parameters(
         if name in ("local_bandwidth", "local_delay") and not has_nodes:
             message = f"{name} has no effect with one worker per node"
             raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
+    shape = inputs.terms.shape
+    if shape and shape.is_quantised and "parameters" in inputs.derived:
+        message = (
+            "all parameters are assumed to be trained, which quantised weights cannot be: if you "
+            "train adapters, give their number as -p parameters=N"
+        )
+        yield make_caveat(message, "W0802", 1)
     if job:
         yield from map(make_caveat, _check_traced_step(mechanisms))
 

@@ -26,9 +26,7 @@ def warn_implausible(explanations: Mapping[Prior, Scores]) -> Note:
     expected = format_quantity(first.stated, first.parameter.dimension)
     if first.shape != "share" or first.is_rate:
         used += f" instead of {expected}"
-    message = (
-        f"the measured runs are far from what was expected. The prediction assumes that {used}"
-    )
+    message = f"the measured runs differ from what was expected. The prediction assumes that {used}"
     if others:
         message += (
             f". They would also be explained if {', or if '.join(others)}. To decide, "

@@ -73,6 +73,9 @@ COST_TOLERANCE = 1.0
 # so that a resource is the bottleneck there if it plausibly can be.
 IMPLAUSIBLE_SCORE = 2.5
 RESTART_SCORE = 4.0
+# From these scores, a plausible value is still in doubt if another input could explain the runs. For
+# an estimated pass, that is about 1.5 times the estimate.
+SUSPECT_SCORES = {"compute": 1.0, "scaling_loss": Z}
 MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
 # The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
 # or if they move the score by more than the second.
@@ -340,6 +343,10 @@ class _Fit:
         substitute is fitted while the other inputs keep their values.
         """
         excess = np.array(list(map(_measure_excess, self.priors, self.scores)))
+        is_implausible = (excess > 0).any()
+        if not is_implausible and any(prior.has_tail for prior in self.priors):
+            # Wide priors can absorb a run that a broken link would explain as well.
+            excess = self.scores - [SUSPECT_SCORES.get(p.name, math.inf) for p in self.priors]
         if not (excess > 0).any():
             return {}
         suspect = self.priors[np.argmax(excess)]
@@ -356,7 +363,8 @@ class _Fit:
             fits[best]._descend()
         # If even the best fit is poor, the others are no explanations either.
         limit = min(fits[best].cost + MAX_RESIDUAL**2, MAX_SCORE**2)
-        return {best: fits[best]} | {p: fits[p] for p in others if fits[p].cost < limit}
+        remaining = {best: fits[best]} | {p: fits[p] for p in others if fits[p].cost < limit}
+        return remaining if is_implausible or list(remaining) != [suspect] else {}
 
     # --- step 2: inputs about which the runs say nothing ------------------------------------------
 

@@ -281,19 +281,21 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
     global_batch = terms.global_batch or terms.batch * job.replicas
     passes = inputs.get_count("accumulation")
     # With several workers, `compute` is fitted to the logged run, which then has the given passes.
-    is_single = job.replicas == 1
+    is_single = job.logged_workers <= 1
     if not logged or is_logged(global_batch if is_single else global_batch * passes):
         return inputs
     if is_single and is_logged(global_batch * passes):
         return inputs.with_params({"compute": job.step_time / passes})
     samples, rate, unit = max(logged)
+    implied = global_batch * passes
     message = (
-        f"{job.path} states {rate:,.0f} {unit}/s, so a step has about {samples:,.3g} samples, but the "
-        f"given batch implies {global_batch * passes:,g} on {count(job.replicas, 'worker')}"
+        f"{job.path} states {rate:,.0f} {unit}/s, or {samples:,.3g} samples per step. That is "
+        f"{samples / implied:.2g} times the {implied:,g} that the given batch implies on "
+        f"{count(job.devices, 'device')}"
     )
     help = (
-        "give the passes of a logged step as -p accumulation=N, and the workers of the logged run "
-        "as --layout data=N. If the log leaves out padding, give the mean length as -p sequence=N"
+        "give the devices of the logged run as --layout data=N, and the passes that each makes in a "
+        "step as -p accumulation=N. If the log leaves out padding, give the mean length as -p sequence=N"
     )
     raise make_error(DataError, "E0840", message, help=help)
 
@@ -309,6 +311,11 @@ def _read_sources(
         read_inputs, sources, cluster=cluster, has_server=has_server, **request.reader_options
     )
     inputs = read(settings=settings)
+    if inputs.job and inputs.tensor > 1 and (shape or terms.parameters):
+        # Each device of a tensor-parallel group has only its share of the parameters.
+        values = {"tensor": inputs.tensor} | values
+        terms, settings = parse_params(values, request.mechanisms)
+        inputs = read(settings=settings)
     if shape:
         has_size = bool(settings.size or (inputs.job and inputs.job.size))
         if not (inputs.job and inputs.job.size):

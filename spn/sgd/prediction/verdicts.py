@@ -110,6 +110,8 @@ def describe_peak(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: 
 
 def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:
     verdict = memory.judge(capacity)
+    if verdict is MemoryVerdict.TIGHT and memory.peak > capacity:
+        return "The job probably does not fit, although the low end of that range would."
     if verdict is MemoryVerdict.TIGHT:
         return "That is tight: the job may not fit, so try it first."
     if verdict is not MemoryVerdict.UNKNOWN:

@@ -277,7 +277,15 @@ def _read_steps(
         return Profile(steps=steps, period=float(np.mean([s.duration for s in steps]))), groups
     if mark is None and (table := read_table_steps(trace, warmup)):
         steps, warnings = convert_table(table, warmup)
-        workers = groups.complete().devices if groups.degrees else count_logged_workers(trace)
+        workers = count_logged_workers(trace)
+        # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.
+        if (
+            not groups.degrees
+            and (devices := trace.parts[0].about.get("devices_per_worker", 1)) > 1
+        ):
+            groups = Groups(world=None, degrees={"tensor": devices, "data": workers})
+        if groups.degrees:
+            workers = groups.complete().devices
         logged = 0 if table.is_local else workers
         source = describe_source(trace, table)
         job = Profile(

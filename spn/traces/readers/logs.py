@@ -114,7 +114,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     pattern = compile_user_pattern(options["pattern"]) if "pattern" in options else None
     unit = options.get("unit", "")
     scale = parse_unit(unit, source.path) if unit else None
-    groups, n_lines, workers = _collect(source.lines(), pattern, unit)
+    groups, n_lines, layout = _collect(source.lines(), pattern, unit)
     if not groups:
         what = "has no line that matches the pattern" if pattern else "is of no known format"
         help = f"for a training log, {PATTERN_HELP}"
@@ -142,7 +142,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         if is_rival and not (other.question or other.agrees(chosen)):
             example = f"{other.median:.4g} s from {other}"
             table.problem("line of another timer, left out", example, len(other.lines))
-    about = {"matched": str(chosen), "workers": workers, "rates": _read_rates(chosen)}
+    about = {"matched": str(chosen), "rates": _read_rates(chosen), **layout}
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
     )
@@ -165,8 +165,10 @@ def _read_rates(series: Series) -> dict[str, list[float]]:
 
 def _collect(
     lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = ""
-) -> tuple[dict[tuple[Timer, int, str], list[Line]], int, int]:
-    """Group lines by timer, rank and length of a bar. Also count all lines and the workers."""
+) -> tuple[dict[tuple[Timer, int, str], list[Line]], int, dict[str, int]]:
+    """Group lines by timer, rank and length of a bar. Also count all lines, and the run's
+    ``workers`` and the ``devices_per_worker``.
+    """
     groups = defaultdict(list)
     sizes: dict[str, int] = defaultdict(lambda: 1)
     batch = BatchSize()
@@ -188,8 +190,9 @@ def _collect(
             groups[timer, rank, fields.get("length", "")].append(line)
             sizes["world"] = max(sizes["world"], rank + 1)
     world = max(sizes["world"], sizes["nodes"] * sizes["per_node"])
-    workers = sizes.get("data", world // (sizes["tensor"] * sizes["pipeline"]))
-    return groups, position + 1, max(workers, 1)
+    devices = sizes["tensor"] * sizes["pipeline"]
+    workers = max(1, sizes.get("data", world // devices))
+    return groups, position + 1, {"workers": workers, "devices_per_worker": devices}
 
 
 def _find_group_sizes(text: str) -> Iterator[tuple[str, int]]:

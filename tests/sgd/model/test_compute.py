@@ -81,6 +81,16 @@ def test_a_slow_run_on_several_nodes_is_blamed_on_the_network(predict):
 
 
 @pytest.mark.heavy
+@pytest.mark.parametrize(("factor", "is_doubted"), [(1.25, False), (1.9, True)])
+def test_a_moderately_slow_run_on_several_nodes(predict, factor, is_doubted):
+    """The pass may well take twice its estimate, but then a slow network would explain it too."""
+    table = predict({}, workers=[8, 16], measured={16: factor * 3 * FORWARD / A100})
+    node = table.rows[0].measures["step_time"]
+    assert ("time 8 workers" in str(table.alerts)) == is_doubted
+    assert (node.high > 1.3 * node.low) == is_doubted
+
+
+@pytest.mark.heavy
 @pytest.mark.parametrize(("factor", "cause"), [(1.1, "bandwidth"), (4.4, "compute")])
 def test_a_run_on_one_node_decides(predict, factor, cause):
     one_pass = 3 * FORWARD / A100

@@ -26,14 +26,14 @@ def write_log(tmp_path, times=(0.5,) * 8, prefixes=("",), header=""):
         ("", ["[rank0]: ", "[rank1]: ", "[rank2]: "], 3),
         ("", ["[1,0]<stdout>: ", "[1,1]<stdout>: "], 2),
         ("world_size ... 8", [""], 8),
-        ("world size: 64, model_parallel_size ... 4, pipe_parallel_size ... 8", [""], 2),
+        ("world size: 64, model_parallel_size ... 4, pipe_parallel_size ... 8", [""], 64),
         ("world_size: 8, vLLM with tensor_parallel_size=8", [""], 8),
         ("Num GPUs = 2 | Num GPUs used = 1 | Using GPU number 3", [""], 1),
         ("Using GPUs 1, 2, 3, 4", [""], 4),
         ("Namespace(gpus='2,3', lr=0.1)", [""], 2),
         ("GPU number: 4", [""], 4),
         ("I am rank 0 of 4", [""], 4),
-        ("using world size: 64, data-parallel size: 8, tensor-model-parallel size: 8", [""], 8),
+        ("using world size: 64, data-parallel size: 8, tensor-model-parallel size: 8", [""], 64),
         ("All distributed processes registered. Starting with 4 processes", [""], 4),
         ("training on 50000 examples, world_size=-1", [""], 1),
     ],
@@ -173,7 +173,7 @@ def predict_logged(tmp_path, name, layout=None, **params):
 
 @pytest.mark.parametrize("name", RATES)
 def test_a_batch_must_agree_with_the_rate_in_the_log(tmp_path, name):
-    with pytest.raises(spn.DataError, match=r"about 512 samples.*implies 64 on 1 worker"):
+    with pytest.raises(spn.DataError, match=r"512 samples.* 8 times the 64 .* 1 device"):
         predict_logged(tmp_path, name, batch=64)
     whole = predict_logged(tmp_path, name, batch=512)
     assert whole["tokens_per_second"] == pytest.approx([8 * 524_288], rel=0.01)
@@ -186,6 +186,7 @@ def test_a_batch_must_agree_with_the_rate_in_the_log(tmp_path, name):
         ("data=1", {"batch": 64, "global_batch": 512}, 1),
         ("data=8", {"batch": 64}, 8),
         ("data=2", {"batch": 64, "accumulation": 4}, 2),
+        ("tensor=2,data=2", {"batch": 64, "accumulation": 4}, 4),
     ],
 )
 def test_passes_and_workers_explain_the_rate_in_a_log(tmp_path, layout, params, logged_workers):
@@ -206,6 +207,7 @@ NESTED = {
     "profiler": {f"aten::{name}": 2 for name in OPERATORS.split()}
     | {"autograd::engine::evaluate_function: AddmmBackward0": 9},
     "Megatron": {"forward-compute": 30, "backward-compute": 60, "optimizer": 9, "optimizer-inner-step": 7},
+    "both passes": {"forward-backward": 90, "forward-compute": 30, "backward-compute": 60},
     "modules": {"forward": 30, "forward/attention": 12, "forward/mlp": 15, "backward": 60},
     "longer than a step": {"total": 100, "forward": 30, "attention": 25, "backward": 60, "all_reduce": 9},
 }  # fmt: skip
@@ -231,3 +233,14 @@ def test_consecutive_phases_are_added_up_in_a_short_message(tmp_path, millisecon
     job = spn.read_profile(write_operations(tmp_path, milliseconds))
     assert job.step_time == pytest.approx(0.1)
     assert len(f"{job.source}{job.warnings}") < 600
+
+
+def test_a_log_with_tensor_parallelism(tmp_path):
+    """Eight replicas of two devices process 16 samples in 0.5 s. A device has half of the model."""
+    header = "using world size: 16, data-parallel-size: 8, tensor-model-parallel size: 2"
+    params = {"batch": 2, "parameters": "1M", "dtype": "bf16"}
+    prediction = predict(
+        write_log(tmp_path, header=header), workers=16, bandwidth="1 GB/s", params=params
+    )
+    assert prediction["samples_per_second"] == pytest.approx([32], rel=0.01)
+    assert inputs_of(prediction)["size"][0] == pytest.approx(1e6)
