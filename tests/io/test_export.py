@@ -142,6 +142,14 @@ def test_pnml_without_times() -> None:
     assert parse(written.files[""]).net.places[1].name == "a<b>&"
 
 
+def test_pnml_keeps_the_rate_of_several_servers() -> None:
+    written = write_pnml(
+        parse("units none\nplace p = 3\ntimed t : p -> p ~ exp(rate = 4) servers 2")
+    )
+    assert "number of servers" in written.losses[0].message
+    assert parse(written.files[""]).net.transitions[0].distribution.mean == 0.25
+
+
 def test_pnml_keeps_immediates() -> None:
     written = write_pnml(
         parse(

@@ -14,7 +14,7 @@ from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
 from spn.core.figure import NetPoints
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Transition
+from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Transition, timed_transitions
 from spn.io.formats.plain import (
     ExportedModel,
     capacities,
@@ -67,6 +67,11 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
             *describe_loss(
                 NAME, "timing or weight", [t for t in net.transitions if _rate(t) is None]
             ),
+            *describe_loss(
+                NAME,
+                "number of servers (only 1 or inf)",
+                [t for t in timed_transitions(net) if t.servers not in (1, INFINITE)],
+            ),
             *clock_losses(net, NAME),
         ),
     )
@@ -113,11 +118,7 @@ def _rate(t: Transition) -> Exact | None:
     """Return the rate or weight, or None if PIPE's labels cannot express it."""
     if isinstance(t, Immediate):
         return constant(t.weight)
-    if (
-        not isinstance(t.distribution, Exponential)
-        or t.servers not in (1, INFINITE)
-        or t.speed != ONE
-    ):
+    if not isinstance(t.distribution, Exponential) or t.speed != ONE:
         return None
     return exact(t.distribution.rate) / scale_of(t, NAME)
 

@@ -276,8 +276,10 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
     reduced.net.unfold()
     folded = None if solver_type is Simulation else lumped.find_folded_net(reduced)
 
-    # 2. By Little's law, a mean token delay becomes a population divided by a throughput.
-    reduced = expand_mean_delays(reduced)
+    # 2. By Little's law, a mean token delay becomes a population divided by a throughput. Over a
+    #    horizon, the simulator does this itself, and says that the result is biased.
+    if not options.get("horizon"):
+        reduced = expand_mean_delays(reduced)
 
     # 3. An average that the structure fixes, such as the staleness 0 at a barrier, becomes a number.
     #    The order of a queue is dropped if only equal replicas wait in it.

@@ -44,3 +44,9 @@ def test_delays_are_undefined_if_no_job_finishes():
     result = spn.solve(spn.parse(OVERLOADED.format("det(1 s)")), horizon=0.5, seed=1)
     assert math.isnan(result["prompt"])
     assert math.isnan(result["p90"])
+
+
+def test_the_bias_of_a_mean_delay_is_noted():
+    text = OVERLOADED.format("exp(rate = 1.5/s)") + "measure mean = E(time from arrive to serve)"
+    result = spn.solve(spn.parse(text), horizon=10, replications=10, seed=1)
+    assert "mean: over a horizon, a mean delay is" in str(result)
