@@ -147,7 +147,7 @@ def test_pnml_keeps_the_rate_of_several_servers() -> None:
         parse("units none\nplace p = 3\ntimed t : p -> p ~ exp(rate = 4) servers 2")
     )
     assert "number of servers" in written.losses[0].message
-    assert parse(written.files[""]).net.transitions[0].distribution.mean == 0.25
+    assert parse(written.files[""]).net.transitions[0].distribution.mean() == 0.25
 
 
 def test_pnml_keeps_immediates() -> None:
