@@ -14,7 +14,7 @@ from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, ModelCommand, Verbose, option
 from spn.cli.inputs import format_path, model_files, usage_error
 from spn.cli.terminal import echo, print_blocks, print_diagnostics, print_json
-from spn.core.errors import DataError, Diagnostic, ModelError, closest_match, make_error
+from spn.core.errors import DataError, Diagnostic, ModelError, make_error, suggest_closest
 from spn.core.formatting import count
 from spn.core.net.model import count_nodes
 from spn.core.note import Note
@@ -91,12 +91,7 @@ class Check(ModelCommand):
         pages = read_error_catalogue()
         if code not in pages:
             padded = ("W" if code.startswith("W") else "E") + code.lstrip("EW").zfill(4)
-            match = closest_match(padded, pages)
-            help = (
-                f"did you mean {match}?"
-                if match
-                else f"codes run from {min(pages)} to {max(pages)}"
-            )
+            help = suggest_closest(padded, pages) or f"codes run from {min(pages)} to {max(pages)}"
             raise make_error(DataError, "E0907", f"there is no code {self.explain}", help=help)
         if self.json:
             print_json({"code": code, "page": pages[code]})

@@ -1,5 +1,7 @@
-"""Type aliases for NumPy arrays. Docstrings give the shapes."""
+"""Type aliases for NumPy arrays, and common operations on them. Docstrings give the shapes."""
 
+from collections.abc import Sequence
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -11,3 +13,22 @@ Floats = NDArray[np.float64]
 Ints = NDArray[Any]
 Int32s = NDArray[np.int32]  # where a kernel requires this width, as for the numbers of states
 Flags = NDArray[np.bool_]
+
+
+def number_members(members: Ints, n: int) -> Ints:
+    """Return the position of each of 0, ..., n - 1 in `members`, or -1 if it is not a member."""
+    number = np.full(n, -1, dtype=np.int64)
+    number[members] = np.arange(len(members))
+    return number
+
+
+def split_by_label(label: Ints, count: int) -> list[Ints]:
+    """Return the sorted positions of each of the labels 0, ..., count - 1."""
+    order = np.argsort(label, kind="stable")
+    ends = np.searchsorted(label[order], np.arange(count + 1))
+    return [order[a:b] for a, b in pairwise(ends.tolist())]
+
+
+def sum_tails(values: Floats | Sequence[float]) -> Floats:
+    """Return the sum of ``values[i:]`` for each i, adding from the end."""
+    return np.cumsum(values[::-1])[::-1]

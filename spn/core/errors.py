@@ -155,11 +155,17 @@ def closest_match(name: str, names: Iterable[str]) -> str | None:
     return matches[0] if matches else None
 
 
+def suggest_closest(name: str, names: Iterable[str]) -> str:
+    """Return a "did you mean" hint, or an empty string if no name is similar."""
+    match = closest_match(name, names)
+    return f"did you mean {match}?" if match else ""
+
+
 def suggest(name: str, names: Iterable[str]) -> str:
     """Return help for an unknown name: the closest match, or else a few alternatives."""
     candidates = list(dict.fromkeys(names))
-    if match := closest_match(name, candidates):
-        return f"did you mean {match}?"
+    if hint := suggest_closest(name, candidates):
+        return hint
     if len(candidates) > MAX_LISTED_NAMES:
         nearest = difflib.get_close_matches(name, candidates, n=5, cutoff=0)
         return f"the nearest names are {', '.join(nearest)}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
 from functools import lru_cache
 from typing import Final
@@ -278,3 +278,9 @@ def format_memory(size: float) -> str:
         if size >= length:
             return f"{float(f'{size / length:.3g}'):,g} {unit}"
     return f"{size:.0f} B"
+
+
+def list_first(names: Sequence[str], limit: int) -> str:
+    """Return at most `limit` names and the number of the others, as in ``a, b and 5 more``."""
+    listed = ", ".join(names[:limit])
+    return f"{listed} and {len(names) - limit} more" if len(names) > limit else listed

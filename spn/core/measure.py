@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 
-from spn.core.errors import Diagnostic, closest_match
+from spn.core.errors import Diagnostic, suggest_closest
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import (
@@ -452,6 +452,11 @@ def atoms(body: Node) -> tuple[Atom, ...]:
     return tuple(dict.fromkeys(n for n in walk(body) if isinstance(n, Atom)))
 
 
+def list_atoms(measures: Iterable[Measure]) -> list[Atom]:
+    """Return the atoms of each of some measures."""
+    return [atom for m in measures for atom in atoms(m.body)]
+
+
 def map_atoms(body: Node, change: Callable[[Atom], Node]) -> Node:
     """Return a copy of a measure with `change` applied to each atom."""
     if isinstance(body, Atom):
@@ -540,7 +545,6 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
                     Diagnostic(code="E0209", message=f"measure {m.name}: {name}", span=m.span)
                 )
             elif name not in declared[kind]:
-                near = closest_match(name, sorted(declared[kind]))
                 message = (
                     f"measure {m.name} refers to the {kind} {name}, which the net does not have"
                 )
@@ -549,7 +553,7 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
                         code="E0201",
                         message=message,
                         span=m.span,
-                        help=f"did you mean {near}?" if near else "",
+                        help=suggest_closest(name, sorted(declared[kind])),
                     )
                 )
     names = [m.name for m in measures]

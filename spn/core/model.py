@@ -17,6 +17,7 @@ from spn.core.expr.nodes import Exact, Node, Tokens
 from spn.core.expr.text import name as quote
 from spn.core.figure import Figure
 from spn.core.formatting import join_names, quantity
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
 from spn.core.net.folding import Unfoldable
@@ -318,10 +319,11 @@ def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> li
 
     A note names its models unless it concerns all of them.
     """
-    owners: dict[Note, list[str]] = {}
-    for name, groups in models.items():
-        for warning in override_warnings(groups):
-            owners.setdefault(Note.from_warning(warning), []).append(name)
+    owners = group_pairs(
+        (Note.from_warning(warning), name)
+        for name, groups in models.items()
+        for warning in override_warnings(groups)
+    )
     notes = []
     for note, names in owners.items():
         where = "" if len(names) == len(models) else f" in {join_names(names)}"

@@ -13,6 +13,7 @@ from enum import StrEnum, auto
 from typing import Any
 
 from spn.core.errors import Diagnostic
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 
 
@@ -142,9 +143,7 @@ def _format_share(share: float) -> str:
 
 def merge_notes(notes: Iterable[Note]) -> tuple[Note, ...]:
     """Combine notes that differ only in measures and shares, as those of two runs of one net do."""
-    groups: dict[Note, list[Note]] = {}
-    for note in notes:
-        groups.setdefault(replace(note, measures=(), shares=()), []).append(note)
+    groups = group_pairs((replace(note, measures=(), shares=()), note) for note in notes)
     return tuple(
         replace(
             note,

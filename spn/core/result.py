@@ -25,6 +25,7 @@ from spn.core.formatting import (
     shorten,
     with_unit,
 )
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.latex import ResultOrigin
 from spn.core.note import OVERRIDING_KINDS, Note, NoteKind, merge_notes
@@ -554,9 +555,7 @@ class Result(Tabular):
 
     def list_notes(self) -> Iterator[Note]:
         """Yield what a reader must know before using the values."""
-        failed: dict[Diagnostic, list[str]] = {}
-        for name, failure in self.failures.items():
-            failed.setdefault(failure, []).append(name)
+        failed = group_pairs((failure, name) for name, failure in self.failures.items())
         for failure, names in failed.items():
             reason = "; ".join(filter(None, (failure.message, failure.help)))
             message = f"{join_names(names)} failed: {reason}"

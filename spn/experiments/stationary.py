@@ -23,6 +23,7 @@ from spn.core.expr.nodes import ONE, as_node, equal, tokens
 from spn.core.formatting import DIGITS, count, marking_text, number
 from spn.core.measure import Average, Measure
 from spn.core.model import Model, check_overrides, validate_model
+from spn.core.net.model import name_tokens
 from spn.core.note import Note
 from spn.core.result import WIDE_INTERVAL, Estimate, Result
 from spn.core.result_table import ResultTable, split_result
@@ -105,10 +106,7 @@ def stationary(
     model.net.unfold()
     solved = _solve_chain(model, top, method, options)
     rows, result, is_complete = solved or _solve_indicators(model, top, method, precision, options)
-    markings = {
-        f"bin {k}": {p.name: n for p, n in zip(model.net.places, row, strict=True) if n}
-        for k, row in enumerate(rows.tolist())
-    }
+    markings = {f"bin {k}": name_tokens(model.net, row) for k, row in enumerate(rows.tolist())}
     listed = sorted(markings, key=lambda name: -result[name])[:top]
     labels = {
         name: {"marking": marking_text(markings[name], limit=rows.shape[1])} for name in listed

@@ -35,7 +35,16 @@ from spn.core.expr.nodes import (
 )
 from spn.core.formatting import common_unit, join_names, number, with_unit
 from spn.core.keywords import list_names
-from spn.core.measure import STALENESS, Average, Horizon, Measure, Passage, Throughput, atoms
+from spn.core.measure import (
+    STALENESS,
+    Average,
+    Horizon,
+    Measure,
+    Passage,
+    Throughput,
+    atoms,
+    list_atoms,
+)
 from spn.core.model import Model, validate_model, with_default_measures
 from spn.core.note import Note, NoteKind, merge_notes, separate_point_notes
 from spn.core.result import NEAR_ZERO, Estimate, Result
@@ -138,7 +147,7 @@ def transient(
             Note(f"not evaluated over time: {join_names(omitted)}", measures=tuple(omitted))
         )
     result = None
-    has_rates = any(_is_rate(atom) for m in measures for atom in atoms(m.body))
+    has_rates = any(_is_rate(atom) for atom in list_atoms(measures))
     if has_rates and _may_solve_chain(model, method):
         with suppress(NotApplicableError, LimitExceededError):
             result = evaluate(window=Fraction(0))

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.core.measure import Measure
 from spn.core.model import RECORDED_STEPS, Definition, Model, Override, TextDefinition
@@ -136,9 +136,8 @@ class ImportedFile(Definition):
             self.file_format.settable(self.data, self.name, self.choice.net) if values else ()
         )
         if unknown := [key for key in values if key not in declared]:
-            suggestion = closest_match(unknown[0], declared)
             available = f"there are {', '.join(declared)}" if declared else "it has no parameters"
-            help = f"did you mean {suggestion}?" if suggestion else available
+            help = suggest_closest(unknown[0], declared) or available
             message = f"{self.name} has no parameter {unknown[0]}"
             raise make_error(ModelError, "E0828", message, help=help)
         model = self.file_format.read(self.data, self.name, self.title, self.choice)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from spn.core.errors import closest_match
+from spn.core.errors import closest_match, suggest_closest
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
 from spn.core.expr.units import UNITS, Unit
@@ -105,15 +105,8 @@ class Checker(QueryChecker):
         where = where or Context(f"parameter {quoted(p.name.text)}")
         defaults = ast.list_items(p.default) if p.index and p.default else [p.default]
         for node in (*defaults, p.low, p.high):
-            if node is None:
-                continue
-            if kind is None:
-                self.infer(node, where)
-            elif kind.condition:
-                self.condition(node, where)
-            else:
-                self.quantity(node, kind.dimension, where)
-                self.check_choice(p.name, kind, node)
+            if node is not None:
+                self.check_setting(p.name, kind, node, where)
 
     def _unknown_type(self, p: ast.Param) -> None:
         text = p.type.span.text
@@ -289,8 +282,7 @@ class Checker(QueryChecker):
         elif clause.word == "memory":
             word = clause.names[0]
             if word.text not in set(Memory):
-                near = closest_match(word.text, list(Memory))
-                help = f"did you mean {near}?" if near else ""
+                help = suggest_closest(word.text, list(Memory))
                 self.report.error(
                     "E0207", "memory must be restart, resume or repeat", word.span, help=help
                 )

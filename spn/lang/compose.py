@@ -54,7 +54,7 @@ def _as_parameter(formal: ast.Formal) -> ast.Param:
 
 def _find_names(node: ast.Expr) -> set[str]:
     """Return the names in an expression, without their indices."""
-    return {n.path[0].text if n.path else n.text for n in ast.names(node)}
+    return {n.head for n in ast.names(node)}
 
 
 def _find_settings(statement: ast.Statement) -> Iterator[ast.Setting]:
@@ -204,14 +204,8 @@ class Composition(Checker):
         return self.types.get(function.name.text)
 
     def _value(self, formal: ast.Formal, value: ast.Expr, where: Context) -> None:
-        type_ = kind_of(formal.type)
-        if type_ is None:
-            return
-        if type_.condition:
-            self.condition(value, where)
-        else:
-            self.quantity(value, type_.dimension, where)
-            self.check_choice(formal.name, type_, value)
+        if (type_ := kind_of(formal.type)) is not None:
+            self.check_setting(formal.name, type_, value, where)
 
     # --- components
 

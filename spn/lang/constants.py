@@ -85,7 +85,7 @@ def _list_inputs(s: ast.Statement) -> set[str]:
     """Return the names of the values and functions in a statement."""
     nodes = (node for root in ast.expressions(s) for node in ast.walk(root))
     names = (node.function if isinstance(node, ast.Call) else node for node in nodes)
-    return {n.path[0].text if n.path else n.text for n in names if isinstance(n, ast.Name)}
+    return {n.head for n in names if isinstance(n, ast.Name)}
 
 
 def _identify(value: object) -> Hashable:

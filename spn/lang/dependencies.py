@@ -143,7 +143,7 @@ class _Search:
         operands = ast.children(node)
         match node:
             case ast.Name():
-                name = node.path[0].text if node.path else node.text
+                name = node.head
                 if name not in frame.indices:
                     self._reach(name)
             case ast.Conditional() if (holds := _evaluate(node.test, frame)) is not None:

@@ -29,7 +29,7 @@ from spn.core.distributions.family import Argument, Family, Form, Parameter, Rol
 from spn.core.distributions.joint import Column, SharedDraw, columns_of, map_columns
 from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.distributions.phases import Phases, take_part
-from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
+from spn.core.errors import Diagnostic, Severity, SpnError, closest_match, suggest_closest
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.immutable import immutable
@@ -114,7 +114,7 @@ def is_distribution(node: ast.Expr, scope: Scope) -> bool:
         )
     if not isinstance(node, ast.Name):
         return False
-    symbol = scope.values.get(node.path[0].text if node.path else node.text)
+    symbol = scope.values.get(node.head)
     return symbol is not None and symbol.kind is Kind.DIST
 
 
@@ -150,7 +150,7 @@ def check_distribution(
         joint.report_table_call(inference, node)
         return None
     if name in _USAGE:
-        return _check_composite(inference, node, expected, where)
+        return _check_composite(inference, node, expected)
     if name == "fit" or (
         name == "empirical" and node.arguments and isinstance(node.arguments[0].value, ast.Text)
     ):
@@ -166,7 +166,7 @@ def check_distribution(
             help=f"did you mean {near}?" if near else available,
         )
         return None
-    return _family(inference, node, family, expected, where, rates)
+    return _family(inference, node, family, expected, rates)
 
 
 _OTHER_NAMES = {f.distribution.__name__.casefold(): f.name for f in FAMILIES.values()} | {
@@ -233,7 +233,7 @@ def _check_bare_quantity(
 
 
 def _check_composite(
-    inference: Inference, node: ast.Call, expected: Dimension | None, where: Context
+    inference: Inference, node: ast.Call, expected: Dimension | None
 ) -> Dimension | None:
     name = node.function.text
     arguments = node.arguments
@@ -276,12 +276,7 @@ def _from_file(
 
 
 def _family(
-    inference: Inference,
-    node: ast.Call,
-    family: Family,
-    expected: Dimension | None,
-    where: Context,
-    rates: bool,
+    inference: Inference, node: ast.Call, family: Family, expected: Dimension | None, rates: bool
 ) -> Dimension | None:
     bound = _bind_arguments(family, node, inference.report)
     if bound is None:
@@ -338,8 +333,9 @@ def _report_no_form(
     available = {p.name for form in family.forms for p in form.parameters}
     for name, a in named.items():
         if name not in available:
-            near = closest_match(name, available - named.keys())
-            help = f"did you mean {near}?" if near else f"it takes {family.signatures()}"
+            help = (
+                suggest_closest(name, available - named.keys()) or f"it takes {family.signatures()}"
+            )
             report.error(
                 "E0207",
                 f"{family.name}(…) has no parameter {quoted(name)}",

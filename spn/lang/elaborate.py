@@ -23,15 +23,15 @@ because the cause has already been reported. docs/theory/replicas.md has the the
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
 
 from spn.core import budget
 from spn.core.errors import ModelError, make_error
+from spn.core.garbage import pause_collection
 from spn.core.model import Model
 from spn.core.net.folding import ReplicaClass
 from spn.core.net.model import Net, count_nodes
@@ -70,7 +70,7 @@ def elaborate(source: Instantiation) -> Model:
         With one diagnostic for each problem.
     """
     unfolding = _Unfolding(source)
-    with _pause_collection():
+    with pause_collection():
         folded = fold_model(source)
         if folded is None:
             builder, model = unfolding.built
@@ -81,18 +81,6 @@ def elaborate(source: Instantiation) -> Model:
         if unfolding.nodes <= SMALL_NET and not source.template.has_bundled_net:
             builder, examined = unfolding.built
         return replace(unfolding.defer(model), warnings=builder.warnings(examined.net))
-
-
-@contextmanager
-def _pause_collection() -> Iterator[None]:
-    """Pause garbage collection, which would keep visiting the millions of objects of a large net."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def fold_model(source: Instantiation) -> tuple[Builder, Model] | None:
@@ -235,7 +223,7 @@ class _Unfolding:
                 f"{self.nodes:,} nodes; the limit is {MAX_STATEMENTS:,}"
             )
             raise make_error(ModelError, "E0431", message, help="use fewer replicas")
-        with _pause_collection(), budget.uncounted():
+        with pause_collection(), budget.uncounted():
             builder = Builder(self.source).run()
             return builder, builder.model()
 

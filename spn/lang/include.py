@@ -14,8 +14,9 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Protocol
 
-from spn.core.errors import ModelError, SpnError, closest_match, make_error
+from spn.core.errors import ModelError, SpnError, make_error, suggest_closest
 from spn.core.formatting import shorten
+from spn.core.grouping import group_pairs
 from spn.core.source import Source
 from spn.lang.marking_formulas import mark_formulas
 from spn.lang.syntax import ast
@@ -83,7 +84,7 @@ class _Includes:
             self.tables.append((include, source))
             return []
         included = parse(source)
-        if _is_unitless(included) != _is_unitless(file):
+        if included.is_unitless != file.is_unitless:
             raise _error(include, "`units none` must be in both files or in neither")
         statements = self.expand(included, (*importers, source.name))
         return list(_leave_out(statements, lambda s: isinstance(s, _NOT_IMPORTED)))
@@ -128,10 +129,11 @@ class _Includes:
             for i, s in enumerate(statements)
             if isinstance(s, ast.Param) and s.index and not s.derived
         }
-        setters: dict[str, list[tuple[ast.Include, Source, ast.Expr]]] = {}
-        for include, source in self.tables:
-            for name, values in _read_columns(include, source, arrays):
-                setters.setdefault(name, []).append((include, source, values))
+        setters = group_pairs(
+            (name, (include, source, values))
+            for include, source in self.tables
+            for name, values in _read_columns(include, source, arrays)
+        )
         for name, tables in setters.items():
             position, array = arrays[name]
             is_redeclared = name in self.redeclared
@@ -177,10 +179,6 @@ def _leave_out(
     return tuple(prune(s) for s in statements if not is_unwanted(s))
 
 
-def _is_unitless(file: ast.File) -> bool:
-    return any(isinstance(s, ast.UnitsNone) for s in file.statements)
-
-
 def _inherit(own: ast.Statement, included: ast.Statement) -> ast.Statement:
     """Keep the documentation and range of a redeclared parameter, unless it has its own."""
     if isinstance(own, ast.Param) and isinstance(included, ast.Param):
@@ -210,11 +208,10 @@ def _read_columns(
     names = [title.partition("[")[0].strip() for title in header]
     for name in dict.fromkeys(n for n in names if n != LABEL_COLUMN):
         if name not in arrays:
-            near = closest_match(name, arrays)
             raise _error(
                 include,
                 f"column {name} of {source.name} is not an array parameter of the model",
-                f"did you mean {near}?" if near else "",
+                suggest_closest(name, arrays),
             )
         titles = {title.strip(): k for k, title in enumerate(header) if names[k] == name}
         if list(titles) == [name]:

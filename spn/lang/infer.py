@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from spn.core.distributions.families import FAMILIES
-from spn.core.errors import closest_match
+from spn.core.errors import closest_match, suggest_closest
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.expr.units import UNITS
@@ -383,9 +383,8 @@ class Inference:
     def _reduction(self, node: ast.Reduction, where: Context) -> Type | None:
         name = node.function.text
         if name not in REDUCTIONS:
-            near = closest_match(name, REDUCTIONS)
             help = (
-                f"did you mean {near}?" if near else f"the reductions are {', '.join(REDUCTIONS)}"
+                suggest_closest(name, REDUCTIONS) or f"the reductions are {', '.join(REDUCTIONS)}"
             )
             self.report.error(
                 "E0201",
@@ -593,11 +592,9 @@ class Inference:
                 help=help,
             )
             return
-        near = closest_match(name, [*FUNCTIONS, *MEASURES])
         help = (
-            f"did you mean {near}?"
-            if near
-            else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
+            suggest_closest(name, [*FUNCTIONS, *MEASURES])
+            or f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
         )
         if name in self.scope.places or self.scope.values.get(name):
             help = f"{quoted(name)} is not a function; multiply with *"
@@ -784,7 +781,7 @@ def is_constant(node: ast.Expr, scope: Scope) -> bool:
         ):
             return False
         if isinstance(part, ast.Name):
-            symbol = scope.values.get(part.path[0].text if part.path else part.text)
+            symbol = scope.values.get(part.head)
             if symbol is not None and symbol.kind is Kind.MEASURE:
                 return False
     return True

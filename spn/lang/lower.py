@@ -158,7 +158,7 @@ class Lowering(Evaluator):
         return inner
 
     def _other_name(self, node: ast.Name, frame: Frame) -> Value:
-        symbol = frame.scope.values.get(node.path[0].text if node.path else node.text)
+        symbol = frame.scope.values.get(node.head)
         if symbol and symbol.kind is Kind.MEASURE:
             body = self.measures.get(self.names.resolve(Kind.MEASURE, node, frame))
             if body is not None:

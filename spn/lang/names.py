@@ -112,7 +112,7 @@ class Names:
         """Return the full name of a ``dist``, or None if the expression does not name one."""
         if not isinstance(node, ast.Name) or node.path[1:]:
             return None
-        symbol = frame.scope.values.get(node.path[0].text if node.path else node.text)
+        symbol = frame.scope.values.get(node.head)
         return self.resolve(DIST, node, frame) if symbol and symbol.kind is DIST else None
 
     def find_table(self, column: ast.Name, frame: Frame) -> str:
@@ -122,7 +122,7 @@ class Names:
     def resolve_all(self, kind: Kind, name: ast.Name, frame: Frame) -> list[str]:
         """Return the full names for a reference; only ``*`` can give several."""
         prefix = frame.prefix
-        if kind is DIST and not frame.scope.home_of(name.path[0].text if name.path else name.text):
+        if kind is DIST and not frame.scope.home_of(name.head):
             prefix = ""
         if name.path:
             found = [prefix]

@@ -335,9 +335,10 @@ class QueryChecker(Inference):
         self.report.error("E0222", f"{what}: {problem}", name.span, help=help)
         return None
 
-    def _setting(self, name: ast.Name, symbol: Symbol | None, value: ast.Expr) -> None:
-        where = Context(f"a value of {quoted(name.text)}")
-        kind = self.types.get(name.text) if symbol is not None else None
+    def check_setting(
+        self, name: ast.Name, kind: Type | None, value: ast.Expr, where: Context
+    ) -> None:
+        """Check a value of the parameter `name`, whose type may be unknown."""
         if kind is None:
             self.infer(value, where)
         elif kind.condition:
@@ -345,3 +346,8 @@ class QueryChecker(Inference):
         else:
             self.quantity(value, kind.dimension, where)
             self.check_choice(name, kind, value)
+
+    def _setting(self, name: ast.Name, symbol: Symbol | None, value: ast.Expr) -> None:
+        where = Context(f"a value of {quoted(name.text)}")
+        kind = self.types.get(name.text) if symbol is not None else None
+        self.check_setting(name, kind, value, where)

@@ -109,7 +109,7 @@ def _find_users(statements: Sequence[ast.Statement], derived: set[str]) -> Itera
         if isinstance(s, ast.Component):
             yield from _find_users(s.body, derived - {formal.name.text for formal in s.formals})
         elif isinstance(s, ast.Dist | ast.Transition) and s.distribution:
-            used = (x.path[0].text if x.path else x.text for x in ast.names(s.distribution))
+            used = (x.head for x in ast.names(s.distribution))
             if derived.isdisjoint(used):
                 continue
             if isinstance(s, ast.Dist):

@@ -503,7 +503,7 @@ class Block:
 def declare(file: ast.File, report: Report, libraries: Mapping[str, Module] | None = None) -> Scope:
     """Build the scope of a file, reporting duplicate and invalid names."""
     scope = Scope(libraries=libraries or {})
-    scope.unitless = any(isinstance(s, ast.UnitsNone) for s in file.statements)
+    scope.unitless = file.is_unitless
     scope.file = home = Module(file, scope, scope.libraries)
     scope.orders = {id(s): number for number, s in enumerate(file.statements)}
     _declare_all(file.statements, scope, Block(), report, home)

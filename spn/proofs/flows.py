@@ -47,9 +47,10 @@ from spn.core.expr.symbols import (
     format_formula,
     simplify,
 )
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net.folding import Aggregate, ReplicaClass
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, Transition
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, Transition, name_initial_tokens
 from spn.lang.parametric.symbolic import ParametricNet
 from spn.structural.algebra import (
     STEPS_PER_SECOND,
@@ -112,7 +113,7 @@ def aggregate(family: ParametricNet, op: BinaryOp, node: Node) -> Node:
 def evaluate_initially(family: ParametricNet, node: Node) -> Node:
     """Return the initial value of an expression without aggregates."""
     budget.spend(100 + len(family.net.places) // 10)
-    initial = {p.name: p.initial for p in family.net.places}
+    initial = name_initial_tokens(family.net)
     return simplify(fold(map_expression(node, lambda x: as_node(initial[x.place]))))
 
 
@@ -173,7 +174,7 @@ def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]])
     for effect in dict.fromkeys(x for row in rows for x in row.values()):
         monomials |= {m: None for m in expand(effect) if not any(map(find_places, m))}
     unknowns = [(q, m) for m in monomials for q in quantities]
-    index = {unknown: k for k, unknown in enumerate(unknowns)}
+    index = index_items(unknowns)
     equations = []
     for row in rows:
         budget.spend(30 * len(row) * len(monomials))

@@ -25,7 +25,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.expr.symbols import conjoin, disjoin, find_places
 from spn.core.net.folding import Aggregate
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net, find_arc_places
 from spn.proofs.flows import list_effects
 
 # Markings of a group of counters. A judgement: each adds a case to every later query, and a counter
@@ -45,7 +45,7 @@ def find_trap(net: Net, places: Iterable[str]) -> list[str]:
         size = len(trap)
         budget.spend(5 * len(net.transitions))
         for t in net.transitions:
-            taken = {a.place for a in t.arcs if a.kind in (INPUT, FLUSH)}
+            taken = find_arc_places(t, INPUT, FLUSH)
             # A multiplicity that depends on the marking may be 0.
             fixed = [a for a in t.arcs if not find_places(a.multiplicity)]
             filled = {a.place for a in fixed if a.kind is OUTPUT}

@@ -57,6 +57,7 @@ from spn.core.net.model import (
     Immediate,
     Timed,
     Transition,
+    find_arc_places,
     immediate_transitions,
     timed_transitions,
 )
@@ -397,7 +398,7 @@ def _list_lasting_outcomes(
 
 def _list_watched(t: Transition) -> set[str]:
     """Return the places that a transition's guard, test arcs and inhibitor arcs read."""
-    places = {arc.place for arc in t.arcs if arc.kind in (ArcKind.TEST, ArcKind.INHIBITOR)}
+    places = find_arc_places(t, ArcKind.TEST, ArcKind.INHIBITOR)
     return places if t.guard is None else places | find_places(t.guard)
 
 

@@ -20,6 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.provenance import digest
@@ -288,7 +289,7 @@ def _encode_section(
         {f"{label}.activity.{k}": f.activity for k, f in done.items() if f.activity is not None}
     )
     keys = list(dict.fromkeys(f.end.key for f in replications))
-    index = {key: i for i, key in enumerate(keys)}
+    index = index_items(keys)
     columns: dict[str, NDArray[Any]] = {
         "numbers": np.array(list(done), dtype=np.int64),
         "rows": np.array([f.row for f in replications], dtype=np.float64),

@@ -25,7 +25,7 @@ from spn.core.expr.nodes import (
     rebuild_expression,
     walk,
 )
-from spn.core.measure import Throughput, Utilisation, atoms
+from spn.core.measure import Throughput, Utilisation, list_atoms
 from spn.core.model import Model
 from spn.core.net.folding import Aggregate, attach_folded
 from spn.core.net.model import ROLES, Arc, Net, Timed, Transfer, Transition, count_nodes
@@ -39,7 +39,7 @@ def copy_replicas(folded: Model) -> Model | None:
     The nodes are those that the model file defines, in another order. Returns None if the net is
     too large to write out, or if a measure needs more than throughputs and utilisations.
     """
-    used = (atom for measure in folded.measures for atom in atoms(measure.body))
+    used = list_atoms(folded.measures)
     if not all(isinstance(atom, Throughput | Utilisation) for atom in used):
         return None
     if sum(count_nodes(folded.net)) > MAX_STATEMENTS:

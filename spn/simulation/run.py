@@ -17,7 +17,7 @@ from os import PathLike
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, closest_match, make_error, require
+from spn.core.errors import AnalysisError, SpnError, make_error, require, suggest_closest
 from spn.core.failures import attribute_errors, drop_measures, find_unsupported, with_failures
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
@@ -451,12 +451,7 @@ def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[
     available = [m.name for m in model.measures]
     for name in names or ():
         if name not in available:
-            suggestion = closest_match(name, available)
-            help = (
-                f"did you mean {suggestion}?"
-                if suggestion
-                else f"it has {', '.join(available) or 'none'}"
-            )
+            help = suggest_closest(name, available) or f"it has {', '.join(available) or 'none'}"
             raise make_error(
                 AnalysisError,
                 "E0201",

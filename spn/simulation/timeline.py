@@ -26,12 +26,19 @@ import orjson
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.errors import AnalysisError, DataError, closest_match, make_error
+from spn.core.errors import AnalysisError, DataError, make_error, suggest_closest
 from spn.core.expr.nodes import constant, places_of
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
-from spn.core.net.model import Memory, Net, Timed, Transition, transition_index
+from spn.core.net.model import (
+    Memory,
+    Net,
+    Timed,
+    Transition,
+    index_timed_transitions,
+    transition_index,
+)
 from spn.core.net.semantics import fire, rules, running_clocks
 from spn.simulation.common_random_numbers import synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
@@ -291,7 +298,7 @@ def record_clocks(
     marking = engine.marking
     engine.run(firings, math.inf)
     semantics = rules(net)
-    timed = {t: x for t, x in enumerate(net.transitions) if isinstance(x, Timed)}
+    timed = index_timed_transitions(net)
     running: dict[int, list[float]] = {t: [] for t in timed}  # the start times
     times = [0.0]  # of the firings
     readers = defaultdict[str, set[int]](set)  # the timed transitions that depend on a place
@@ -353,11 +360,9 @@ def step_transitions(model: Model, name: str | None) -> tuple[str, ...]:
         return throughputs[name]
     if name in transitions:
         return (name,)
-    suggestion = closest_match(name, [*throughputs, *transitions])
     help = (
-        f"did you mean {suggestion}?"
-        if suggestion
-        else f"name a transition, or a measure of throughputs{_format_names(throughputs)}"
+        suggest_closest(name, [*throughputs, *transitions])
+        or f"name a transition, or a measure of throughputs{_format_names(throughputs)}"
     )
     raise make_error(
         AnalysisError, "E0705", f"there is no transition or throughput measure {name}", help=help
@@ -468,7 +473,7 @@ def write_timeline(
         )
     steps = step_transitions(model, step)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
-    number = {t.name: i for i, t in enumerate(model.net.transitions)}
+    number = transition_index(model.net)
     tracks = Tracks(model.net, model.name or "model")
     simulator = Simulator(model.net, (), seed, control)
     engine = Recording(

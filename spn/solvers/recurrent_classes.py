@@ -80,3 +80,8 @@ def notes(classes: Sequence[RecurrentClass]) -> Iterator[Note]:
             )
         if len(absorbing) > MAX_LISTED:
             yield Note(f"{len(absorbing) - MAX_LISTED} more {kind} markings")
+
+
+def name_absorbing(dead: Ints, stuck: Ints) -> dict[int, str]:
+    """Return the kind of class that each absorbing state forms."""
+    return dict.fromkeys(dead.tolist(), "dead") | dict.fromkeys(stuck.tolist(), "stuck")

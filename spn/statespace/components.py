@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
-
 import numpy as np
 
 from spn import kernels
@@ -55,13 +53,6 @@ def reaching(sources: Ints, targets: Ints, goal: Flags, through: Flags) -> Flags
     seen = goal | ~through
     kernels.breadth_first(indptr, predecessors, queue, count, seen.view(np.uint8))
     return goal | (seen & through)
-
-
-def members(count: int, label: Ints) -> list[Ints]:
-    """Return the sorted vertices of each component."""
-    order = np.argsort(label, kind="stable")
-    ends = np.searchsorted(label[order], np.arange(count + 1))
-    return [order[a:b] for a, b in pairwise(ends.tolist())]
 
 
 def closed(count: int, label: Ints, sources: Ints, targets: Ints) -> list[bool]:

@@ -31,6 +31,7 @@ from spn.core.net.model import (
     Roles,
     Timed,
     Transition,
+    find_arc_places,
 )
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Graph
@@ -171,7 +172,7 @@ def _may_end_clock(fired: Transition, t: Timed) -> bool:
         return True
     if t.servers == 1:
         return False
-    taken = {a.place for a in fired.arcs if a.kind in (INPUT, FLUSH)}
+    taken = find_arc_places(fired, INPUT, FLUSH)
     return any(a.place in taken or places_of(a.multiplicity) for a in t.arcs if a.kind is INPUT)
 
 

@@ -20,7 +20,7 @@ from functools import cached_property
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints, number_members
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
@@ -29,6 +29,7 @@ from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, SpnEr
 from spn.core.expr.evaluate import UndefinedError, fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, constant
+from spn.core.formatting import list_first
 from spn.core.measure import TimeAverage
 from spn.core.model import Property
 from spn.core.net import semantics
@@ -40,6 +41,8 @@ from spn.core.net.model import (
     Transition,
     disable_transitions,
     initial_marking,
+    name_initial_tokens,
+    name_tokens,
     timed_transitions,
     transition_index,
 )
@@ -159,11 +162,6 @@ def check_graph(exploration: Exploration, properties: Pending) -> Findings:
     exploration.is_finished = True
 
 
-def name_tokens(net: Net, marking: Sequence[int]) -> dict[str, int]:
-    """Return the token counts of the non-empty places by name."""
-    return {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
-
-
 def _carry_over(net: Net, p: Property, verdict: Verdict, restricting: str) -> Verdict:
     """Turn a verdict on the untimed graph into one on the timed net."""
     if not restricting or verdict.holds is None or (verdict.holds and p.claim in SAFETY):
@@ -276,8 +274,7 @@ def _has_competitor(clocks: ClockCounter, t: int, graph: Graph) -> bool:
 
 
 def _list_names(transitions: Sequence[Transition]) -> str:
-    names = [t.name for t in transitions]
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    return list_first([t.name for t in transitions], 3)
 
 
 def _may_be_instant(t: Timed) -> bool:
@@ -570,7 +567,7 @@ def _refute_invariant(net: Net, p: Property) -> Verdict | None:
     gap = add_forms(linear_form(fold(left)), scale_form(linear_form(fold(right)), Fraction(-1)))
     if gap is None or not is_conserved(incidence(net), gap[0]):
         return None
-    initial = {q.name: q.initial for q in net.places}
+    initial = name_initial_tokens(net)
     if sum((w * initial[place] for place, w in gap[0].items()), gap[1]) == 0:
         return None
     return Verdict(
@@ -769,8 +766,7 @@ class GraphChecker:
             state = min(int(np.argmax(states)) for states in never.values())
             names = [self.net.transitions[t].name for t, states in never.items() if states[state]]
         else:
-            row = np.full(len(is_terminal), -1)
-            row[final] = np.arange(len(final))
+            row = number_members(final, len(is_terminal))
             # The extra entry, at index -1, stands for non-terminal components.
             failing = np.append(missing.any(axis=1), False)
             state = int(np.flatnonzero(failing[row[label]])[0])
@@ -778,7 +774,7 @@ class GraphChecker:
                 self.net.transitions[int(t)].name
                 for t in np.flatnonzero(missing[row[label[state]]])
             ]
-        detail = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+        detail = list_first(names, 3)
         return self._counterexample(state, f"from some marking on {detail} can never fire again")
 
     def _cannot_reach(self, arcs: Flags) -> Flags:
@@ -847,8 +843,7 @@ def firing_in(final: Ints, label: Ints, graph: Graph, transitions: int) -> Flags
 
     The shape is (len(final), transitions). ``label`` holds the component of each state.
     """
-    row = np.full(int(label.max(initial=0)) + 1, -1)
-    row[final] = np.arange(len(final))
+    row = number_members(final, int(label.max(initial=0)) + 1)
     fired = np.zeros((len(final), transitions), dtype=bool)
     at = row[label[graph.source]]
     inside = (at >= 0) & (graph.transition >= 0)

@@ -15,8 +15,9 @@ from spn.core.compiled import CompiledNet
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import Node, Tokens
+from spn.core.grouping import index_items
 from spn.core.measure import FiringRate, Reward, TimeAverage
-from spn.core.net.model import Immediate, place_index
+from spn.core.net.model import immediate_transitions, place_index
 from spn.kernels import Explorer
 from spn.statespace.packing import Markings
 
@@ -58,8 +59,8 @@ class Rewards(Mapping[Reward, Floats]):
         self.compiled = compiled
         self.markings = markings
         self.rates = rates
-        self._index = {reward: i for i, reward in enumerate(compiled.rewards)}
-        names = {t.name for t in compiled.net.transitions if isinstance(t, Immediate)}
+        self._index = index_items(compiled.rewards)
+        names = {t.name for t in immediate_transitions(compiled.net)}
         self._immediate = [
             i for p, i in self._index.items() if isinstance(p, FiringRate) and p.transition in names
         ]

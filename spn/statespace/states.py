@@ -8,13 +8,13 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.arrays import Flags, Ints
+from spn.core.arrays import Flags, Ints, number_members
 from spn.core.display import ResultBlock, Tabular
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.model import Net
+from spn.core.net.model import Net, name_tokens
 from spn.core.net.semantics import Rules
 from spn.core.table import Align, Column, Table
 from spn.statespace.batch import ClockCounter
@@ -263,8 +263,7 @@ def _classes(
 ) -> Iterator[Recurrent]:
     """Yield the first terminal components, in search order."""
     sizes = np.bincount(label)
-    number = np.full(len(sizes), -1)
-    number[final] = np.arange(len(final))
+    number = number_members(final, len(sizes))
     inside = np.flatnonzero(number[label] >= 0)
     _, first = np.unique(number[label[inside]], return_index=True)
     for s in np.sort(inside[first])[:LISTED].tolist():
@@ -279,9 +278,7 @@ def _classes(
         yield Recurrent(
             kind=kind,
             size=int(sizes[label[s]]),
-            marking={
-                p.name: k for p, k in zip(net.places, graph.markings[s].tolist(), strict=True) if k
-            },
+            marking=name_tokens(net, graph.markings[s].tolist()),
             firings=tuple(net.transitions[int(graph.via[v])].name for v in path),
             lost=tuple(net.transitions[t].name for t in lost),
         )

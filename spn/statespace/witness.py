@@ -20,7 +20,13 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.net import semantics
-from spn.core.net.model import Memory, Net, Timed, initial_marking, transition_index
+from spn.core.net.model import (
+    Memory,
+    Net,
+    index_timed_transitions,
+    initial_marking,
+    transition_index,
+)
 from spn.structural.lp import solve_program
 from spn.structural.token_identity import find_distinct_tokens
 
@@ -124,7 +130,7 @@ def _follow_clocks(net: Net, firings: Sequence[str]) -> list[_Clock] | None:
     rules = semantics.rules(net)
     index = transition_index(net)
     marking = initial_marking(net)
-    timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
+    timed = index_timed_transitions(net)
     running: dict[int, list[_Clock]] = {i: [] for i in timed}
     clocks = list[_Clock]()
     suspended = set[int]()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 
+from spn.core.grouping import group_pairs
 from spn.structural.incidence import Vector
 
 Row = dict[int, int]
@@ -101,11 +102,7 @@ def kernel(rows: Iterable[Vector], variables: Iterable[int], clock: StepBudget) 
     There is one primitive integer vector per free variable, with a positive first entry.
     """
     echelon = row_reduce(rows, clock)
-    at: dict[int, list[int]] = {}
-    for pivot, row in echelon.items():
-        for k in row:
-            if k != pivot:
-                at.setdefault(k, []).append(pivot)
+    at = group_pairs((k, pivot) for pivot, row in echelon.items() for k in row if k != pivot)
     basis = []
     for free in variables:
         if free in echelon:

@@ -11,7 +11,7 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import join_names
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
-from spn.core.net.model import Net
+from spn.core.net.model import Net, name_initial_tokens
 from spn.core.table import Align, Column, Table
 from spn.structural import semiflows as search
 from spn.structural.algebra import StepBudget, StepLimitError, kernel, row_reduce
@@ -342,7 +342,7 @@ def _by_name(vectors: Sequence[Vector], names: Sequence[str]) -> tuple[dict[str,
 
 
 def _invariants(net: Net, flows: Flows) -> tuple[Invariant, ...]:
-    initial = {p.name: p.initial for p in net.places}
+    initial = name_initial_tokens(net)
     chosen = flows.basis if flows.stopped else flows.minimal
     return tuple(
         Invariant(weights=y, total=sum(w * initial[p] for p, w in y.items())) for y in chosen

@@ -21,16 +21,18 @@ from fractions import Fraction
 
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
+from spn.core.grouping import group_pairs, sum_pairs
 from spn.core.immutable import immutable
 from spn.core.net.bounded_search import visit_markings
 from spn.core.net.model import (
-    Arc,
     ArcKind,
     Immediate,
     Marking,
     Net,
     Transition,
     cached_by_net,
+    find_arc_places,
+    find_capacities,
     initial_marking,
 )
 from spn.structural.algebra import product
@@ -68,7 +70,7 @@ class Bounds:
 def bounds(net: Net) -> Bounds:
     """Compute quick bounds from flows, inhibitors, guards and capacities, without an LP."""
     invariants = flows(net)
-    most = {p.name: p.capacity for p in net.places if p.capacity is not None}
+    most = find_capacities(net)
     for flow in invariants or ():
         for place, w in flow.weights.items():
             most[place] = min(most.get(place, flow.total // w), flow.total // w)
@@ -190,15 +192,13 @@ def _local_bounds(net: Net) -> Iterator[tuple[str, int]]:
     producers: dict[str, list[tuple[Transition, int | None]]] = {}
     for t in net.transitions:
         changes = _changes(t)
-        arcs: dict[str, list[Arc]] = {}
-        for a in t.arcs:
-            arcs.setdefault(a.place, []).append(a)
+        arcs = group_pairs((a.place, a) for a in t.arcs)
         varying = {
             a.place
             for a in t.arcs
             if constant(a) is None and a.kind in (ArcKind.OUTPUT, ArcKind.INPUT)
         }
-        for place in {a.place for a in t.arcs if a.kind is ArcKind.OUTPUT}:
+        for place in find_arc_places(t, ArcKind.OUTPUT):
             gain = None if place in varying else changes.get(place, 0)
             if gain is None or gain > 0:
                 # Scanning all arcs of a barrier for each of its places would take quadratic time.
@@ -220,7 +220,7 @@ def refilled_once(net: Net, places: Set[str]) -> frozenset[str]:
     """
     proven = {p.name for p in net.places if p.name in places and p.initial <= 1}
     for t in net.transitions:
-        outputs = proven & {a.place for a in t.arcs if a.kind is ArcKind.OUTPUT}
+        outputs = proven & find_arc_places(t, ArcKind.OUTPUT)
         if not outputs:
             continue
         needs = {a.place: constant(a) or 0 for a in t.arcs if a.kind is ArcKind.INPUT}
@@ -240,7 +240,7 @@ def refilled_once(net: Net, places: Set[str]) -> frozenset[str]:
 
 def _preempting_immediates(net: Net) -> dict[str, list[tuple[int, int]]]:
     """Map each place to (threshold, priority) of the immediates that it alone enables."""
-    full = {p.name for p in net.places if p.capacity is not None}
+    full = set(find_capacities(net))
     thresholds: dict[str, list[tuple[int, int]]] = {}
     for t in net.transitions:
         needs = [a for a in t.arcs if a.kind not in (ArcKind.OUTPUT, ArcKind.FLUSH)]
@@ -308,11 +308,8 @@ def _below(v: Fraction | float, *, strict: bool) -> int:
 
 def _changes(t: Transition) -> dict[str, int]:
     """Return the token changes caused by a transition's constant arcs."""
-    changes: dict[str, int] = {}
-    for arc in t.arcs:
-        k = constant(arc)
-        if k is not None and arc.kind is ArcKind.OUTPUT:
-            changes[arc.place] = changes.get(arc.place, 0) + k
-        elif k is not None and arc.kind is ArcKind.INPUT:
-            changes[arc.place] = changes.get(arc.place, 0) - k
-    return changes
+    signs = {ArcKind.OUTPUT: 1, ArcKind.INPUT: -1}
+    arcs = (arc for arc in t.arcs if arc.kind in signs)
+    return sum_pairs(
+        (arc.place, signs[arc.kind] * k) for arc in arcs if (k := constant(arc)) is not None
+    )

@@ -13,7 +13,15 @@ from itertools import pairwise
 
 from spn.core.expr.nodes import Number
 from spn.core.immutable import immutable
-from spn.core.net.model import ArcKind, Immediate, Memory, Net, Timed, place_index
+from spn.core.net.model import (
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    find_capacities,
+    place_index,
+    timed_transitions,
+)
 from spn.structural.incidence import constant
 
 
@@ -112,7 +120,7 @@ def obstacles(net: Net) -> tuple[str, ...]:
         names.append("marking-dependent multiplicities")
     if any(t.guard is not None for t in net.transitions):
         names.append("guards")
-    if any(p.capacity is not None for p in net.places):
+    if bool(find_capacities(net)):
         names.append("capacities")
     return tuple(names)
 
@@ -125,7 +133,7 @@ def restrictions(net: Net) -> tuple[str, ...]:
 def _restrictions(net: Net) -> Iterator[str]:
     if any(isinstance(t, Immediate) for t in net.transitions):
         yield "immediate transitions"
-    clocks = [t for t in net.transitions if isinstance(t, Timed)]
+    clocks = timed_transitions(net)
     if any(t.distribution.family != "exp" or t.transfer is not None or t.resets for t in clocks):
         yield "non-exponential delays"
     if any(not isinstance(t.speed, Number) for t in clocks):

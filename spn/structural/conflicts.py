@@ -13,9 +13,12 @@ Immediates in equal conflict fire in proportion to their weights.
 from __future__ import annotations
 
 from collections.abc import Hashable
+from itertools import product
 
+from spn.core.graphs import find_components
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
-from spn.core.net.model import ArcKind, Immediate, Net, Transition
+from spn.core.net.model import ArcKind, Immediate, Net, Transition, find_arc_places, find_capacities
 
 
 @immutable()
@@ -29,36 +32,21 @@ class ConflictSet:
 
 def conflict_sets(net: Net) -> tuple[ConflictSet, ...]:
     """Return the extended conflict sets with at least two members, in net order."""
-    parent = list(range(len(net.transitions)))
-
-    def root(k: int) -> int:
-        while parent[k] != k:
-            parent[k] = parent[parent[k]]
-            k = parent[k]
-        return k
 
     consumers = _users(net, (ArcKind.INPUT, ArcKind.FLUSH))
     readers = _users(net, (ArcKind.INPUT, ArcKind.TEST))
-    for place, taking in consumers.items():
-        for other in readers.get(place, ()):
-            for t in taking:
-                parent[root(other)] = root(t)
-    groups: dict[int, list[int]] = {}
-    for k in range(len(net.transitions)):
-        groups.setdefault(root(k), []).append(k)
+    rivals = (pair for p, taking in consumers.items() for pair in product(readers[p], taking))
     return tuple(
         _conflict_set(net, [net.transitions[k] for k in group])
-        for group in groups.values()
+        for group in find_components(range(len(net.transitions)), rivals)
         if len(group) > 1
     )
 
 
 def _users(net: Net, kinds: tuple[ArcKind, ...]) -> dict[str, list[int]]:
-    by_place: dict[str, list[int]] = {}
-    for k, t in enumerate(net.transitions):
-        for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds):
-            by_place.setdefault(place, []).append(k)
-    return by_place
+    return group_pairs(
+        (place, k) for k, t in enumerate(net.transitions) for place in find_arc_places(t, *kinds)
+    )
 
 
 def _conflict_set(net: Net, members: list[Transition]) -> ConflictSet:
@@ -71,11 +59,12 @@ def _conflict_set(net: Net, members: list[Transition]) -> ConflictSet:
 
 def condition(net: Net, t: Transition) -> Hashable:
     """Return a key such that equal keys imply equal enabling degrees in every marking."""
-    needs: dict[tuple[ArcKind, str], list[object]] = {}
-    for a in t.arcs:
-        if a.kind in (ArcKind.INPUT, ArcKind.TEST, ArcKind.INHIBITOR):
-            needs.setdefault((a.kind, a.place), []).append(a.multiplicity)
-    limited = {p.name for p in net.places if p.capacity is not None}
+    needs = group_pairs(
+        ((a.kind, a.place), a.multiplicity)
+        for a in t.arcs
+        if a.kind in (ArcKind.INPUT, ArcKind.TEST, ArcKind.INHIBITOR)
+    )
+    limited = set(find_capacities(net))
     fills = t.name if any(a.kind is ArcKind.OUTPUT and a.place in limited for a in t.arcs) else ""
     rank = t.priority if isinstance(t, Immediate) else 0
     return (

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, as_node, children, places_of
-from spn.core.measure import Sojourn, atoms, expressions_in
+from spn.core.measure import Sojourn, expressions_in, list_atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.model import INPUT, OUTPUT, Arc, Immediate
@@ -22,7 +22,7 @@ def wrap_cyclic_counters(model: Model) -> Model:
     They would otherwise grow for ever, which hides that the measures have a steady state.
     """
     net = model.net
-    measured = [atom for m in model.measures for atom in atoms(m.body)]
+    measured = list_atoms(model.measures)
     arcs = [arc for t in net.transitions for arc in t.arcs]
     counters = {p.name for p in net.places if p.capacity is None}
     counters -= {arc.place for arc in arcs if arc.kind is not OUTPUT}

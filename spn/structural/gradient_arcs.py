@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, KeysView
+from collections.abc import Iterable, Iterator
 from itertools import permutations
-from typing import TypeVar
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Node, Tokens, as_node
 from spn.core.expr.symbols import ZERO, UnsupportedError, find_places
 from spn.core.formatting import join_names
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net, Roles, cached_by_net
 
-T = TypeVar("T")
 _INDEX = re.compile(r"\[.*?\]")
 
 
@@ -96,9 +96,7 @@ def name_missing_roles(roles: Roles) -> str:
 
 def assign_local_updates(net: Net) -> dict[str, list[str]]:
     """Assign each to the gradient places that it takes from, or else to that with its index."""
-    by_worker = defaultdict(list)
-    for place in net.roles.gradient:
-        by_worker[get_worker(place)].append(place)
+    by_worker = group_pairs((get_worker(place), place) for place in net.roles.gradient)
     copies = {}
     for t in net.roles.local_update:
         copies[t] = [p for p in collect_arcs(net)[t].taken if p in by_worker[get_worker(p)]]
@@ -188,19 +186,6 @@ def find_waiting_workers(net: Net) -> set[str]:
 
 def _list_counted(multiplicity: Node) -> set[str]:
     return get_arrays(find_places(multiplicity))
-
-
-def find_reachable(
-    start: Collection[T], follow: Callable[[T], Iterable[T]], ends: Collection[T] = ()
-) -> KeysView[T]:
-    """Return the nodes that `follow` leads to, the nearest first, but none beyond those in `ends`."""
-    found = dict.fromkeys(start)
-    pending = list(start)
-    for node in pending:  # The list grows meanwhile.
-        new = dict.fromkeys(x for x in follow(node) if x not in found)
-        found |= new
-        pending += (x for x in new if x not in ends)
-    return found.keys()
 
 
 def get_worker(name: str) -> str:

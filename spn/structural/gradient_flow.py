@@ -24,9 +24,11 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Node, Tokens, as_node, constant
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
 from spn.core.measure import STALENESS, Discarded, Throughput, map_atoms
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, Memory, Net, Timed
+from spn.core.net.model import INFINITE, Memory, Net, Timed, timed_transitions
 from spn.core.net.token_clocks import is_ageing
 from spn.core.note import Note
 from spn.structural.gradient_arcs import (
@@ -34,7 +36,6 @@ from spn.structural.gradient_arcs import (
     check_roles,
     collect_arcs,
     find_counted_outputs,
-    find_reachable,
     find_waiting_workers,
     get_array,
     name_arrays,
@@ -83,7 +84,7 @@ class GradientFlow:
         self.updates = {*net.roles.update, *net.roles.local_update}
         self.gradient_places = set(net.roles.gradient)
         self.arcs = collect_arcs(net)
-        self._timed = {t.name for t in net.transitions if isinstance(t, Timed)}
+        self._timed = {t.name for t in timed_transitions(net)}
         self._routes: Gradients | None = None
         self._route_places: set[str] = set()
         with suppress(UnsupportedError):
@@ -357,10 +358,9 @@ class GradientFlow:
         """
         roles = self.net.roles
         unfinished = {place for place, is_finished in self._stages if not is_finished}
-        producers = defaultdict(list)
-        for t, arcs in self.arcs.items():
-            for place in arcs.outputs:
-                producers[place].append(t)
+        producers = group_pairs(
+            (place, t) for t, arcs in self.arcs.items() for place in arcs.outputs
+        )
         sources = {  # of each transition that moves unfinished gradients
             t: set()
             if t in self.reads
@@ -438,11 +438,7 @@ class GradientFlow:
 
     @cached_property
     def _consumers(self) -> Mapping[str, list[str]]:
-        consumers = defaultdict(list)
-        for t, arcs in self.arcs.items():
-            for place in arcs.taken:
-                consumers[place].append(t)
-        return consumers
+        return group_pairs((place, t) for t, arcs in self.arcs.items() for place in arcs.taken)
 
     @cached_property
     def _safe_stages(self) -> set[Stage]:
@@ -632,7 +628,5 @@ def describe_gradients(model: Model, *, is_brief: bool = False) -> Iterator[str 
 
 def _search(start: Iterable[object], links: Iterable[tuple[object, object]]) -> KeysView[Any]:
     """Return the nodes of a graph that can be reached from some nodes."""
-    successors = defaultdict(list)
-    for source, target in links:
-        successors[source].append(target)
+    successors = group_pairs(links)
     return find_reachable(list(start), successors.__getitem__)

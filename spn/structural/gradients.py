@@ -19,6 +19,8 @@ from spn.core import budget
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, BinaryOp, Node, Tokens, as_node, map_expression
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places, simplify
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Throughput
 from spn.core.net.enabling import clock_count_expression
@@ -31,13 +33,14 @@ from spn.core.net.model import (
     Immediate,
     Net,
     Timed,
+    find_arc_places,
+    find_capacities,
     transition_index,
 )
 from spn.structural.gradient_arcs import (
     assign_local_updates,
     check_roles,
     collect_arcs,
-    find_reachable,
     find_waiting_workers,
     get_array,
     get_worker,
@@ -79,7 +82,7 @@ class Gradients:
         self._reads = set(roles.read)
         self._updates = {*roles.update, *roles.local_update}
         self._initial = {p.name: as_node(p.initial) for p in net.places}
-        self._limited = {p.name for p in net.places if p.capacity is not None}
+        self._limited = set(find_capacities(net))
         self._timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
         self._choices: dict[str, dict[str, str]] = {}
         self._index_arcs()
@@ -244,9 +247,7 @@ class Gradients:
 
     def _check_updates(self) -> None:
         """Reject levels of servers, of which the first may only add up gradients for the second."""
-        arrays = defaultdict(list)
-        for t in self.net.roles.update:
-            arrays[get_array(t)].append(t)
+        arrays = group_pairs((get_array(t), t) for t in self.net.roles.update)
         for array, updates in arrays.items():
             earlier = find_reachable(updates, self._list_predecessors, self._ends) & self._updates
             if others := earlier.difference(updates):
@@ -265,7 +266,7 @@ class Gradients:
     def _list_switches(self, t: str) -> list[str]:
         """List the transitions that change the guard of a transition, or a place that inhibits it."""
         transition = self.net.transitions[transition_index(self.net)[t]]
-        places = {a.place for a in transition.arcs if a.kind is ArcKind.INHIBITOR}
+        places = find_arc_places(transition, ArcKind.INHIBITOR)
         if transition.guard is not None:
             places |= find_places(transition.guard)
         return [u for p in places for u in (*self._producers[p], *self._consumers[p])]

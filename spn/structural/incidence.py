@@ -21,7 +21,15 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Node, Number, Tokens, as_node
 from spn.core.immutable import immutable
-from spn.core.net.model import Arc, ArcKind, Net, Transition, cached_by_net, place_index
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Net,
+    Transition,
+    cached_by_net,
+    find_arc_places,
+    place_index,
+)
 
 Vector = Mapping[int, int]  # index to entry, no zeros
 _SIGNS = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}
@@ -120,7 +128,7 @@ Parts = dict[Node | None, dict[int, Fraction | int]]
 def _parts(t: Transition, index: Mapping[str, int]) -> Parts:
     """Decompose the effect of a transition by amount and place."""
     parts: Parts = {None: {}}
-    flushed = {a.place for a in t.arcs if a.kind is ArcKind.FLUSH}
+    flushed = find_arc_places(t, ArcKind.FLUSH)
     for place in flushed:
         _add(parts, Tokens(place), index[place], -1)
     for a in t.arcs:

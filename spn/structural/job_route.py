@@ -18,7 +18,6 @@ Where the net does not determine which job a firing takes, the measure is refuse
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial
@@ -26,10 +25,22 @@ from functools import cache, partial
 from spn.core import budget
 from spn.core.expr.nodes import ONE, Tokens, places_of
 from spn.core.expr.symbols import UnsupportedError
-from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transition, cached_by_net
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
+from spn.core.net.model import (
+    ArcKind,
+    Memory,
+    Net,
+    Order,
+    Place,
+    Timed,
+    Transition,
+    cached_by_net,
+    is_reset,
+)
 from spn.core.net.phase_expansion import is_persistent
 from spn.core.net.token_clocks import chooses_tokens, clocked_input, is_ageing
-from spn.structural.gradient_arcs import collect_arcs, find_reachable
+from spn.structural.gradient_arcs import collect_arcs
 from spn.structural.token_identity import may_leave_tokens
 from spn.structural.token_path import NoTokenPathError, find_token_path
 
@@ -59,13 +70,10 @@ class JobRoute:
         self.first = first
         self.second = second
         self.arcs = collect_arcs(net)
-        self.takers: dict[str, list[Transition]] = defaultdict(list)
-        self._givers: dict[str, list[str]] = defaultdict(list)
-        for t in net.transitions:
-            for place in self.arcs[t.name].taken:
-                self.takers[place].append(t)
-            for place in self.arcs[t.name].outputs:
-                self._givers[place].append(t.name)
+        self.takers = group_pairs((p, t) for t in net.transitions for p in self.arcs[t.name].taken)
+        self._givers = group_pairs(
+            (p, t.name) for t in net.transitions for p in self.arcs[t.name].outputs
+        )
         self.places = self._find_places() if first != second else set()
 
     # --- 1. job places ----------------------------------------------------------------------------
@@ -225,8 +233,7 @@ class JobRoute:
         The k-th job that enters its place then gets the k-th clock.
         """
         taken = [count for place, count in self.arcs[t.name].inputs.items() if place in self.places]
-        is_reset = any(t.name in u.resets for u in self.net.transitions)
-        return taken == [ONE] and is_persistent(t, self.net) and not is_reset
+        return taken == [ONE] and is_persistent(t, self.net) and not is_reset(self.net, t)
 
     def check_order(self) -> None:
         """Raise UnsupportedError if the net does not say which job some firing takes."""

@@ -17,6 +17,7 @@ from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
+from spn.core.grouping import group_pairs, sum_pairs
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net import semantics
@@ -28,8 +29,10 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    find_arc_places,
     immediate_transitions,
     initial_marking,
+    name_initial_tokens,
     timed_transitions,
     transition_index,
 )
@@ -50,7 +53,6 @@ from spn.structural.token_identity import (
     check_queue_weights,
     check_timed_queues,
     check_token_order,
-    find_arc_places,
 )
 
 MAX_STEPS = 20_000  # transitions examined per search
@@ -167,10 +169,7 @@ def _fireable(net: Net, marked: set[str]) -> set[str]:
         t.name: {a.place for a in t.arcs if a.kind in NEEDS and _positive(a.multiplicity)} - marked
         for t in waiting.values()
     }
-    users: dict[str, list[str]] = {}
-    for name, places in lacks.items():
-        for place in places:
-            users.setdefault(place, []).append(name)
+    users = group_pairs((place, name) for name, places in lacks.items() for place in places)
     ready = [name for name, places in lacks.items() if not places]
     fireable: set[str] = set()
     while ready:
@@ -219,12 +218,8 @@ def _token_shortage(t: Transition, token_bounds: Bounds) -> str:
 
 def _inputs(t: Transition) -> dict[str, int]:
     """Return the constant input multiplicities of a transition, by place."""
-    taken: dict[str, int] = {}
-    for a in t.arcs:
-        k = constant(a)
-        if a.kind is ArcKind.INPUT and k is not None:
-            taken[a.place] = taken.get(a.place, 0) + k
-    return taken
+    inputs = (a for a in t.arcs if a.kind is ArcKind.INPUT)
+    return sum_pairs((a.place, k) for a in inputs if (k := constant(a)) is not None)
 
 
 # --- servers --------------------------------------------------------------------------------------
@@ -540,7 +535,7 @@ class _TriggerSearch:
     def __init__(self, net: Net) -> None:
         self.net = net
         self.steps = 0
-        self._initial = {p.name: p.initial for p in net.places}
+        self._initial = name_initial_tokens(net)
         self._has_capacities = any(p.capacity for p in net.places)
         self._resetting = [t for t in net.transitions if t.resets]
         self._producers = _by_place(net.transitions, (ArcKind.OUTPUT,))
@@ -641,11 +636,11 @@ def _can_enable(u: Transition, w: Transition, *, beside: Transition) -> bool:
 
 
 def _by_place(transitions: Iterable[T], kinds: tuple[ArcKind, ...]) -> dict[str, list[T]]:
-    by_place: dict[str, list[T]] = {}
-    for t in transitions:
-        for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds):
-            by_place.setdefault(place, []).append(t)
-    return by_place
+    return group_pairs(
+        (place, t)
+        for t in transitions
+        for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds)
+    )
 
 
 def _rivals(
@@ -709,16 +704,17 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
     """Warn about competing equal constant delays with no explicit tie-breaking rule."""
     if is_live_marked_graph(net):
         return
-    racing: dict[str, list[Timed]] = {}
-    for t in timed_transitions(net):
-        if (
-            isinstance(t.distribution, Deterministic)
-            and t.transfer is None
-            and t.speed == ONE
-            and t.scale == ONE
-        ):
-            for place in sorted(find_arc_places(t, ArcKind.INPUT)):
-                racing.setdefault(place, []).append(t)
+    constant_delays = (
+        t
+        for t in timed_transitions(net)
+        if isinstance(t.distribution, Deterministic)
+        and t.transfer is None
+        and t.speed == ONE
+        and t.scale == ONE
+    )
+    racing = group_pairs(
+        (place, t) for t in constant_delays for place in sorted(find_arc_places(t, ArcKind.INPUT))
+    )
     reported: set[frozenset[str]] = set()
     for place, rivals in racing.items():
         first: dict[object, Timed] = {}

@@ -12,6 +12,7 @@ from fractions import Fraction
 from typing import Any
 
 from spn.core import budget
+from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.structural.algebra import StepBudget, product
 from spn.structural.incidence import Vector
@@ -263,10 +264,7 @@ def alternative_certificate(
     v is non-negative unless ``signed``. By the theorems of Stiemke and Gale, it rules out a
     :func:`positive_certificate` of the transposed system.
     """
-    total: dict[int, float] = {}
-    for e in equations:
-        for k, x in e.items():
-            total[k] = total.get(k, 0.0) - rising * x
+    total = sum_pairs((k, -rising * x) for e in equations for k, x in e.items())
     solution = minimum(
         total,
         n,

@@ -17,6 +17,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.expr.nodes import ONE
 from spn.core.expr.nodes import constant as constant_value
+from spn.core.graphs import is_strongly_connected
 from spn.core.net.model import INPUT, OUTPUT, ArcKind, Net, Timed, cached_by_net, place_index
 from spn.structural.incidence import constant
 
@@ -53,26 +54,6 @@ def precedence_graph(net: Net) -> Precedence | None:
         graph[source].append((target, p.initial))
     successors = {t: [u for u, _ in out] for t, out in graph.items()}
     return graph if net.places and is_strongly_connected(successors) else None
-
-
-def is_strongly_connected(successors: dict[str, list[str]]) -> bool:
-    """Return whether paths lead from the first transition to every other, and back."""
-    first = next(iter(successors))
-    order = [first]
-    predecessors = {first: list[str]()}
-    for t in order:
-        for u in successors[t]:
-            if u in predecessors:
-                predecessors[u].append(t)
-            else:
-                predecessors[u] = [t]
-                order.append(u)
-    if len(order) < len(successors):
-        return False
-    pending = [first]
-    while pending:
-        pending += predecessors.pop(pending.pop(), ())
-    return not predecessors
 
 
 def regenerates_at(net: Net, barrier: str) -> bool:

@@ -13,12 +13,21 @@ from dataclasses import replace
 
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import ONE, Tokens, places_of
-from spn.core.measure import Average, Sojourn, Throughput, Utilisation, atoms
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
+from spn.core.measure import Average, Sojourn, Throughput, Utilisation, list_atoms
 from spn.core.model import Model
-from spn.core.net.model import INPUT, OUTPUT, Memory, Net, Timed, Transition
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    Memory,
+    Net,
+    Timed,
+    Transition,
+    find_arc_places,
+    name_initial_tokens,
+)
 from spn.core.net.queues import find_fifo_inputs, has_shared_queue
-from spn.structural.gradient_arcs import find_reachable
-from spn.structural.token_identity import find_arc_places
 
 
 def serve_at_random(model: Model) -> Model:
@@ -26,7 +35,7 @@ def serve_at_random(model: Model) -> Model:
     net = model.net
     if not has_shared_queue(net):
         return model
-    for atom in (atom for measure in model.measures for atom in atoms(measure.body)):
+    for atom in list_atoms(model.measures):
         is_time_average = isinstance(atom, Average) and atom.given is None
         if not (is_time_average or isinstance(atom, Sojourn | Throughput | Utilisation)):
             return model
@@ -63,16 +72,13 @@ def _has_product_form(net: Net) -> bool:
     A shared station has the transitions ``queue, server -> busy`` and ``busy -> server, onward``
     for each kind of job.
     """
-    takers = defaultdict(list)
-    for t in net.transitions:
-        for place in find_arc_places(t, INPUT):
-            takers[place].append(t)
+    takers = group_pairs((place, t) for t in net.transitions for place in find_arc_places(t, INPUT))
 
     def route(place: str) -> set[str]:
         routing = (t for t in takers[place] if not (isinstance(t, Timed) or _is_start(t)))
         return {output for t in routing for output in find_arc_places(t, OUTPUT)}
 
-    initial = {place.name: place.initial for place in net.places}
+    initial = name_initial_tokens(net)
     kinds = defaultdict(set)  # the priorities and service times at each server
     held = {}  # the server of each busy place
     owned: dict[

@@ -26,8 +26,9 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp, places_of
 from spn.core.expr.text import name
+from spn.core.grouping import index_items, sum_pairs
 from spn.core.immutable import immutable
-from spn.core.net.model import Net, cached_by_net
+from spn.core.net.model import Net, cached_by_net, place_index
 from spn.structural.algebra import product
 from spn.structural.bounds import Bounds, bounds
 from spn.structural.incidence import Incidence, Vector, incidence
@@ -73,13 +74,13 @@ def _known_proofs(net: Net) -> dict[Node, tuple[str | None, int]]:
 
 
 def _prove(net: Net, condition: Node) -> str | None:
-    systems = negate(fold(condition), {p.name: i for i, p in enumerate(net.places)})
+    systems = negate(fold(condition), place_index(net))
     if systems is None:
         return None
     matrix = incidence(net)
     if len(matrix.places) > MAX_SIZE:
         matrix = _neighbourhood(matrix, places_of(condition))
-        systems = negate(fold(condition), {p: i for i, p in enumerate(matrix.places)})
+        systems = negate(fold(condition), index_items(matrix.places))
         assert systems is not None
     # The circuits of a marked graph are too many to list, and the state equation implies them.
     large = len(net.places) > (MAX_MARKED_GRAPH if precedence_graph(net) else MAX_SIZE)
@@ -99,7 +100,7 @@ def _neighbourhood(matrix: Incidence, names: Set[str]) -> Incidence:
     rows = matrix.by_place()
     visited = set[int]()
     order = [p for p, place in enumerate(matrix.places) if place in names]
-    index = {p: i for i, p in enumerate(order)}
+    index = index_items(order)
     limit = MAX_SIZE + len(order)
     for p in order:
         for k in rows[p].keys() - visited:
@@ -121,7 +122,7 @@ def _neighbourhood(matrix: Incidence, names: Set[str]) -> Incidence:
 
 def is_conserved(matrix: Incidence, weights: Mapping[str, Fraction]) -> bool:
     """Return whether a weighted token sum is invariant under every firing."""
-    at = {p: k for k, p in enumerate(matrix.places)}
+    at = index_items(matrix.places)
     y = {at[p]: w for p, w in weights.items() if w}
     return all(sum(v * y.get(p, 0) for p, v in c.changes.items()) == 0 for c in matrix.columns)
 
@@ -143,7 +144,7 @@ def _refute(matrix: Incidence, token_bounds: Bounds, system: System) -> list[str
     n = len(matrix.places)
     bounded = list(limits)
     # One known invariant often contradicts the plain sum, which saves importing the LP solver.
-    index = {p: i for i, p in enumerate(matrix.places)}
+    index = index_items(matrix.places)
     read = {p for a in system for p in a.weights}
     for flow in token_bounds.flows:
         if all(matrix.places[p] in flow.weights for p in read):
@@ -235,10 +236,9 @@ def _verify(
     beta = {p: vector[k + n + j] for j, p in enumerate(bounded) if vector.get(k + n + j)}
     if min([*factors, *beta.values()], default=0) < 0:
         return None
-    combination: dict[int, int] = {}
-    for f, a in zip(factors, system, strict=True):
-        for p, w in a.weights.items():
-            combination[p] = combination.get(p, 0) + f * w
+    combination = sum_pairs(
+        (p, f * w) for f, a in zip(factors, system, strict=True) for p, w in a.weights.items()
+    )
     covered = all(w <= u.get(p, 0) + beta.get(p, 0) for p, w in combination.items()) and all(
         u.get(p, 0) + beta.get(p, 0) >= combination.get(p, 0) for p in (*u, *beta)
     )

@@ -25,10 +25,10 @@ from spn.core.net.model import (
     Place,
     Timed,
     Transition,
+    find_arc_places,
     transition_index,
 )
 from spn.core.net.token_clocks import is_ageing
-from spn.structural.token_identity import find_arc_places
 
 
 class Cascades:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Net, Transition, place_index
 from spn.structural.algebra import StepBudget, StepLimitError
@@ -96,12 +97,8 @@ def _arc_places(
 def _maximal(effects: list[_Effect], within: Places) -> Places:
     """Return the largest siphon in a set, by repeatedly removing violating places."""
     left = set(within)
-    needed_by: dict[int, list[int]] = {}
-    counts = []
-    for k, e in enumerate(effects):
-        counts.append(len(e.needs & left))
-        for p in e.needs:
-            needed_by.setdefault(p, []).append(k)
+    needed_by = group_pairs((p, k) for k, e in enumerate(effects) for p in e.needs)
+    counts = [len(e.needs & left) for e in effects]
     waiting = [k for k, n in enumerate(counts) if n == 0]
     while waiting:
         for p in effects[waiting.pop()].gives & left:

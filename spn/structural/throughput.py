@@ -33,7 +33,7 @@ from fractions import Fraction
 from functools import cached_property
 
 from spn.core.distributions.joint import columns_of
-from spn.core.errors import AnalysisError, closest_match, make_error
+from spn.core.errors import AnalysisError, make_error, suggest_closest
 from spn.core.expr.nodes import Number
 from spn.core.immutable import immutable
 from spn.core.net.model import (
@@ -44,7 +44,11 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    find_arc_places,
+    find_capacities,
+    is_reset,
     place_index,
+    transition_index,
 )
 from spn.structural.algebra import StepLimitError
 from spn.structural.bounds import place_bounds
@@ -145,16 +149,15 @@ def throughput_bounds(
     Set ``deadlock_free`` if that has been proved, to tighten the bounds. Raises AnalysisError E0681
     for an unknown transition, an oversized net or a net in which time cannot advance.
     """
-    index = {t.name: k for k, t in enumerate(net.transitions)}
+    index = transition_index(net)
     chosen = tuple(index) if transitions is None else transitions
     for name in chosen:
         if name not in index:
-            near = closest_match(name, index)
             raise make_error(
                 AnalysisError,
                 "E0681",
                 f"there is no transition {name}",
-                help=f"did you mean {near}?" if near else "",
+                help=suggest_closest(name, index),
             )
     program = constraints(net, deadlock_free=deadlock_free)
     return tuple(_bound(program, net, name, index[name]) for name in chosen)
@@ -365,7 +368,7 @@ def keeps_work(net: Net, t: Timed) -> bool:
     speed varies.
     """
     memoryless = t.distribution.family == "exp" and t.memory is not Memory.REPEAT
-    resumes = t.memory is Memory.RESUME and t.servers != INFINITE and not _is_reset(net, t)
+    resumes = t.memory is Memory.RESUME and t.servers != INFINITE and not is_reset(net, t)
     return t.transfer is None and (memoryless or resumes or not _is_preemptible(net, t))
 
 
@@ -435,7 +438,7 @@ def inputs(t: Transition, index: Mapping[str, int]) -> dict[int, int | None]:
 
 def _only_inputs(net: Net, t: Transition) -> bool:
     """Return whether enabling depends only on constant input arcs."""
-    limited = {p.name for p in net.places if p.capacity is not None}
+    limited = set(find_capacities(net))
     return t.guard is None and not any(
         _disables(a.kind, constant(a), a.place in limited) for a in t.arcs
     )
@@ -449,7 +452,7 @@ def _disables(kind: ArcKind, multiplicity: int | None, limited: bool) -> bool:
 
 def _is_preemptible(net: Net, t: Timed) -> bool:
     """Return whether a clock might be disabled or reset before expiry (conservatively)."""
-    needs = {a.place for a in t.arcs if a.kind is ArcKind.INPUT}
+    needs = find_arc_places(t, ArcKind.INPUT)
     rivals = (u for u in net.transitions if u is not t)
     taken = any(
         a.place in needs and a.kind in (ArcKind.INPUT, ArcKind.FLUSH)
@@ -457,11 +460,7 @@ def _is_preemptible(net: Net, t: Timed) -> bool:
         for a in u.arcs
     )
     own = any(a.kind is ArcKind.FLUSH and a.place in needs for a in t.arcs)
-    return taken or own or _is_reset(net, t) or not _only_inputs(net, t)
-
-
-def _is_reset(net: Net, t: Timed) -> bool:
-    return any(t.name in u.resets for u in net.transitions)
+    return taken or own or is_reset(net, t) or not _only_inputs(net, t)
 
 
 def _mean_work(t: Timed) -> float | None:

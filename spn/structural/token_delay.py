@@ -9,7 +9,7 @@ from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.formatting import join_names
-from spn.core.measure import Average, Delay, Throughput, atoms
+from spn.core.measure import Average, Delay, Throughput, list_atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.structural.job_route import find_job_route
@@ -60,7 +60,7 @@ def _name(delay: Delay) -> str:
 
 def list_delays(model: Model) -> list[Delay]:
     """Return the distinct token delays in the measures of a model."""
-    terms = (atom for m in model.measures for atom in atoms(m.body))
+    terms = list_atoms(model.measures)
     return list(dict.fromkeys(atom for atom in terms if isinstance(atom, Delay)))
 
 

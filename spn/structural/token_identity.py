@@ -18,6 +18,7 @@ from spn.core.net.model import (
     Order,
     Transition,
     cached_by_net,
+    find_arc_places,
     immediate_transitions,
     timed_transitions,
 )
@@ -216,11 +217,6 @@ def check_abandoned_service(net: Net) -> Iterator[Diagnostic]:
                     severity=Severity.WARNING,
                 )
                 break
-
-
-def find_arc_places(t: Transition, *kinds: ArcKind) -> set[str]:
-    """Return the places that a transition reaches by arcs of some kinds."""
-    return {arc.place for arc in t.arcs if arc.kind in kinds}
 
 
 def may_leave_tokens(net: Net, t: Transition, place: str) -> bool:

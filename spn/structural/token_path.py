@@ -23,12 +23,20 @@ from functools import reduce
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Node, tokens
+from spn.core.graphs import find_reachable
 from spn.core.immutable import immutable
-from spn.core.net.model import ArcKind, Net, Order, Timed, transition_index
-from spn.structural.gradient_arcs import collect_arcs, find_reachable
+from spn.core.net.model import (
+    ArcKind,
+    Net,
+    Order,
+    Timed,
+    find_arc_places,
+    name_initial_tokens,
+    transition_index,
+)
+from spn.structural.gradient_arcs import collect_arcs
 from spn.structural.incidence import Incidence, express_changes, incidence
 from spn.structural.proof import prove
-from spn.structural.token_identity import find_arc_places
 
 MAX_SETS = 2000  # sets of places looked at
 TAKING = (ArcKind.INPUT, ArcKind.FLUSH)
@@ -102,7 +110,7 @@ class _Finder:
         self.arcs = collect_arcs(net)
         self.takes = {t: arcs.taken.keys() for t, arcs in self.arcs.items()}
         self.gives = {t: arcs.outputs.keys() for t, arcs in self.arcs.items()}
-        self.initial = {place.name: place.initial for place in net.places}
+        self.initial = name_initial_tokens(net)
         matrix = incidence(net)
         self.varying = _varying(matrix)
         self.columns = [

@@ -137,6 +137,11 @@ def collective(name: str) -> Collective:
     return next((kind for pattern, kind in _COLLECTIVES if pattern.search(name)), Collective.NONE)
 
 
+def find_pattern(name: str, kind: Kind) -> Collective:
+    """Return the pattern that an operation's name suggests, or NONE unless it communicates."""
+    return collective(name) if kind is Kind.COMMUNICATION else Collective.NONE
+
+
 def group_size(arguments: Mapping[str, Any]) -> int:
     """Return the size of the collective's process group, or -1 if unknown."""
     value = arguments.get("Group size", arguments.get("group_size"))
@@ -151,7 +156,7 @@ def tensorflow_kind(op: str) -> Kind:
         return Kind.COMMUNICATION
     if re.match(r"(Resource|Sparse)*(Sparse)?Apply|(Assign|(Resource)?Scatter)(Add|Sub)", op):
         return Kind.UPDATE
-    if op.startswith(("MEMCPY", "Memcpy", "MemcpyH", "MemcpyD")):
+    if op.startswith(("MEMCPY", "Memcpy")):
         return Kind.MEMORY
     if re.match(r"(Queue|Barrier|Iterator|.*Iterator|OneShot).*|.*Dequeue.*", op):
         return Kind.WAIT

@@ -47,7 +47,7 @@ class Collectives:
     @property
     def wait_ns(self) -> Ints:
         """The duration beyond the service time, per collective and rank, in nanoseconds."""
-        return np.asarray(self.duration_ns - self.service_ns[:, None])
+        return self.duration_ns - self.service_ns[:, None]
 
 
 def collectives(trace: Trace) -> Collectives:
@@ -66,9 +66,7 @@ def collectives(trace: Trace) -> Collectives:
     """
     ranks = tuple(np.unique(trace.rank[trace.rank >= 0]).tolist())
     chosen = np.flatnonzero(_collective_mask(trace))
-    number = np.where(
-        trace.step >= 0, trace.mark_number[trace.step] if len(trace.mark_number) else -1, -1
-    )
+    number = np.append(trace.mark_number, -1)[trace.step]  # Step -1 selects the appended value.
     if len(ranks) < 2 or not len(chosen):
         return _empty_result(
             ranks,
@@ -89,7 +87,7 @@ def collectives(trace: Trace) -> Collectives:
             )
             == 1
         ):
-            rows += [list(row) for row in zip(*(i.tolist() for i in lists), strict=True)]
+            rows += np.column_stack(lists).tolist()
         else:
             unmatched += len(inside)
     if not rows:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from spn.core.arrays import Ints
+from spn.core.grouping import group_pairs
 from spn.traces.records import ENTRIES_PER_PART, Origin, Problem, Trace
 
 _COLUMNS = (
@@ -49,10 +50,11 @@ def combine(traces: Sequence[Trace], path: str) -> Trace:
     def concatenate(of: Callable[[int, Trace], Ints]) -> Ints:
         return np.concatenate([of(i, t) for i, t in enumerate(traces)])
 
-    zeros: defaultdict[str, list[Ints]] = defaultdict(list)
-    for i, t in enumerate(traces):
-        for name, entries in t.zeros.items():
-            zeros[name].append(i * ENTRIES_PER_PART + entries)
+    zeros = group_pairs(
+        (name, i * ENTRIES_PER_PART + entries)
+        for i, t in enumerate(traces)
+        for name, entries in t.zeros.items()
+    )
     return _number_marks(
         Trace(
             operations=operations,

@@ -12,6 +12,7 @@ import tarfile
 import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 from typing import IO
 
@@ -187,20 +188,20 @@ def digest_of(path: Path) -> hashlib._Hash:
     return digest
 
 
-def _open_file(path: Path, display_path: str) -> Source:
-    digest = hashlib.sha256()
-    raw = _read_chunks(path, display_path, digest)
+def _create_source(
+    raw: Iterator[bytes], display_path: str, digest: hashlib._Hash, path: Path | None = None
+) -> Source:
+    """Return the source of some bytes, which are decompressed if they are gzipped."""
     first = next(raw, b"")
-    chunks = _prepend(first, raw)
+    chunks = chain([first], raw)
     if first[:2] == GZIP:
         return Source(path=display_path, chunks=_decompress(chunks, display_path), digest=digest)
     return Source(path=display_path, chunks=chunks, digest=digest, uncompressed_path=path)
 
 
-def _prepend(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
-    if first:
-        yield first
-    yield from rest
+def _open_file(path: Path, display_path: str) -> Source:
+    digest = hashlib.sha256()
+    return _create_source(_read_chunks(path, display_path, digest), display_path, digest, path)
 
 
 def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterator[bytes]:
@@ -323,14 +324,7 @@ def _open_member(archive: str, name: str, file: IO[bytes]) -> Source:
             digest.update(chunk)
             yield chunk
 
-    raw = chunks()
-    first = next(raw, b"")
-    joined = _prepend(first, raw)
-    source = Source(
-        path=display_path,
-        chunks=_decompress(joined, display_path) if first[:2] == GZIP else joined,
-        digest=digest,
-    ).read_head()
+    source = _create_source(chunks(), display_path, digest).read_head()
     _reject_unsupported(source.head, display_path)
     return source
 

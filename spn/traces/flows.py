@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from spn.core.arrays import Flags, Ints
-from spn.traces.table import NO_DEPENDENCIES, Columns
+from spn.traces.table import NO_DEPENDENCIES, Columns, to_rows
 
 _BLOCK = 1 << 16
 _MAX_LOOKBACK = 64  # records searched for one that encloses a flow event
@@ -43,7 +43,7 @@ def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
         if flow in last and last[flow] != record:
             pairs.append((record, last[flow]))
         last[flow] = record
-    return np.array(pairs, dtype=np.int64).reshape(-1, 2)
+    return to_rows(pairs, 2)
 
 
 def _enclosing_record(records: Ints, starts: Ints, ends: Ints, timestamp: int) -> int:

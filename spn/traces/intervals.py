@@ -41,8 +41,7 @@ def length_before(a: Intervals, times: Ints) -> Ints:
 
 def overlap(a: Intervals, b: Intervals) -> int:
     """Return the length of the intersection of ``a`` and ``b``."""
-    both = union(np.concatenate((a.start, b.start)), np.concatenate((a.end, b.end)))
-    return a.length() + b.length() - both.length()
+    return a.length() + b.length() - merge(a, b).length()
 
 
 def beyond(a: Intervals, b: Intervals) -> int:
@@ -75,4 +74,4 @@ def without(a: Intervals, b: Intervals) -> Intervals:
 def covers(a: Intervals, at: Ints) -> Flags:
     """Whether each time lies in ``a``."""
     index = np.searchsorted(a.start, at, side="right") - 1
-    return np.asarray((index >= 0) & (at < np.append(a.end, 0)[index]))
+    return (index >= 0) & (at < np.append(a.end, 0)[index])

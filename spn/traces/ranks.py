@@ -7,6 +7,7 @@ import re
 import numpy as np
 
 from spn.core.arrays import Ints
+from spn.core.grouping import index_items
 from spn.traces.records import Collective
 from spn.traces.table import Columns, Table, by_label
 
@@ -33,7 +34,7 @@ def find_ranks(table: Table, columns: Columns) -> tuple[Ints, dict[int, Position
         is_collective = np.isin(by_label(table, 3)[columns.label], _GROUP_PATTERNS)
         members = set(nodes[columns.thread[is_collective]])
         keys = [(len(node), node) if node in members else () for node in nodes]  # w2 before w10
-    ranks = {key: rank for rank, key in enumerate(sorted(set(keys) - {()}))}
+    ranks = index_items(sorted(set(keys) - {()}))
     if len(ranks) < 2:
         return np.full(len(columns.thread), -1), {}
     of_thread = np.array([ranks.get(key, -1) for key in keys])

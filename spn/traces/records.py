@@ -251,7 +251,7 @@ class Trace(Tabular):
 
     def node(self) -> Ints:
         """Return each record's index into ``nodes``."""
-        return np.asarray(self.thread_node[self.thread])
+        return self.thread_node[self.thread]
 
     def named(self, operation: str) -> Flags:
         """Return a mask of an operation's records; all false for an unknown name."""
@@ -274,7 +274,7 @@ class Trace(Tabular):
         """
         chosen = self.named(operation) & (self.duration_ns > 0)
         on_device = chosen & (self.layer == Layer.DEVICE)
-        return np.asarray(on_device if on_device.any() else chosen)
+        return on_device if on_device.any() else chosen
 
     def counts(self) -> dict[str, int]:
         """Count the records of each operation, most frequent first."""

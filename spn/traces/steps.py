@@ -28,14 +28,15 @@ Steps that are dropped for these reasons are reported in ``Steps.problems``.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
 
 from spn.core import formatting
-from spn.core.arrays import Flags, Ints
+from spn.core.arrays import Flags, Ints, split_by_label
 from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.formatting import list_first
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.traces.classify import GRADIENT, TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
@@ -296,7 +297,7 @@ def members(trace: Trace, complete_steps: Steps, mark: str | None = None) -> Int
 
 def retained_marks(trace: Trace, complete_steps: Steps) -> Flags:
     """Return a mask of the profiler's marks that correspond to complete steps."""
-    return np.asarray(_step_indices(trace, _profiler_boundaries(trace), complete_steps) >= 0)
+    return _step_indices(trace, _profiler_boundaries(trace), complete_steps) >= 0
 
 
 def _step_indices(trace: Trace, boundaries: _Boundaries, complete_steps: Steps) -> Ints:
@@ -307,7 +308,7 @@ def _step_indices(trace: Trace, boundaries: _Boundaries, complete_steps: Steps) 
     """
     complete = complete_steps.part, complete_steps.rank, complete_steps.start, complete_steps.number
     found = boundaries.part, _find_ranks(trace, boundaries), boundaries.start, boundaries.number
-    index = {key: i for i, key in enumerate(zip(*(c.tolist() for c in complete), strict=True))}
+    index = index_items(zip(*(c.tolist() for c in complete), strict=True))
     keys = zip(*(c.tolist() for c in found), strict=True)
     return np.array([index.get(key, -1) for key in keys], dtype=np.int64)
 
@@ -337,9 +338,7 @@ def _select_records(trace: Trace, chosen: Ints) -> _Records:
 def _group_by_step(trace: Trace, index: Ints, steps: int) -> list[_Records]:
     """Return the timed records of each step, given the step `index` of each record or -1."""
     chosen = np.flatnonzero(trace.timed() & (index >= 0))
-    chosen = chosen[np.argsort(index[chosen], kind="stable")]
-    bounds = np.searchsorted(index[chosen], np.arange(steps + 1))
-    return [_select_records(trace, chosen[a:b]) for a, b in pairwise(bounds.tolist())]
+    return [_select_records(trace, chosen[rows]) for rows in split_by_label(index[chosen], steps)]
 
 
 def _find_busy(records: _Records, on_device: bool) -> Busy:
@@ -684,12 +683,11 @@ def unknown_operation(trace: Trace, name: str) -> SpnError:
             DataError, "E0804", f"{trace.origin.path} has no durations for {name!r}", help=help
         )
     suggestion = closest_match(name, counts)
-    listed = ", ".join(f"{op} ({n})" for op, n in list(counts.items())[:8]) or "nothing"
-    more = f" and {len(counts) - 8} more" if len(counts) > 8 else ""
+    listed = list_first([f"{op} ({n})" for op, n in counts.items()], 8) or "nothing"
     help = f"did you mean {suggestion} ({counts[suggestion]})? " if suggestion else ""
     return make_error(
         DataError,
         "E0804",
         f"{trace.origin.path} has no operation {name!r}",
-        help=f"{help}operations: {listed}{more}",
+        help=f"{help}operations: {listed}",
     )

@@ -10,10 +10,12 @@ from array import array
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 import numpy as np
 
 from spn.core.arrays import Ints
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.traces.records import (
     MIXED_CLOCKS,
@@ -93,7 +95,7 @@ class Table:
 
     def flush(self) -> None:
         """Move the buffered records into compact column arrays."""
-        rows = np.array(self.flat, dtype=np.int64).reshape(-1, len(_ROW))
+        rows = to_rows(self.flat, len(_ROW))
         self.flat = array("q")
         for i, name in enumerate(_ROW):
             self.blocks[name].append(rows[:, i].astype(_NARROW.get(name, np.int64)))
@@ -160,7 +162,7 @@ NO_DEPENDENCIES: Ints = np.zeros((0, 2), dtype=np.int64)
 
 def marks_of(rows: Sequence[tuple[int, int, int]]) -> Marks:
     """Build step marks from (start, number, duration) tuples."""
-    start, number, duration = np.array(sorted(rows), dtype=np.int64).reshape(-1, 3).T
+    start, number, duration = to_rows(sorted(rows), 3).T
     return Marks(number=number, start_ns=start, duration_ns=duration)
 
 
@@ -176,9 +178,7 @@ def step_of(timestamp: Ints, marks: Marks) -> Ints:
 def by_label(table: Table, column: int) -> Ints:
     """Return one field of every label: name index (0), kind (1), layer (2) or pattern (3)."""
     if column == 0:
-        names = {
-            name: i for i, name in enumerate(dict.fromkeys(label[0] for label in table.labels))
-        }
+        names = index_items(dict.fromkeys(label[0] for label in table.labels))
         return np.array([names[label[0]] for label in table.labels], dtype=np.int32)
     return np.array([label[column] for label in table.labels], dtype=np.int8)
 
@@ -219,7 +219,7 @@ def finish(  # noqa: PLR0913 (one argument for each column)
     operation, names = _drop_unused_names(
         by_label(table, 0)[columns.label], tuple(dict.fromkeys(label[0] for label in table.labels))
     )
-    nodes = {name: i for i, name in enumerate(dict.fromkeys(node for node, _ in table.threads))}
+    nodes = index_items(dict.fromkeys(node for node, _ in table.threads))
     return Trace(
         operations=names,
         types=tuple(table.types.get(name, "") for name in names),
@@ -274,3 +274,8 @@ def _concatenate_blocks(blocks: list[Ints], dtype: type) -> Ints:
     joined = np.concatenate(blocks) if blocks else np.zeros(0, dtype=dtype)
     blocks.clear()
     return joined
+
+
+def to_rows(values: Sequence[Any], width: int) -> Ints:
+    """Return integers, or tuples of them, as an array of shape (rows, width), even if empty."""
+    return np.array(values, dtype=np.int64).reshape(-1, width)

@@ -12,7 +12,7 @@ from spn.core.expr.units import PERCENT
 from spn.core.immutable import immutable
 from spn.lang.joint import TABLE
 from spn.lang.syntax import ast
-from spn.lang.syntax.keywords import AFTER_ARCS, RESERVED
+from spn.lang.syntax.keywords import AFTER_ARCS, RESERVED, quote_identifier
 from spn.lang.syntax.scan import Tok, begins_statement, depth_after, tokens
 
 TRANSITIONS = ("timed", "immediate", "join")
@@ -338,14 +338,9 @@ def _propose_words(words: Mapping[str, str], kind: str) -> list[Proposal]:
 
 def _propose_symbols(symbols: Iterable[Symbol], before: str = "") -> list[Proposal]:
     return [
-        Proposal(before + _quote(s.name), s.kind, declaration(s).split("\n")[0], s.doc)
+        Proposal(before + quote_identifier(s.name), s.kind, declaration(s).split("\n")[0], s.doc)
         for s in symbols
     ]
-
-
-def _quote(name: str) -> str:
-    """Put a name in backquotes if it is reserved or not an identifier."""
-    return name if name.isidentifier() and name not in RESERVED else f"`{name}`"
 
 
 def _names(cursor: _Cursor, space: Space, kind: str = "") -> list[Proposal]:
@@ -381,7 +376,7 @@ def _columns(table: Symbol | None) -> list[Proposal]:
     if not isinstance(distribution, ast.Call) or distribution.function.text != TABLE:
         return []
     return [
-        Proposal(_quote(a.name.text), "distribution", "column of a table")
+        Proposal(quote_identifier(a.name.text), "distribution", "column of a table")
         for a in distribution.arguments
         if a.name is not None and isinstance(a.value, ast.ListOf)
     ]

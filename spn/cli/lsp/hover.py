@@ -7,7 +7,7 @@ import re
 from spn.cli.lsp import help
 from spn.cli.lsp.analysis import Analysis
 from spn.cli.lsp.names import Symbol
-from spn.core.formatting import count
+from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import ArcKind, Place, Timed, Transition
@@ -136,7 +136,7 @@ def _place(name: str, model: Model) -> list[str]:
             if any(a.place == place.name and a.kind in kinds for a in t.arcs)
         ]
         if names:
-            facts.append(f"{word} {_abbreviate(names)}")
+            facts.append(f"{word} {list_first(names, 8)}")
     return ["  \n".join(facts + _invariants(place, model))]
 
 
@@ -177,7 +177,3 @@ def _transition(name: str, model: Model) -> list[str]:
         f"{unit}{over}"
     )
     return [f"{many}{distribution}  \nservers: {first.servers}, memory: {first.memory}"]
-
-
-def _abbreviate(names: list[str]) -> str:
-    return ", ".join(names[:8]) + (f" and {len(names) - 8} more" if len(names) > 8 else "")

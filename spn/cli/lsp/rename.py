@@ -9,7 +9,7 @@ from spn.cli.lsp.names import Names, Occurrence, Space, Symbol
 from spn.core.errors import ModelError, Severity, make_error
 from spn.core.immutable import immutable
 from spn.core.source import Source, Span
-from spn.lang.syntax.keywords import RESERVED
+from spn.lang.syntax.keywords import quote_identifier
 from spn.lang.syntax.units import is_unit
 
 
@@ -46,7 +46,7 @@ def rename(analysis: Analysis, offset: int, name: str, base: Path) -> list[Edit]
         raise _rename_error("the text has syntax errors: fix them first")
     if symbol.space is Space.VALUE and symbol.kind != "index" and is_unit(name):
         raise _rename_error(f"`{name}` is a unit and cannot name a value")
-    written = name if name.isidentifier() and name not in RESERVED else f"`{name}`"
+    written = quote_identifier(name)
     edits = [Edit(o.span, written) for o in analysis.names.of(symbol)]
     _verify(analysis, symbol, edits, name, base)
     return edits

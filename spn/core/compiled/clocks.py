@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from fractions import Fraction
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -16,9 +17,19 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
+from spn.core.graphs import find_components
+from spn.core.grouping import group_pairs, index_items
 from spn.core.immutable import immutable
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import ArcKind, Net, Timed, cached_by_net, timed_transitions
+from spn.core.net.model import (
+    ArcKind,
+    Net,
+    Timed,
+    cached_by_net,
+    index_timed_transitions,
+    name_initial_tokens,
+    timed_transitions,
+)
 
 MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round to ticks
 # A draw of this fraction of the mean still advances a 106-bit clock after 2**25 mean delays.
@@ -32,6 +43,7 @@ MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of w
 TIE_TOLERANCE = 2.0**-42  # relative to a delay; 16 times the error of rounding it to ticks
 FALSE_TIES = 2.0**-16  # largest probability that a continuous delay falls within the tolerance
 MAX_TOLERANCE = 0.25  # ticks
+_DenominatorCache = dict[tuple[int, Exact, Exact, Exact], int | None]
 
 
 @immutable(kw_only=True)
@@ -188,23 +200,11 @@ def is_positive(value: Exact | None) -> bool:
     return value is not None and 0 < value < math.inf
 
 
-def components(speed_groups: Sequence[SpeedGroup]) -> Iterator[list[int]]:
-    """Yield the sorted indices of the groups that share links, directly or indirectly."""
-    users: dict[str, list[int]] = {}
-    for g, group in enumerate(speed_groups):
-        for link in group.links:
-            users.setdefault(link, []).append(g)
-    seen: set[int] = set()
-    for start in range(len(speed_groups)):
-        members = []
-        pending = [start]
-        while pending:
-            if (g := pending.pop()) not in seen:
-                seen.add(g)
-                members.append(g)
-                pending += [k for link in speed_groups[g].links for k in users.pop(link, ())]
-        if members:
-            yield sorted(members)
+def components(speed_groups: Sequence[SpeedGroup]) -> list[list[int]]:
+    """Return the sorted indices of the groups that share links, directly or indirectly."""
+    users = group_pairs((link, g) for g, group in enumerate(speed_groups) for link in group.links)
+    edges = (pair for sharing in users.values() for pair in pairwise(sharing))
+    return find_components(range(len(speed_groups)), edges)
 
 
 @immutable(kw_only=True)
@@ -253,9 +253,9 @@ class Clockwork:
 
 def clockwork(net: Net) -> Clockwork:
     """Build the sampling tables and choose a tick that divides the discrete delays."""
-    timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
+    timed = index_timed_transitions(net)
     factors = {i: _factor(t) for i, t in timed.items()}
-    cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
+    cache: _DenominatorCache = {}
     # Replicas share their distribution, and one of them can stand for all.
     keys = {i: (id(t.distribution), id(t.transfer), id(factors[i])) for i, t in timed.items()}
     example = {key: i for i, key in keys.items()}
@@ -278,16 +278,13 @@ def clockwork(net: Net) -> Clockwork:
         rows=rows,
         factors={i: 1.0 if f is ONE.value else float(f) for i, f in factors.items()},
         inexact=left_out,
-        joint={
-            name: i
-            for i, name in enumerate(dict.fromkeys(d.row for d in sampled if isinstance(d, Column)))
-        },
+        joint=index_items(dict.fromkeys(d.row for d in sampled if isinstance(d, Column))),
     )
 
 
 def _refine_tick(net: Net, ticks: int) -> int:
     """Subdivide the tick so that discrete work at a variable speed or scale can tie with delays."""
-    marking = {p.name: p.initial for p in net.places}
+    marking = name_initial_tokens(net)
     capacities = {link.name: link.capacity for link in net.links}
     members: dict[tuple[int, Exact], Distribution] = {}  # by identity and seconds per unit of work
     typical_factors: dict[tuple[Node, Node], list[Exact]] = {}  # Replicas have equal expressions.
@@ -302,7 +299,7 @@ def _refine_tick(net: Net, ticks: int) -> int:
             factor = _factor(t) / _peak_rate(t, capacities)
             for typical in (1, *factors):
                 members[id(t.distribution), factor * typical] = t.distribution
-    cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
+    cache: _DenominatorCache = {}
     denominators = [
         _leaf_denominator(leaf, factor, cache)
         for (_, factor), distribution in members.items()
@@ -381,9 +378,7 @@ def _factor(t: Timed) -> Exact:
     return numerator / denominator
 
 
-def _denominator(
-    t: Timed, factor: Exact, cache: dict[tuple[int, Exact, Exact, Exact], int | None]
-) -> int | None:
+def _denominator(t: Timed, factor: Exact, cache: _DenominatorCache) -> int | None:
     """Return the common denominator of a transition's discrete delays, or None.
 
     ``cache`` holds the results for joint columns, which are long and often shared.
@@ -399,9 +394,7 @@ def _denominator(
     return math.lcm(*rational) if denominators and len(rational) == len(denominators) else None
 
 
-def _leaf_denominator(
-    leaf: Leaf, factor: Exact, cache: dict[tuple[int, Exact, Exact, Exact], int | None]
-) -> int | None:
+def _leaf_denominator(leaf: Leaf, factor: Exact, cache: _DenominatorCache) -> int | None:
     key = (
         (id(leaf.distribution.marginal), leaf.scale, leaf.shift, factor)
         if isinstance(leaf.distribution, Column)

@@ -30,6 +30,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant
+from spn.core.grouping import group_pairs, index_items
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import (
     INFINITE,
@@ -40,6 +41,8 @@ from spn.core.net.model import (
     Order,
     Timed,
     Transition,
+    find_arc_places,
+    find_capacities,
     place_index,
     transition_index,
 )
@@ -117,7 +120,7 @@ class Tables:
         self._places = place_index(net)
         self._transitions = transition_index(net)
         self._links = {link.name: i for i, link in enumerate(net.links)}
-        self._capacities = {p.name: p.capacity for p in net.places if p.capacity is not None}
+        self._capacities = find_capacities(net)
         self._programs = Programs(self._places)
         self._columns: dict[tuple[str, str], int] = {}
         self._samplers: dict[object, tuple[int, Record]] = {}  # by id of a distribution or a column
@@ -191,7 +194,7 @@ class Tables:
             for place in inputs:
                 self._takers[place].append(i)
             # A token that is put back joins the end of its queue, which a net change cannot say.
-            taken = self._queues.keys() & {a.place for a in t.arcs if a.kind is INPUT}
+            taken = self._queues.keys() & find_arc_places(t, INPUT)
             record["variable_effect"] |= any(a.kind is OUTPUT and a.place in taken for a in t.arcs)
         if record["variable_enabling"] or record["variable_effect"]:
             record["arcs"] = _append(self.arcs, self._merge_arcs(t))
@@ -216,9 +219,11 @@ class Tables:
         return record
 
     def _merge_arcs(self, t: Transition) -> list[Record]:
-        programs: dict[tuple[int, str], list[int]] = defaultdict(list)
-        for arc in sorted(t.arcs, key=lambda arc: ArcType[arc.kind.name]):
-            programs[ArcType[arc.kind.name], arc.place].append(self._programs.add(arc.multiplicity))
+        arcs = sorted(t.arcs, key=lambda arc: ArcType[arc.kind.name])
+        programs = group_pairs(
+            ((ArcType[arc.kind.name], arc.place), self._programs.add(arc.multiplicity))
+            for arc in arcs
+        )
         return [
             {
                 "type": kind,
@@ -378,7 +383,7 @@ class Tables:
         load = Counter(chain.from_iterable(simple.values()))
         load.update({place: len(readers) for place, readers in self._readers.items()})
         busy = [place for place, count in load.items() if count > MAX_DEPENDENTS]
-        shared = {p: k for k, p in enumerate(sorted(busy, key=self._places.__getitem__))}
+        shared = index_items(sorted(busy, key=self._places.__getitem__))
 
         watchers: Counter[str] = Counter()
         waiting: dict[str, dict[tuple[int, int], list[int]]] = {

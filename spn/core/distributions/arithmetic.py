@@ -17,7 +17,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style
+from spn.core.distributions.base import Components, Distribution, Encoding, Style
 from spn.core.distributions.convolution import CUTOFF, convolve
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.families import Deterministic, Erlang, Exponential, Gamma, Shifted
@@ -55,7 +55,7 @@ class Combination(Distribution):
     def _has_atoms(self) -> bool:
         return all(atom_values(d) for _, d in self.terms) and bool(atom_values(self._support()))
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...] | None:
+    def components(self) -> Components | None:
         """Separate the atoms, if any, because they can tie with other delays."""
         if not self._has_atoms:
             return None
@@ -64,7 +64,7 @@ class Combination(Distribution):
     def draw(self, rng: Source) -> float:
         return self._sampled.draw(rng)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return self._sampled.encoded()
 
     def _log_cdf_of_maximum(self, x: Floats | float) -> Floats:

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import field
 from datetime import timedelta
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeAlias
 
 import numpy as np
 
@@ -22,6 +22,11 @@ from spn.core.immutable import immutable
 
 if TYPE_CHECKING:
     from spn.core.expr.nodes import Exact
+
+# See the methods of `Distribution` that return these.
+Atoms: TypeAlias = "tuple[tuple[Exact, float], ...]"
+Components: TypeAlias = "tuple[tuple[float, Exact, Exact, Distribution], ...]"
+Encoding: TypeAlias = tuple[int, tuple[float, ...]]
 
 
 @immutable(kw_only=True, enforced=True)
@@ -110,11 +115,11 @@ class Distribution(ABC):
         """Return the exact phase-type representation, or None if there is none."""
         return None
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+    def atoms(self) -> Atoms | None:
         """Return exact ``(value, probability)`` pairs, or None if not discrete."""
         return None
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...] | None:
+    def components(self) -> Components | None:
         """Return the components of a composite distribution, or None for a leaf.
 
         A component ``(probability, scale, shift, distribution)`` stands for ``shift + scale * X``.
@@ -133,7 +138,7 @@ class Distribution(ABC):
         """Format as model source at full precision; ``unit`` is "s", "B" or "" for none."""
         return self.spelling(Style(unit=unit, digits=FULL))
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         """Return the kind code and parameters for the sampling kernel (leaves only)."""
         raise NotImplementedError(
             f"{self.family} is made of other distributions; encode its leaves"

@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import ZERO, Distribution, Style, to_floats
+from spn.core.distributions.base import ZERO, Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -86,7 +86,7 @@ class Beta(Distribution):
             if g + h > 0:
                 return self.low + (self.high - self.low) * (g / (g + h))
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.BETA, (self.alpha, self.beta, self.low, self.high)
 
     def spelling(self, style: Style) -> str:

@@ -14,7 +14,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.distributions.arithmetic import SAMPLING_TOLERANCE, constant_value, is_truncated
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
 from spn.core.distributions.families import (
     Deterministic,
     Empirical,
@@ -91,7 +91,7 @@ class Truncated(Distribution):
     def draw(self, rng: Source) -> float:
         return self._sampled.draw(rng)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return self._sampled.encoded()
 
     def spelling(self, style: Style) -> str:

@@ -16,7 +16,7 @@ from functools import reduce
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, sum_tails
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.histogram import (
     LEAST_PROBABILITY,
@@ -160,7 +160,7 @@ def _convolve_range(a: _Term, b: _Term, width: float, threshold: float) -> Float
         masses = np.fft.irfft(first[1] * second.sum(axis=0) + first[0] * second[1])
         # The last point of a grid also holds all the mass beyond it.
         below = np.cumsum(masses[: size - 2])
-        above = np.cumsum(masses[::-1])[::-1][1 : size - 1]
+        above = sum_tails(masses)[1 : size - 1]
         second_difference = np.diff(masses[: size - 1])
         curvature = np.abs(second_difference) / allowed_error(below, above, GRID_TOLERANCE)
         excess = curvature[size // ZOOM :].max()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from spn.core.distributions.base import PhaseType, Style, phases_in_series
+from spn.core.distributions.base import Encoding, PhaseType, Style, phases_in_series
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -67,7 +67,7 @@ class Coxian(Markovian):
         onward = [rate * (1 - c) for rate, c in zip(self.rates, self.completion, strict=False)]
         return phases_in_series(self.rates, onward)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.COXIAN, self.rates + self.completion
 
     def spelling(self, style: Style) -> str:

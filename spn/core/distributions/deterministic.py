@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Atoms, Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -54,10 +54,10 @@ class Deterministic(Distribution):
     def draw(self, rng: Source) -> float:
         return float(self.value)
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...]:
+    def atoms(self) -> Atoms:
         return ((self.value, 1.0),)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.DETERMINISTIC, (float(self.value),)
 
     def spelling(self, style: Style) -> str:

@@ -12,8 +12,8 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
-from spn.core.distributions.base import FULL, Distribution, Style, to_floats
+from spn.core.arrays import Floats, sum_tails
+from spn.core.distributions.base import FULL, Atoms, Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -90,7 +90,7 @@ class Empirical(Distribution):
         ]
 
     def survival(self, x: Floats | float) -> Floats:
-        above = np.append(np.cumsum(self.weights[::-1])[::-1], 0.0)
+        above = np.append(sum_tails(self.weights), 0.0)
         above[0] = 1.0
         return np.asarray(above[np.searchsorted(self._floats(), to_floats(x), side="right")])
 
@@ -103,10 +103,10 @@ class Empirical(Distribution):
     def draw(self, rng: Source) -> float:
         return float(self.values[bisect_right(self.sums, rng.random())])
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...]:
+    def atoms(self) -> Atoms:
         return self._atoms
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.EMPIRICAL, self.sums + tuple(float(v) for v in self.values)
 
     def spelling(self, style: Style) -> str:

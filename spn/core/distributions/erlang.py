@@ -7,7 +7,14 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, phases_in_series, to_floats
+from spn.core.distributions.base import (
+    Distribution,
+    Encoding,
+    PhaseType,
+    Style,
+    phases_in_series,
+    to_floats,
+)
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -65,7 +72,7 @@ class Erlang(Distribution):
     def phase_type(self) -> PhaseType | None:
         return stages(self.k, self.rate) if self.k <= MAX_PHASES else None
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.ERLANG, (float(self.k), self.rate)
 
     def spelling(self, style: Style) -> str:

@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -56,7 +56,7 @@ class Exponential(Distribution):
     def phase_type(self) -> PhaseType:
         return PhaseType(alpha=(1.0,), generator=((-self.rate,),))
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.EXPONENTIAL, (self.rate,)
 
     def spelling(self, style: Style) -> str:

@@ -27,7 +27,7 @@ from spn.core.distributions.family import (
     not_negative,
     scalar,
 )
-from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.expr.nodes import Exact, exact
 
 
@@ -67,8 +67,7 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
         return _build_capped(positional, named)
     definition = FAMILIES.get(family)
     if definition is None:
-        near = closest_match(family, FAMILIES)
-        hint = f"did you mean {near}?" if near else f"there are {', '.join(sorted(FAMILIES))}"
+        hint = suggest_closest(family, FAMILIES) or f"there are {', '.join(sorted(FAMILIES))}"
         raise make_error(ModelError, "E0203", f"unknown distribution family {family}", help=hint)
     try:
         arguments = {

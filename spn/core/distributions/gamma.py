@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
 from spn.core.distributions.erlang import MAX_PHASES, stages
 from spn.core.distributions.family import (
     Arguments,
@@ -69,7 +69,7 @@ class Gamma(Distribution):
             else None
         )
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.GAMMA, (self.shape, self.scale)
 
     def spelling(self, style: Style) -> str:

@@ -9,8 +9,8 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style
+from spn.core.arrays import Floats, sum_tails
+from spn.core.distributions.base import Distribution, Encoding, Style
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.family import assign
 from spn.core.distributions.leaves import leaves
@@ -46,7 +46,7 @@ class Histogram(Distribution):
 
     @cached_property
     def _above(self) -> Floats:
-        sums = np.append(np.cumsum(self.masses[::-1])[::-1], 0.0)
+        sums = np.append(sum_tails(self.masses), 0.0)
         return np.asarray(sums / sums[0])
 
     @cached_property
@@ -84,7 +84,7 @@ class Histogram(Distribution):
         fraction = (u - levels[i - 1]) / (levels[i] - levels[i - 1])
         return float(edges[i - 1] + (edges[i] - edges[i - 1]) * fraction)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.HISTOGRAM, (*self._below.tolist(), *self.edges.tolist())
 
     def spelling(self, style: Style) -> str:
@@ -174,7 +174,7 @@ def decompose(distribution: Distribution, support: Distribution, tolerance: floa
 def trim(edges: Floats, masses: Floats, cutoff: float) -> tuple[float, Histogram | None]:
     """Return the total mass, and the histogram without the ends of probability below ``cutoff``."""
     below = np.cumsum(masses)
-    above = np.cumsum(masses[::-1])[::-1]
+    above = sum_tails(masses)
     kept = np.flatnonzero((below > cutoff) & (above > cutoff))
     if not len(kept):
         return 0.0, None

@@ -10,7 +10,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -92,7 +92,7 @@ class HyperExponential(Distribution):
             ),
         )
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.HYPEREXPONENTIAL, self.sums + self.rates
 
     def spelling(self, style: Style) -> str:

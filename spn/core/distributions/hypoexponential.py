@@ -6,7 +6,7 @@ import math
 from typing import ClassVar
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, phases_in_series
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, phases_in_series
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import (
     Arguments,
@@ -62,7 +62,7 @@ class HypoExponential(Distribution):
     def phase_type(self) -> PhaseType:
         return phases_in_series(self.rates, self.rates)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.HYPOEXPONENTIAL, self.rates
 
     def spelling(self, style: Style) -> str:

@@ -23,7 +23,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style
+from spn.core.distributions.base import Atoms, Components, Distribution, Encoding, Style
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.family import assign, cumulative, not_negative
 from spn.core.distributions.leaves import leaves
@@ -84,10 +84,10 @@ class Column(Distribution):
     def draw(self, rng: Source) -> float:
         return self.marginal.draw(rng)
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+    def atoms(self) -> Atoms | None:
         return self.marginal.atoms()
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         """Encode the marginal; :mod:`spn.core.compiled.tables` encodes joint sampling."""
         return self.marginal.encoded()
 
@@ -115,7 +115,7 @@ class SharedDraw(Column):
     def __post_init__(self) -> None:
         assign(self, sample_size=self.marginal.sample_size)
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...] | None:
+    def components(self) -> Components | None:
         if self.marginal.components() is None:
             return None
         parts = leaves(self.marginal)

@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -72,7 +72,7 @@ class Lognormal(Distribution):
     def draw(self, rng: Source) -> float:
         return math.exp(self.mu + self.sigma * rng.standard_normal())
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.LOGNORMAL, (self.mu, self.sigma)
 
     def spelling(self, style: Style) -> str:

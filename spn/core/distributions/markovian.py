@@ -9,7 +9,7 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, sum_tails
 from spn.core.distributions.base import Distribution, PhaseType, to_floats
 from spn.core.distributions.inversion import invert_unbounded
 from spn.core.immutable import immutable
@@ -80,9 +80,7 @@ def _uniformise(chain: PhaseType, x: Floats) -> Floats:
 
     absorption, left = _table(chain, x)
     # The probabilities of being absorbed and not absorbed after k jumps.
-    outcomes = np.array(
-        [np.append(0.0, np.cumsum(absorption[:-1])), np.cumsum(absorption[::-1])[::-1] + left]
-    )
+    outcomes = np.array([np.append(0.0, np.cumsum(absorption[:-1])), sum_tails(absorption) + left])
     mean = _max_rate(chain) * x
     with np.errstate(divide="ignore"):
         log_mean = np.maximum(np.log(mean), -1e300)

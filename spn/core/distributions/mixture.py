@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style
+from spn.core.distributions.base import Atoms, Components, Distribution, PhaseType, Style
 from spn.core.distributions.family import assign, format_probabilities, probabilities
 from spn.core.distributions.inversion import invert
 from spn.core.distributions.leaves import ONE, ZERO, Leaf, draw, leaves
@@ -82,7 +82,7 @@ class Mixture(Distribution):
             else None
         )
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+    def atoms(self) -> Atoms | None:
         merged: dict[Exact, float] = {}
         for p, distribution in self.parts:
             atoms = distribution.atoms()
@@ -92,7 +92,7 @@ class Mixture(Distribution):
                 merged[value] = merged.get(value, 0.0) + p * q
         return tuple(sorted(merged.items()))
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+    def components(self) -> Components:
         return tuple((p, ONE, ZERO, distribution) for p, distribution in self.parts)
 
     def spelling(self, style: Style) -> str:

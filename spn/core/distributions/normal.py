@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -85,7 +85,7 @@ class TruncatedNormal(Distribution):
             if x >= 0:
                 return x
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.NORMAL, (self.mu, self.sigma)
 
     def spelling(self, style: Style) -> str:

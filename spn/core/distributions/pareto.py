@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -67,7 +67,7 @@ class Pareto(Distribution):
     def draw(self, rng: Source) -> float:
         return self.scale * math.exp(rng.standard_exponential() / self.alpha)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.PARETO, (self.alpha, self.scale)
 
     def spelling(self, style: Style) -> str:

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import PhaseType, Style
+from spn.core.distributions.base import Encoding, PhaseType, Style
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -67,7 +67,7 @@ class PhaseTypeDistribution(Markovian):
     def phase_type(self) -> PhaseType:
         return PhaseType(alpha=self.alpha, generator=self.generator)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         times = np.linalg.solve(-np.array(self.generator).T, self.alpha)  # in each phase
         if (jumps := float(times @ self.walk.totals)) > MAX_JUMPS:
             raise make_error(

@@ -13,7 +13,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import ZERO, Distribution, Style
+from spn.core.distributions.base import ZERO, Atoms, Components, Distribution, Style
 from spn.core.distributions.families import Deterministic, Mixture, Scaled
 from spn.core.distributions.family import assign
 from spn.core.distributions.histogram import Histogram
@@ -76,7 +76,7 @@ class Phases(Distribution):
         start, end = self.elapsed[phase : phase + 2]
         return np.asarray(start + (position - phase) * (end - start))
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+    def components(self) -> Components:
         return ((1.0, Fraction(1), ZERO, self.total),)
 
     def mean(self) -> float:
@@ -97,7 +97,7 @@ class Phases(Distribution):
     def draw(self, rng: Source) -> float:
         return self.total.draw(rng)
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+    def atoms(self) -> Atoms | None:
         return self.total.atoms()
 
     def spelling(self, style: Style) -> str:

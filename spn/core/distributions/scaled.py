@@ -6,7 +6,7 @@ from dataclasses import field
 from typing import ClassVar
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
+from spn.core.distributions.base import Atoms, Components, Distribution, PhaseType, Style, to_floats
 from spn.core.distributions.family import Role, assign, format_argument, positive
 from spn.core.distributions.leaves import ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
@@ -55,11 +55,11 @@ class Scaled(Distribution):
             generator=tuple(tuple(rate / by for rate in row) for row in chain.generator),
         )
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+    def atoms(self) -> Atoms | None:
         atoms = self.distribution.atoms()
         return None if atoms is None else tuple((self.by * value, p) for value, p in atoms)
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+    def components(self) -> Components:
         return ((1.0, self.by, ZERO, self.distribution),)
 
     def spelling(self, style: Style) -> str:

@@ -6,7 +6,7 @@ from dataclasses import field
 from typing import ClassVar
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
+from spn.core.distributions.base import Atoms, Components, Distribution, PhaseType, Style, to_floats
 from spn.core.distributions.family import Role, assign, finite, format_argument
 from spn.core.distributions.leaves import ONE, Leaf, draw, leaves
 from spn.core.distributions.random import Source
@@ -52,11 +52,11 @@ class Shifted(Distribution):
     def phase_type(self) -> PhaseType | None:
         return self.distribution.phase_type() if self.by == 0 else None
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+    def atoms(self) -> Atoms | None:
         atoms = self.distribution.atoms()
         return None if atoms is None else tuple((self.by + value, p) for value, p in atoms)
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+    def components(self) -> Components:
         return ((1.0, ONE, self.by, self.distribution),)
 
     def spelling(self, style: Style) -> str:

@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -93,7 +93,7 @@ class Triangular(Distribution):
             return self.low + math.sqrt(u * width * rise)
         return self.high - math.sqrt((1 - u) * width * fall)
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.TRIANGULAR, (self.low, self.mode, self.high)
 
     def spelling(self, style: Style) -> str:

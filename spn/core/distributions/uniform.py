@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -57,7 +57,7 @@ class Uniform(Distribution):
     def draw(self, rng: Source) -> float:
         return self.low + (self.high - self.low) * rng.random()
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.UNIFORM, (self.low, self.high)
 
     def spelling(self, style: Style) -> str:

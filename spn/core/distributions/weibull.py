@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -68,7 +68,7 @@ class Weibull(Distribution):
         """Return the exponential representation if the shape is 1, else None."""
         return PhaseType(alpha=(1.0,), generator=((-1 / self.scale,),)) if self.shape == 1 else None
 
-    def encoded(self) -> tuple[int, tuple[float, ...]]:
+    def encoded(self) -> Encoding:
         return Sampler.WEIBULL, (self.shape, self.scale)
 
     def spelling(self, style: Style) -> str:

@@ -112,7 +112,7 @@ def decimal(value: Exact) -> str:
         return repr(value).replace("e+", "e")
     if value.denominator == 1:
         return str(value.numerator)
-    places = _decimal_places(value.denominator)
+    places = count_decimal_places(value.denominator)
     if places is None or places > 30:
         return f"{value.numerator} / {value.denominator}"
     return _format_digits(value, places)
@@ -129,7 +129,7 @@ def _format_digits(value: Fraction, places: int) -> str:
     return f"{sign}{digits[:leading]}.{digits[leading:]}"
 
 
-def _decimal_places(denominator: int) -> int | None:
+def count_decimal_places(denominator: int) -> int | None:
     """Return the decimal places a reduced fraction needs, or None if it is recurring."""
     twos = fives = 0
     while denominator % 2 == 0:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from spn.core.distributions.family import SUPPORTED_RANGE, is_extreme
-from spn.core.errors import Diagnostic, closest_match
+from spn.core.errors import Diagnostic, suggest_closest
 from spn.core.expr.nodes import ONE, Exact, Node, Number, places_of
 from spn.core.net.joint import column_uses
 from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed_transitions
@@ -169,12 +169,11 @@ def _check_place(place: Place) -> Iterator[Diagnostic]:
 def _undeclared_error(
     kind: str, name: str, user: str, declared: set[str], span: Span | None
 ) -> Diagnostic:
-    near = closest_match(name, declared)
     return _error(
         "E0201",
         f"{user} uses the {kind} {name}, which is not declared",
         span,
-        f"did you mean {near}?" if near else f"declare {kind} {name}",
+        (suggest_closest(name, declared) or f"declare {kind} {name}"),
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from spn.core.expr.nodes import ONE, Node, Number, places_of
+from spn.core.graphs import find_components
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Immediate, Instance, Net, Transition, cached_by_net
 
@@ -25,13 +26,10 @@ def independent_components(net: Net) -> tuple[Net, ...]:
         *(("link", link.name) for link in net.links),
         *(("transition", t.name) for t in net.transitions),
     ]
-    root = _component_roots(names, _edges(net))
-    roots = dict.fromkeys(root[n] for n in names)
-    return (
-        (net,)
-        if len(roots) < 2
-        else tuple(subnet(net, {n for n in names if root[n] == r}) for r in roots)
-    )
+    components = find_components(names, _edges(net))
+    if len(components) < 2:
+        return (net,)
+    return tuple(subnet(net, set(members)) for members in components)
 
 
 def _edges(net: Net) -> Iterator[tuple[Name, Name]]:
@@ -72,20 +70,6 @@ def _neighbours(t: Transition) -> Iterator[Name]:
     yield from (
         ("place", p) for e in list_expressions(t) if e is not ONE for p in sorted(places_of(e))
     )
-
-
-def _component_roots(names: list[Name], edges: Iterator[tuple[Name, Name]]) -> dict[Name, Name]:
-    """Map each node to a representative of its component, by union-find."""
-    parent = {n: n for n in names}
-
-    def find_root(n: Name) -> Name:
-        while parent[n] != n:
-            parent[n] = n = parent[parent[n]]
-        return n
-
-    for a, b in edges:
-        parent[find_root(a)] = find_root(b)
-    return {n: find_root(n) for n in names}
 
 
 def subnet(net: Net, names: set[Name]) -> Net:

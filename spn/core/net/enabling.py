@@ -19,7 +19,16 @@ from spn.core.expr.nodes import (
     places_of,
 )
 from spn.core.net.folding import Aggregate
-from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Net,
+    Timed,
+    Transition,
+    find_arc_places,
+    find_capacities,
+)
 
 MAX_CLOCKS = 2**31  # stands for infinitely many servers
 
@@ -42,8 +51,8 @@ def _enabling_terms(t: Transition, net: Net) -> list[Node]:
             parts.append(Tokens(arc.place) >= arc.multiplicity)
         elif arc.kind is ArcKind.INHIBITOR:
             parts.append(_inhibitor_condition(arc))
-    capacities = {p.name: p.capacity for p in net.places if p.capacity is not None}
-    flushed = {arc.place for arc in t.arcs if arc.kind is ArcKind.FLUSH}
+    capacities = find_capacities(net)
+    flushed = find_arc_places(t, ArcKind.FLUSH)
     for p, b in _total_multiplicities(t, ArcKind.OUTPUT).items():
         if p in capacities:
             left: Node = as_node(0) if p in flushed else Tokens(p) - takes.get(p, as_node(0))

@@ -25,6 +25,8 @@ from spn.core.net.model import (
     Place,
     Timed,
     Transition,
+    collect_names,
+    reserve_name,
     timed_transitions,
 )
 from spn.core.net.phase_expansion import Expansion, expand, running_clocks
@@ -67,7 +69,7 @@ def extract_general_clocks(net: Net) -> GeneralClockNet:
     expansion = expand(replace(net, transitions=plain))
     reset = {name for t in net.transitions for name in t.resets}
     tracked = [t for t in general if t.memory is Memory.RESUME or repeats(t) or t.name in reset]
-    place = {t.name: _unique_name(f"{t.name} clock", expansion.net) for t in tracked}
+    place = {t.name: reserve_name(f"{t.name} clock", collect_names(expansion.net)) for t in tracked}
     return GeneralClockNet(
         net=_add_clock_places(net, expansion, tracked, place),
         expansion=expansion,
@@ -78,13 +80,6 @@ def extract_general_clocks(net: Net) -> GeneralClockNet:
 
 def _exponential(t: Timed) -> Timed:
     return replace(t, distribution=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART)
-
-
-def _unique_name(name: str, net: Net) -> str:
-    taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
-    while name in taken:
-        name += "'"
-    return name
 
 
 def _add_clock_places(

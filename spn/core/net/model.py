@@ -7,7 +7,7 @@ bytes). Each ``span`` is a source location for error messages and is ignored in 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, fields, replace
 from enum import StrEnum
 from fractions import Fraction
@@ -328,3 +328,46 @@ def disable_transitions(net: Net, indices: Iterable[int]) -> Net:
     for i in indices:
         transitions[i] = replace(transitions[i], guard=as_node(0))
     return replace(net, transitions=tuple(transitions))
+
+
+def name_tokens(net: Net, marking: Sequence[int]) -> dict[str, int]:
+    """Return the token counts of the non-empty places by name."""
+    return {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
+
+
+def find_capacities(net: Net) -> dict[str, int]:
+    """Return the capacities of the places that have one."""
+    return {p.name: p.capacity for p in net.places if p.capacity is not None}
+
+
+def index_timed_transitions(net: Net) -> dict[int, Timed]:
+    """Return the timed transitions by their positions in ``net.transitions``."""
+    return {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
+
+
+def is_reset(net: Net, t: Transition) -> bool:
+    """Return whether some transition resets the clocks of `t`."""
+    return any(t.name in u.resets for u in net.transitions)
+
+
+def find_arc_places(t: Transition, *kinds: ArcKind) -> set[str]:
+    """Return the places that a transition reaches by arcs of some kinds."""
+    return {arc.place for arc in t.arcs if arc.kind in kinds}
+
+
+def collect_names(net: Net) -> set[str]:
+    """Return the names of all places, transitions and links."""
+    return {x.name for x in (*net.places, *net.transitions, *net.links)}
+
+
+def reserve_name(name: str, taken: set[str], mark: str = "'") -> str:
+    """Append `mark` to a name until it is not in `taken`, and add it there."""
+    while name in taken:
+        name += mark
+    taken.add(name)
+    return name
+
+
+def name_initial_tokens(net: Net) -> dict[str, int]:
+    """Return the initial token counts of all places by name."""
+    return {p.name: p.initial for p in net.places}

@@ -32,6 +32,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from fractions import Fraction
+from functools import partial
 from typing import TypeVar
 
 from spn.core.distributions.base import PhaseType
@@ -49,6 +50,7 @@ from spn.core.expr.nodes import (
     as_node,
     constant,
 )
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
@@ -62,6 +64,11 @@ from spn.core.net.model import (
     Timed,
     Transfer,
     Transition,
+    collect_names,
+    find_arc_places,
+    find_capacities,
+    is_reset,
+    reserve_name,
 )
 
 T = TypeVar("T")
@@ -106,7 +113,7 @@ def expand(net: Net) -> Expansion:
     multiphase = [
         t for t in net.transitions if isinstance(t, Timed) and len(distributions[t.name].alpha) > 1
     ]
-    name = _namer(net)
+    name = partial(reserve_name, taken=collect_names(net))
     parts = {
         t.name: _make_expander(t, distributions[t.name], level, net, name)
         for level, t in enumerate(reversed(multiphase), start=1)
@@ -233,8 +240,8 @@ def is_persistent(t: Timed, net: Net) -> bool:
 
     This holds if the transition has no side conditions and is the only consumer of its inputs.
     """
-    capped = {p.name for p in net.places if p.capacity is not None}
-    own = {a.place for a in t.arcs if a.kind is ArcKind.INPUT}
+    capped = set(find_capacities(net))
+    own = find_arc_places(t, ArcKind.INPUT)
     if t.guard is not None or any(
         a.kind not in (ArcKind.INPUT, ArcKind.OUTPUT)
         or (a.kind is ArcKind.INPUT and constant(a.multiplicity) is None)
@@ -252,19 +259,6 @@ def _append_arcs(arcs: tuple[Arc, ...], more: Iterable[Arc]) -> tuple[Arc, ...]:
 
 def _arc(kind: ArcKind, place: str, multiplicity: int = 1) -> Arc:
     return Arc(kind=kind, place=place, multiplicity=as_node(multiplicity))
-
-
-def _namer(net: Net) -> Callable[[str], str]:
-    """Return a function that generates unused node names."""
-    taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
-
-    def name(candidate: str) -> str:
-        while candidate in taken:
-            candidate += "'"
-        taken.add(candidate)
-        return candidate
-
-    return name
 
 
 def _make_expander(
@@ -286,7 +280,7 @@ class _Expander(ABC):
         self.n = len(distribution.alpha)
         self.persistent = is_persistent(t, net)
         self.resumes = t.memory is Memory.RESUME and not self.persistent
-        self.reset = any(t.name in u.resets for u in net.transitions)
+        self.reset = is_reset(net, t)
         self.clocks = running_clocks(t, net)
         self.completion_names: list[str] = []
         self.steps: dict[str, tuple[int, int]] = {}
@@ -602,11 +596,7 @@ def running_clocks(t: Timed, net: Net) -> Node:
 
 
 def _multiplicities(t: Timed, kind: ArcKind) -> dict[str, list[Node]]:
-    by_place: dict[str, list[Node]] = {}
-    for arc in t.arcs:
-        if arc.kind is kind:
-            by_place.setdefault(arc.place, []).append(arc.multiplicity)
-    return by_place
+    return group_pairs((arc.place, arc.multiplicity) for arc in t.arcs if arc.kind is kind)
 
 
 def _sum(nodes: list[Node]) -> Node:
@@ -647,7 +637,7 @@ def _test_conditions(t: Timed) -> Iterable[Node]:
 
 def _capacity_conditions(t: Timed, net: Net) -> Iterable[Node]:
     """Yield the conditions that no output place exceeds its capacity after firing."""
-    capacity = {p.name: p.capacity for p in net.places if p.capacity is not None}
+    capacity = find_capacities(net)
     taken = _multiplicities(t, ArcKind.INPUT)
     flushed = _multiplicities(t, ArcKind.FLUSH)
     for place, multiplicities in _multiplicities(t, ArcKind.OUTPUT).items():

@@ -22,6 +22,7 @@ from spn.core.net.model import (
     Net,
     Order,
     cached_by_net,
+    find_arc_places,
     immediate_transitions,
     place_index,
 )
@@ -95,7 +96,7 @@ def _list_changes(t: Immediate) -> set[Change]:
 
 def _list_disabling_changes(net: Net, t: Immediate) -> set[Change]:
     """Return the changes that can disable a transition, or alter its weight or its effect."""
-    read = {a.place for a in t.arcs if a.kind is FLUSH}.union(*map(places_of, list_expressions(t)))
+    read = find_arc_places(t, FLUSH).union(*map(places_of, list_expressions(t)))
     changes = {(place, gains) for place in read for gains in (True, False)}
     for a in t.arcs:
         if a.kind is not OUTPUT or net.places[place_index(net)[a.place]].capacity:

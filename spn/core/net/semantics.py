@@ -18,6 +18,7 @@ from spn.core import budget
 from spn.core.errors import SemanticsError, SpnError, make_error
 from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import Atom, Exact, Node, Number, Tokens, constant
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
@@ -109,10 +110,7 @@ def _prepare(
 def _group_arcs(
     arcs: tuple[Arc, ...], kind: ArcKind, places: Mapping[str, int]
 ) -> tuple[PlaceArcs, ...]:
-    by_place: dict[int, list[Arc]] = {}
-    for arc in arcs:
-        if arc.kind is kind:
-            by_place.setdefault(places[arc.place], []).append(arc)
+    by_place = group_pairs((places[arc.place], arc) for arc in arcs if arc.kind is kind)
     return tuple(
         PlaceArcs(p, tuple(group), _constant(kind, group)) for p, group in by_place.items()
     )

@@ -7,7 +7,18 @@ from dataclasses import replace
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, call, equal, places_of, tokens
 from spn.core.immutable import immutable
 from spn.core.net.components import list_expressions
-from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Transition
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Immediate,
+    Net,
+    Place,
+    Transition,
+    collect_names,
+    find_capacities,
+    immediate_transitions,
+    reserve_name,
+)
 
 
 @immutable(kw_only=True)
@@ -32,11 +43,11 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
     of that token is preserved: vanishing markings do not affect clocks, and the new arc of ``second``
     has multiplicity 0 unless a token is tagged.
     """
-    taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
+    taken = collect_names(net)
     brought, free, ahead, follow, skip = (
-        _unique_name(name, taken) for name in ("brought", "free", "ahead", "follow", "skip")
+        reserve_name(name, taken, "_") for name in ("brought", "free", "ahead", "follow", "skip")
     )
-    priority = 1 + max((t.priority for t in net.transitions if isinstance(t, Immediate)), default=0)
+    priority = 1 + max((t.priority for t in immediate_transitions(net)), default=0)
 
     def add_tag_arcs(t: Transition) -> Transition:
         if t.name == first:
@@ -89,7 +100,7 @@ def ignores_later_arrivals(net: Net, first: str) -> bool:
     This holds for queues in series, where each other transition looks only at its one input. A
     transition that takes several tokens at once waits for later ones.
     """
-    if net.links or any(p.capacity is not None for p in net.places):
+    if net.links or bool(find_capacities(net)):
         return False
     for t in net.transitions:
         conditions = [(a.kind, a.multiplicity) for a in t.arcs if a.kind is not ArcKind.OUTPUT]
@@ -98,10 +109,3 @@ def ignores_later_arrivals(net: Net, first: str) -> bool:
         if t.resets or not (is_plain or t.name == first):
             return False
     return True
-
-
-def _unique_name(name: str, taken: set[str]) -> str:
-    while name in taken:
-        name += "_"
-    taken.add(name)
-    return name

@@ -6,9 +6,8 @@ clocks belongs to one token of that place; see docs/theory/semantics.md.
 
 from __future__ import annotations
 
-from collections import defaultdict
-
 from spn.core.expr.nodes import ONE, Tokens, constant, places_of
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     FLUSH,
@@ -27,6 +26,7 @@ from spn.core.net.model import (
     cached_by_net,
     immediate_transitions,
     place_index,
+    timed_transitions,
 )
 from spn.core.net.queues import find_fifo_inputs
 
@@ -80,10 +80,9 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
     per_token = _group_per_token(net)
     if not per_token:
         return ()
-    neighbours: dict[tuple[ArcKind, str], list[Transition]] = defaultdict(list)
-    for t in net.transitions:
-        for key in {(a.kind, a.place) for a in t.arcs}:
-            neighbours[key].append(t)
+    neighbours = group_pairs(
+        (key, t) for t in net.transitions for key in {(a.kind, a.place) for a in t.arcs}
+    )
     found = []
     for name, own in per_token.items():
         consumers = neighbours[INPUT, name]
@@ -115,11 +114,7 @@ def find_queue_places(net: Net) -> list[ClockedPlace]:
 
 
 def _group_per_token(net: Net) -> dict[str, list[Timed]]:
-    per_token: dict[str, list[Timed]] = defaultdict(list)
-    for t in net.transitions:
-        if isinstance(t, Timed) and (name := clocked_input(t)):
-            per_token[name].append(t)
-    return per_token
+    return group_pairs((name, t) for t in timed_transitions(net) if (name := clocked_input(t)))
 
 
 def clocked_input(t: Transition) -> str:

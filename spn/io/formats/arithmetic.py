@@ -14,7 +14,7 @@ from typing import Any
 
 import lark
 
-from spn.core.errors import ModelError, SpnError, closest_match, make_error
+from spn.core.errors import ModelError, SpnError, make_error, suggest_closest
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
@@ -278,10 +278,9 @@ class Expression:
         name = re.sub(r"\s*([(),])\s*", lambda m: m[1].strip("()"), name)
         node = self.names.terms.get(name, _TRUTH.get(name.lower()))
         if node is None:
-            suggestion = closest_match(name, self.names.terms)
             raise self.error(
                 f"has the unknown name {name!r}",
-                f"did you mean {suggestion}?" if suggestion else "",
+                suggest_closest(name, self.names.terms),
             )
         return node
 

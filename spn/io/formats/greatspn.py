@@ -28,7 +28,7 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.pareto import Pareto
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
-from spn.core.errors import ModelError, make_error
+from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
@@ -58,6 +58,7 @@ from spn.core.net.model import (
     Servers,
     Timed,
     Transition,
+    find_capacities,
     timed_transitions,
 )
 from spn.core.source import Span
@@ -73,12 +74,10 @@ from spn.io.formats.importer import (
     read_points,
     require_integer,
     select_net,
-    suggest,
     truncated_exponential,
 )
 from spn.io.formats.plain import (
     ExportedModel,
-    capacities,
     clock_losses,
     constant_arcs,
     describe_loss,
@@ -348,7 +347,10 @@ class _Reader(Importer):
             if name not in self.nodes or self.nodes[name].name != expected:
                 message = f"there is no {expected} {name or '(without a name)'} for this arc"
                 raise element_error(
-                    "E0824", message, e, suggest(name, [x.get("name") for x in self._all(expected)])
+                    "E0824",
+                    message,
+                    e,
+                    suggest_closest(name, [x.get("name") for x in self._all(expected)]),
                 )
         return KINDS[kind], place, transition
 
@@ -438,7 +440,7 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     net = model.net
     reject_transfers(net, NAME)
     places = {p.name for p in net.places}
-    place_capacities = capacities(net)
+    place_capacities = find_capacities(net)
     if shared := [t.name for t in net.transitions if t.name in places]:
         raise export_error(
             NAME,

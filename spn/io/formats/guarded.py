@@ -28,7 +28,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import Average, Passage, Throughput
 from spn.core.model import Model
 from spn.core.net.enabling import clock_count_expression, enabling_condition
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition
+from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition, find_arc_places
 from spn.io.formats.plain import (
     clock_losses,
     export_error,
@@ -226,7 +226,7 @@ def _multiply(a: Node, b: Node) -> Node:
 
 def _updates(t: Transition) -> dict[str, Node]:
     """Compute the new token counts by applying flush, input and output arcs in order."""
-    flushed = {a.place for a in t.arcs if a.kind is ArcKind.FLUSH}
+    flushed = find_arc_places(t, ArcKind.FLUSH)
     updates: dict[str, Node] = {p: Number(exact(0)) for p in flushed}
     for arc in t.arcs:
         before = updates.get(arc.place, Tokens(arc.place))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import reduce
 from graphlib import CycleError, TopologicalSorter
@@ -21,8 +21,8 @@ from spn.core.errors import (
     ModelError,
     Severity,
     SpnError,
-    closest_match,
     make_error,
+    suggest_closest,
 )
 from spn.core.expr.nodes import ONE, Exact, Node, Number, Tokens, constant, places_of
 from spn.core.figure import Figure, Point
@@ -244,7 +244,7 @@ def select_net(root: Element, nets: list[tuple[Element, list[str]]], name: str) 
             if matches
             else f"there is no net {name} in this file"
         )
-        help = f"{suggest(name, available)} there are {', '.join(available)}".strip()
+        help = f"{suggest_closest(name, available)} there are {', '.join(available)}".strip()
     else:
         message = f"there are {len(nets)} nets in this file: {', '.join(available)}"
         help = f"select one after the file name: {root.span.source.name}#{available[0]}"
@@ -274,12 +274,6 @@ def read_points(elements: Iterable[Element], x: float = 0, y: float = 0) -> tupl
     except ValueError:
         return ()
     return points if all(math.hypot(*point) < MAX_COORDINATE for point in points) else ()
-
-
-def suggest(name: str, candidates: Collection[str]) -> str:
-    """Return a "did you mean" hint, or an empty string if no candidate is similar."""
-    suggestion = closest_match(name, candidates)
-    return f"did you mean {suggestion}?" if suggestion else ""
 
 
 def element_error(code: str, message: str, e: Element, help: str = "") -> SpnError:

@@ -41,6 +41,7 @@ from spn.core.expr.nodes import (
     map_expression,
     places_of,
 )
+from spn.core.grouping import group_pairs
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import (
@@ -296,9 +297,7 @@ class _Reader(Importer):
         """Yield each arc with its end nodes, skipping intermediate joints."""
         segments = [e for e in self.entities.children if e.name in ("arc", "inhibitor-arc")]
         ends = [(e, self._end(e, "from"), self._end(e, "to")) for e in segments]
-        following: dict[str, list[tuple[Element, str]]] = {}
-        for e, source, target in ends:
-            following.setdefault(source, []).append((e, target))
+        following = group_pairs((source, (e, target)) for e, source, target in ends)
         for e, source, first in ends:
             if self.nodes[source].name == "joint":
                 continue

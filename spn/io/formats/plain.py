@@ -12,7 +12,7 @@ from pathlib import Path
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, make_error
 from spn.core.expr.nodes import ONE, Exact, constant, exact
-from spn.core.formatting import count
+from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import (
@@ -56,11 +56,6 @@ class ConstantArcs:
     gives: dict[str, int] = field(default_factory=dict)
     tests: dict[str, int] = field(default_factory=dict)
     below: dict[str, int] = field(default_factory=dict)
-
-
-def capacities(net: Net) -> dict[str, int]:
-    """Return the finite place capacities."""
-    return {p.name: p.capacity for p in net.places if p.capacity is not None}
 
 
 def constant_arcs(t: Transition, capacities: Mapping[str, int], to: str) -> ConstantArcs:
@@ -191,8 +186,7 @@ def describe_loss(to: str, feature: str, nodes: Sequence[Transition | Place]) ->
     """Return the error for a feature that an export omits from these nodes, if any."""
     if not nodes:
         return []
-    others = f" and {len(nodes) - 3} more" if len(nodes) > 3 else ""
-    what = f"the {feature} of {', '.join(node.name for node in nodes[:3])}{others}"
+    what = f"the {feature} of {list_first([node.name for node in nodes], 3)}"
     help = "the exported net can behave differently; use --lossy (lossy=True) to write it anyway"
     return list(export_error(to, what, nodes[0].span, help).diagnostics)
 

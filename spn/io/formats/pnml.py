@@ -19,10 +19,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from spn.core.distributions.factory import distribution
-from spn.core.errors import DataError, closest_match, make_error
+from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.expr.nodes import ONE, Node, Tokens, call, constant
 from spn.core.figure import Figure
-from spn.core.formatting import count
+from spn.core.formatting import count, list_first
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
 from spn.io.formats.arithmetic import ZERO, number, parse, total
@@ -240,9 +240,7 @@ class _Reader(Importer):
         if renamed := sorted(
             n for i, n in self.labels.items() if n == f"{_label(self.nodes[i], 'name')} ({i})"
         ):
-            excerpt = ", ".join(renamed[:3]) + (
-                f" and {len(renamed) - 3} more" if renamed[3:] else ""
-            )
+            excerpt = list_first(renamed, 3)
             self.warn(
                 f"several nodes share a name and are distinguished by their ids: {excerpt}",
                 self.net.span,
@@ -465,12 +463,11 @@ class _Reader(Importer):
         while True:
             node = self.nodes.get(node_id)
             if node is None:
-                suggestion = closest_match(node_id, self.nodes)
                 raise element_error(
                     "E0824",
                     f"there is no node {node_id}, the {side} of this arc",
                     e,
-                    f"did you mean {suggestion}?" if suggestion else "",
+                    suggest_closest(node_id, self.nodes),
                 )
             if node.name in ("place", "transition"):
                 return node_id

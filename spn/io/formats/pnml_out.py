@@ -14,10 +14,17 @@ from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
 from spn.core.figure import NetPoints
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Transition, timed_transitions
+from spn.core.net.model import (
+    INFINITE,
+    ArcKind,
+    Immediate,
+    Net,
+    Transition,
+    find_capacities,
+    timed_transitions,
+)
 from spn.io.formats.plain import (
     ExportedModel,
-    capacities,
     clock_losses,
     constant_arcs,
     describe_loss,
@@ -94,7 +101,7 @@ def _arcs(
     prefix = "a"
     while any(x.startswith(prefix) and x[len(prefix) :].isdigit() for x in used):
         prefix += "_"
-    place_capacities = capacities(net)
+    place_capacities = find_capacities(net)
     for t in net.transitions:
         arcs = without_tests(constant_arcs(t, place_capacities, NAME), t, NAME)
         for kind, weights in zip(_KINDS, (arcs.takes, arcs.below, arcs.gives), strict=True):

@@ -266,7 +266,7 @@ class Formulas(Lowering):
         return expand_call(node, function.statement, function.home, frame, self)
 
     def _name(self, node: ast.Name, frame: Frame) -> Value:
-        name = node.path[0].text if node.path else node.text
+        name = node.head
         if name in frame.indices or frame.scope.means_unit(node):
             return super()._name(node, frame)
         if argument := self.origins.expander.arguments.get((frame.prefix, name)):

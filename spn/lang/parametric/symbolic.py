@@ -761,7 +761,7 @@ def _list_used_names(s: ast.Param) -> Iterator[str]:
     for root in ast.expressions(s):
         for node in ast.walk(root):
             if isinstance(node, ast.Name):
-                yield node.path[0].text if node.path else node.text
+                yield node.head
             elif isinstance(node, ast.Call):
                 yield node.function.text
 

@@ -23,7 +23,7 @@ def freeze_distributions(source: Source, resolver: Resolver) -> str:
     ModelError for syntax errors.
     """
     file = parse(source)
-    unit = "" if any(isinstance(s, ast.UnitsNone) for s in file.statements) else "s"
+    unit = "" if file.is_unitless else "s"
     text = source.text
     sizes = list[int]()
     for statement in sorted(statements(file), key=lambda s: s.span.start, reverse=True):

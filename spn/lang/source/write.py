@@ -13,11 +13,12 @@ from typing import Any
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, Exact, UnaryOp
+from spn.core.expr.text import count_decimal_places
 from spn.core.net.model import ArcKind
 from spn.core.source import Source
 from spn.lang.source.format import format_source
 from spn.lang.syntax import ast
-from spn.lang.syntax.keywords import AFTER_ARCS, RESERVED
+from spn.lang.syntax.keywords import AFTER_ARCS, quote_identifier
 
 # Precedence levels. An operand of lower precedence than required is parenthesised.
 _ANY, _OR, _AND, _NOT, _COMPARE, _SUM, _PRODUCT, _UNARY, _POWER, _ATOM = range(10)
@@ -73,16 +74,11 @@ def _name(n: ast.Name) -> str:
         return ".".join(write(step) for step in n.path)
     if n.in_quotes:
         return f"`{n.text}`"
-    return n.text if n.text == "%" else _quote(n.text)
-
-
-def _quote(name: str) -> str:
-    """Put a name in backquotes unless it is an unreserved identifier."""
-    return name if name.isidentifier() and name not in RESERVED else f"`{name}`"
+    return n.text if n.text == "%" else quote_identifier(n.text)
 
 
 def _step(s: ast.PathSegment) -> str:
-    return _quote(s.text) + (f"[{_list(s.indices)}]" if s.indices else "")
+    return quote_identifier(s.text) + _index(s.indices)
 
 
 def decimal(value: Exact) -> str:
@@ -90,11 +86,9 @@ def decimal(value: Exact) -> str:
     exact = Fraction(value)
     if exact < 0:
         return f"-{decimal(-exact)}"
-    twos, rest = _power_of(2, exact.denominator)
-    fives, rest = _power_of(5, rest)
-    if rest != 1:
+    places = count_decimal_places(exact.denominator)
+    if places is None:
         return f"({exact.numerator}/{exact.denominator})"
-    places = max(twos, fives)
     digits = str(exact.numerator * 10**places // exact.denominator).rjust(places + 1, "0")
     integer = digits[: len(digits) - places]
     part = digits[len(digits) - places :]
@@ -110,15 +104,6 @@ def _scientific(digits: str, places: int) -> str:
     """Format ``digits * 10**-places`` in scientific notation."""
     mantissa = digits[0] + (f".{digits[1:]}" if len(digits) > 1 else "")
     return f"{mantissa}e-{places - len(digits) + 1}"
-
-
-def _power_of(base: int, number: int) -> tuple[int, int]:
-    """Return the multiplicity of ``base`` in ``number`` and the remaining factor."""
-    count = 0
-    while number % base == 0:
-        number //= base
-        count += 1
-    return count, number
 
 
 def _value(value: Exact, dimension: Dimension) -> tuple[str, int]:

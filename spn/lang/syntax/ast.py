@@ -30,6 +30,11 @@ class Name:
     in_quotes: bool = False
     path: tuple[PathSegment, ...] = ()
 
+    @property
+    def head(self) -> str:
+        """The first identifier, which is ``w`` in ``w[2].idle``."""
+        return self.path[0].text if self.path else self.text
+
 
 @immutable()
 class PathSegment:
@@ -517,6 +522,11 @@ class File:
     source: Source
     statements: tuple[Statement, ...]
     doc: str = ""
+
+    @property
+    def is_unitless(self) -> bool:
+        """Whether the file declares ``units none``."""
+        return any(isinstance(s, UnitsNone) for s in self.statements)
 
 
 # --- walking --------------------------------------------------------------------------------------

@@ -96,3 +96,8 @@ def quoted(name: str) -> str:
     """Put a name in backquotes if it is reserved or is not an identifier or path."""
     bare = (name.isidentifier() or _PATH.match(name)) and name not in RESERVED
     return name if bare else f"`{name}`"
+
+
+def quote_identifier(name: str) -> str:
+    """Put a name in backquotes unless it is an unreserved identifier."""
+    return name if name.isidentifier() and name not in RESERVED else f"`{name}`"

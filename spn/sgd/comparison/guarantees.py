@@ -34,6 +34,7 @@ from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node, constant
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, walk_all
 from spn.core.expr.typeset import typeset
 from spn.core.formatting import join_names
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.latex import pair_text
 from spn.core.model import Model, Property
@@ -618,10 +619,9 @@ class _Row:
         size = get_size(self.model)
         findings = self._findings[heading] | {_Extent.OWN: own}
         by_size = {n: x for n, x in findings.items() if isinstance(n, int)} | {size: own}
-        sizes: dict[Finding, list[int]] = {}
-        for n, finding in sorted(by_size.items()):
-            if finding.is_decided:
-                sizes.setdefault(finding, []).append(n)
+        sizes = group_pairs(
+            (finding, n) for n, finding in sorted(by_size.items()) if finding.is_decided
+        )
         parts = [self._add_sizes(finding, ns) for finding, ns in sizes.items()]
         if not own.is_decided:  # It comes first, so that no other size is taken for the answer.
             obstacle = next((x.obstacle for x in (own, *by_size.values()) if x.obstacle), "")

@@ -180,7 +180,7 @@ def find_scheduled_steps(totals: Floats, steps: Sequence[MeasuredStep]) -> Flags
         lower_quartiles = sorted_within_steps[first_rows + rank_counts // 4]
         is_scheduled |= find_slow_steps(lower_quartiles) & (rank_counts > 1)
     # Work that occurs in every step is ordinary work.
-    return np.asarray(is_scheduled[step_index] & ~is_scheduled.all())
+    return is_scheduled[step_index] & ~is_scheduled.all()
 
 
 def separate_workers(
@@ -424,7 +424,7 @@ def _restore_means(times: Floats, means: Floats) -> Floats:
 
 
 def _group_means(values: Floats, index: Ints) -> Floats:
-    return np.asarray(np.bincount(index, values) / np.bincount(index))
+    return np.bincount(index, values) / np.bincount(index)
 
 
 def _group_maxima(values: Floats, groups: Ints) -> Floats:

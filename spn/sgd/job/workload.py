@@ -30,6 +30,7 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
+from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.sgd.empirical import CONTENTION, SLOW_LINK
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
@@ -271,7 +272,7 @@ def _remove_contention(job: Profile, times: Floats, overlap: Floats, affected: F
     collective. It is spread over the operations that are flagged in `affected`.
     """
     shares = overlap / times[:, affected].sum(axis=1).clip(NS)
-    return np.asarray(times * (1 - choose_contention(job) * np.outer(shares.clip(0, 1), affected)))
+    return times * (1 - choose_contention(job) * np.outer(shares.clip(0, 1), affected))
 
 
 def _sample_passes(
@@ -629,10 +630,8 @@ def _tabulate_collectives(
     calls = np.ones(len(after))
     amounts = np.column_stack([gradient_share, weight_bytes / size, other_bytes, overheads, calls])
     before = np.maximum(after, awaited) + 1
-    totals: dict[tuple[str, int, int], Floats] = {}
-    for j, pattern in enumerate(schedule.patterns):
-        key = (pattern, after[j], before[j])
-        totals[key] = totals.get(key, 0.0) + amounts[j]
+    keys = zip(schedule.patterns, after, before, strict=True)
+    totals = sum_pairs(zip(keys, amounts, strict=True))
     return [CollectiveRow(*key, *total) for key, total in totals.items()]
 
 

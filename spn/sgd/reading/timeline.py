@@ -96,7 +96,7 @@ class Computation(NamedTuple):
         if not self.on_device:
             return host_times
         done = self.done[np.searchsorted(self.launches, host_times)]
-        return np.asarray(np.maximum(host_times, done))
+        return np.maximum(host_times, done)
 
 
 class Communication(NamedTuple):

@@ -357,7 +357,6 @@ class Trajectory:
 
     def reseed(self, rng: np.random.Generator) -> None:
         """Use another generator for future draws."""
-        self.rng = rng
         self.random = rng if self.library else Random(seeds_of(rng))
 
     @property

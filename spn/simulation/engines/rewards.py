@@ -12,9 +12,10 @@ from spn.core.arrays import Floats
 from spn.core.errors import SemanticsError, make_error
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Node
+from spn.core.grouping import group_pairs
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.core.net import semantics
-from spn.core.net.model import Marking
+from spn.core.net.model import Marking, transition_index
 from spn.core.net.semantics import Rules
 from spn.simulation.engines.protocol import UNLIKELY, Counter
 
@@ -48,11 +49,12 @@ class RewardAccumulator:
         self.counters = [[0.0] * len(rules.transitions) for _ in Counter]
         self._clocks: list[tuple[int, int]] = []  # (transition, running clocks)
         self._progressing: Sequence[int] = ()
-        self._index = {t.name: i for i, t in enumerate(rules.net.transitions)}
-        self._rewards: dict[int, list[tuple[int, Node]]] = {}
-        for i, p in enumerate(self.rewards):
-            if isinstance(p, FiringRate):
-                self._rewards.setdefault(self._index[p.transition], []).append((i, p.value))
+        self._index = transition_index(rules.net)
+        self._rewards = group_pairs(
+            (self._index[p.transition], (i, p.value))
+            for i, p in enumerate(self.rewards)
+            if isinstance(p, FiringRate)
+        )
         self._cache: dict[tuple[int, Marking], float] = {}
 
     def _read(self, i: int, node: Node, m: Marking) -> float:

@@ -15,6 +15,7 @@ from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Node, constant
+from spn.core.grouping import index_items
 from spn.core.measure import GradientRate, ReadRate, Reward, StampReward, evaluate_measure
 from spn.core.net.model import Order, Timed, Transition, place_index
 from spn.structural.gradient_arcs import get_worker
@@ -75,7 +76,7 @@ class GradientObserver:
         self.rewards = rewards
         self._flow = flow = rewards.flow
         self._trajectory = trajectory
-        self._workers = {x: k for k, x in enumerate(sorted(set(map(get_worker, flow.reads))))}
+        self._workers = index_items(sorted(set(map(get_worker, flow.reads))))
         shared = kernels.Parameters()
         self._parameters = {  # by gradient place
             place: kernels.Parameters() if flow.net.roles.local_update else shared

@@ -20,6 +20,7 @@ from spn.core.distributions.families import Exponential
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
+from spn.core.grouping import index_items
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.core.net.queues import has_shared_queue
@@ -85,7 +86,7 @@ def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floa
     from scipy.sparse import csc_matrix, eye
     from scipy.sparse.linalg import MatrixRankWarning, spsolve
 
-    number = {marking: i for i, marking in enumerate(transient)}
+    number = index_items(transient)
     inside = [
         (number[successor], i, p)
         for i, after in enumerate(steps)

@@ -28,8 +28,10 @@ from spn.core.expr.nodes import Node
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.expr.text import to_text
 from spn.core.formatting import join_names
+from spn.core.grouping import index_items
 from spn.core.measure import Average, Staleness, TimeAverage, follows_gradients, measure_rewards
 from spn.core.net import semantics
+from spn.core.net.model import name_tokens
 from spn.core.net.semantics import marking_text
 from spn.core.note import Note
 from spn.core.result import RecurrentClass
@@ -297,7 +299,7 @@ class AverageEstimation(Estimation):
 
         Among the separate series of hundreds of workers, one would always look transient.
         """
-        index = {reward: k for k, reward in enumerate(self.rewards)}
+        index = index_items(self.rewards)
         groups = {}
         for measure in self.model.measures:
             rewards = measure_rewards(measure.body, self.model.net)
@@ -326,6 +328,6 @@ class AverageEstimation(Estimation):
             probability=group.probability,
             size=group.size,
             kind=kind,
-            marking={p.name: k for p, k in zip(net.places, group.marking, strict=True) if k},
+            marking=name_tokens(net, group.marking),
             measures={name: f(group.averages) for name, f in self.functions.items()},
         )

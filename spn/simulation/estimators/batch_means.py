@@ -30,6 +30,7 @@ from spn.core.arrays import Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
@@ -57,7 +58,7 @@ from spn.simulation.estimators.recurrent_classes import ClosedClass
 from spn.simulation.executors import ControlFlowError
 from spn.simulation.parallel import ReplicationRunner, extend
 from spn.simulation.record import FinalState
-from spn.simulation.remote import Task
+from spn.simulation.remote import Replicator, Task
 from spn.simulation.streams import Simulator, Stream, check_distinct_streams, generator
 from spn.structural.marked_graph import count_steps_across, regenerates_at
 
@@ -201,9 +202,7 @@ class Sample:
 
     def groups(self) -> list[ClassEstimate]:
         """Return the classes in which the replications ended, most frequent first."""
-        members: dict[object, list[int]] = {}
-        for k, end in enumerate(self.ends):
-            members.setdefault(end.key, []).append(k)
+        members = group_pairs((end.key, k) for k, end in enumerate(self.ends))
         return [
             self._group(numbers)
             for numbers in sorted(members.values(), key=lambda numbers: -len(numbers))
@@ -598,7 +597,7 @@ def settling_length(classes: Sequence[ClosedClass] | None) -> int:
 
 def until_settled(
     simulator: Simulator, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
+) -> Replicator:
     """Return a task that discards `length` firings and averages over as many more.
 
     If the closed `classes` are known, the warm-up is repeated until the run is in one of them.

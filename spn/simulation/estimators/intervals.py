@@ -28,6 +28,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.expr.nodes import ONE, Atom, Binary, BinaryOp, Node, walk
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.measure import (
     Ratio,
@@ -157,7 +158,7 @@ def measure_function(body: Node, net: Net, rewards: Sequence[Reward]) -> Functio
     The jackknife calls the function once per row, so the columns of all terms are looked up here.
     """
 
-    column = {p: k for k, p in enumerate(rewards)}
+    column = index_items(rewards)
 
     def indexed(r: Ratio) -> tuple[float, list[int], list[int] | None]:
         return (

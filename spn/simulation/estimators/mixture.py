@@ -12,7 +12,7 @@ and a measure is a function of the mixture. A class is *live* if it is not absor
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 import numpy as np
@@ -47,6 +47,7 @@ from spn.simulation.estimators.intervals import (
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.parallel import ReplicationRunner
 from spn.simulation.record import FinalState
+from spn.simulation.remote import Replicator
 from spn.simulation.streams import Simulator, Stream
 
 # Each live class needs its own long runs, so a net with more of them uses replications instead.
@@ -291,7 +292,7 @@ class MixtureCollector:
 
 def run_to_class(
     simulator: Simulator, class_of: Mapping[Marking, int], max_firings: int | None = None
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
+) -> Replicator:
     """Return a task that runs until the marking is in ``class_of`` and reports its class.
 
     A class is never left, so it is enough to check at doubling intervals. After ``max_firings`` firings

@@ -18,6 +18,7 @@ import numpy as np
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, constant
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.model import (
@@ -204,7 +205,7 @@ def _successors(rules: Rules, marking: Marking) -> Iterator[Marking]:
 def _components(graph: Mapping[Marking, tuple[Marking, ...]]) -> Iterator[set[Marking]]:
     """Yield the strongly connected components of a graph of markings."""
     markings = list(graph)
-    index = {m: i for i, m in enumerate(markings)}
+    index = index_items(markings)
     starts = np.cumsum([0, *map(len, graph.values())])
     targets = np.array(
         [index[s] for successors in graph.values() for s in successors], dtype=np.int64

@@ -12,7 +12,7 @@ final state, and a row of the sample: the weight 1, followed by the value of eac
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
 
@@ -42,6 +42,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.record import FinalState
+from spn.simulation.remote import Replicator
 from spn.simulation.streams import Simulator
 from spn.structural.token_delay import check_token_delays
 
@@ -159,9 +160,7 @@ def transient_rewards(queries: tuple[Reward, ...], net: Net) -> tuple[Reward, ..
     return tuple(dict.fromkeys(inner))
 
 
-def at_times(
-    simulator: Simulator, queries: tuple[Reward, ...], repeats: int = 1
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
+def at_times(simulator: Simulator, queries: tuple[Reward, ...], repeats: int = 1) -> Replicator:
     """Return a task that averages the transient measures over ``repeats`` trajectories."""
     selected = [q for q in queries if isinstance(q, Horizon)]
     times = sorted({float(t) for q in selected for t in (q.start, q.end) if t is not None})
@@ -183,7 +182,7 @@ def at_times(
 
 def over_horizon(
     simulator: Simulator, horizon: float, start: float, repeats: int = 1
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
+) -> Replicator:
     """Return a task that averages ``repeats`` trajectories from ``start`` to ``horizon`` seconds."""
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
@@ -255,7 +254,7 @@ def run_until(
     condition: Node,
     horizon: float,
     repeats: int = 1,
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
+) -> Replicator:
     """Return a task that runs ``repeats`` trajectories until ``condition`` holds, with one row each.
 
     The net of the simulator must stop when the condition holds.

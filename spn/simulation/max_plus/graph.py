@@ -16,11 +16,20 @@ import numpy as np
 
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.nodes import ONE, constant
+from spn.core.graphs import is_strongly_connected
+from spn.core.grouping import index_items
 from spn.core.net.folding import Folding
-from spn.core.net.model import INPUT, OUTPUT, Net, Timed, Transition
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    Net,
+    Timed,
+    Transition,
+    find_capacities,
+    name_initial_tokens,
+)
 from spn.simulation.executors import ControlFlowError
 from spn.structural.incidence import constant as multiplicity
-from spn.structural.marked_graph import is_strongly_connected
 
 MAX_STORED_TIMES = 2**26
 
@@ -73,10 +82,10 @@ class PrecedenceGraph:
     """
 
     def __init__(self, net: Net) -> None:
-        if any(place.capacity is not None for place in net.places):
+        if bool(find_capacities(net)):
             raise NoRecursionError("a place has a capacity")
         operations = [_read_transition(t) for t in net.transitions]
-        _connect(operations, {place.name: place.initial for place in net.places})
+        _connect(operations, name_initial_tokens(net))
         same_cycle = {v: [u for u, lag in v.waits_for if not lag] for v in operations}
         try:
             self.operations = list(TopologicalSorter(same_cycle).static_order())
@@ -84,7 +93,7 @@ class PrecedenceGraph:
             raise NoRecursionError("some transitions wait for each other") from None
 
         self.overtaking = np.array([_limit_concurrency(v) for v in self.operations], dtype=np.int64)
-        index = {v: k for k, v in enumerate(self.operations)}
+        index = index_items(self.operations)
         edges = [(index[u], index[v], lag) for v in self.operations for u, lag in v.waits_for]
         self.sources, targets, self.lags = np.array(edges, dtype=np.int64).T.copy()
         self.indptr = np.cumsum([0, *(len(v.waits_for) for v in self.operations)], dtype=np.int64)

@@ -22,11 +22,18 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Call
 from spn.core.formatting import DIGITS
 from spn.core.immutable import immutable
-from spn.core.measure import Average, Delay, Horizon, Measure, Passage, atoms, expressions_in
+from spn.core.measure import Average, Delay, Horizon, Measure, Passage, expressions_in, list_atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.general_clock import general_transitions
-from spn.core.net.model import INPUT, OUTPUT, Immediate, Net, timed_transitions
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    Net,
+    find_arc_places,
+    immediate_transitions,
+    timed_transitions,
+)
 from spn.core.net.tagged import ignores_later_arrivals
 from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
@@ -121,10 +128,6 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
     )
 
 
-def _list_atoms(model: Model) -> list[nodes.Atom]:
-    return [a for m in model.measures for a in atoms(m.body)]
-
-
 def _list_open_places(net: Net) -> list[str]:
     bounded = bounds(net).most
     return [p.name for p in net.places if p.name not in bounded]
@@ -135,8 +138,8 @@ def _find_arrivals(net: Net) -> set[str]:
     places = set(_list_open_places(net))
     if not places:
         return set()
-    inputs = {t.name: {a.place for a in t.arcs if a.kind is INPUT} for t in net.transitions}
-    outputs = {t.name: {a.place for a in t.arcs if a.kind is OUTPUT} for t in net.transitions}
+    inputs = {t.name: find_arc_places(t, INPUT) for t in net.transitions}
+    outputs = {t.name: find_arc_places(t, OUTPUT) for t in net.transitions}
     # The end of a service draws on a queue too, because only its start refills the busy place.
     autonomous = set(inputs)
     while True:
@@ -147,7 +150,7 @@ def _find_arrivals(net: Net) -> set[str]:
             break
         autonomous -= starved
     # Blocking an immediate transition would change a choice, so its timed causes pause instead.
-    immediate = {t.name for t in net.transitions if isinstance(t, Immediate)}
+    immediate = {t.name for t in immediate_transitions(net)}
     feeding: set[str] = set()
     while found := {t for t in autonomous - feeding if outputs[t] & places}:
         feeding |= found
@@ -163,7 +166,7 @@ def _list_thresholds(model: Model) -> Iterator[float]:
     net = model.net
     places = set(_list_open_places(net))
     yield sum(p.initial for p in net.places if p.name in places)
-    expressions = [e for a in _list_atoms(model) for e in expressions_in(a)]
+    expressions = [e for a in list_atoms(model.measures) for e in expressions_in(a)]
     for t in net.transitions:
         expressions += list_expressions(t)
         yield from (float(nodes.constant(a.multiplicity) or 0) for a in t.arcs if a.place in places)
@@ -179,7 +182,7 @@ def _list_thresholds(model: Model) -> Iterator[float]:
 
 
 def _is_long_run(model: Model) -> bool:
-    return any(not isinstance(a, Horizon | Passage) for a in _list_atoms(model))
+    return any(not isinstance(a, Horizon | Passage) for a in list_atoms(model.measures))
 
 
 def _is_suitable(model: Model) -> bool:
@@ -192,7 +195,7 @@ def _is_suitable(model: Model) -> bool:
     # With a continuous delay, the renewal equations take seconds at every limit.
     is_transient = any(
         isinstance(a, Horizon) or (isinstance(a, Passage) and a.within is not None)
-        for a in _list_atoms(model)
+        for a in list_atoms(model.measures)
     )
     return not is_transient or all(t.distribution.atoms() for t in general)
 
@@ -214,11 +217,11 @@ def _truncate(model: Model, limit: int) -> Model:
     if _is_long_run(model):
         measures.append(Measure(name=POPULATION, body=Average(population)))
         measures.append(Measure(name=BOUNDARY, body=limit * Average(population >= limit)))
-    elif ends := [a.end for a in _list_atoms(model) if isinstance(a, Horizon)]:
+    elif ends := [a.end for a in list_atoms(model.measures) if isinstance(a, Horizon)]:
         total = Horizon(Average(population), Fraction(0), max(ends), total=True)
         measures.append(Measure(name=POPULATION, body=total))
     # An overloaded queue may never empty, but every truncated copy does. Only the time shows this.
-    for k, atom in enumerate(_list_atoms(model)):
+    for k, atom in enumerate(list_atoms(model.measures)):
         if isinstance(atom, Passage) and not atom.is_about_time:
             measures.append(Measure(name=f"duration of passage {k}", body=Passage(atom.condition)))
     return replace(
@@ -235,7 +238,7 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     may_collapse = any(nodes.places_of(t.speed) & places for t in timed_transitions(model.net))
     has_tagged_token = any(
         isinstance(a, Delay) and not ignores_later_arrivals(model.net, a.first)
-        for a in _list_atoms(model)
+        for a in list_atoms(model.measures)
     )
     solver = replace(solver, max_states=min(solver.max_states, MAX_STATES[solver.name]))
     limit = max(FIRST_LIMIT, 1 + int(min(MAX_LIMIT, max(_list_thresholds(model)))))

@@ -9,7 +9,7 @@ from itertools import chain
 from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
-from spn.core.net.model import Marking, Net
+from spn.core.net.model import Net, name_tokens
 from spn.core.net.phase_expansion import Expansion, expand, skeleton
 from spn.solvers.recurrent_classes import marking_set
 from spn.statespace import Limits, StateSpace, explore
@@ -62,13 +62,9 @@ def state_space(net: Net, requested: Sequence[Reward], limits: Limits) -> Explor
         space=space,
         rewards=rewards,
         phases=expansion.phases,
-        shown=lambda i: _non_empty(net, tuple(own[i].tolist())),
+        shown=lambda i: name_tokens(net, own[i].tolist()),
         markings=lambda states: marking_set(own[states]),
     )
-
-
-def _non_empty(net: Net, marking: Marking) -> dict[str, int]:
-    return {p.name: k for p, k in zip(net.places, marking, strict=True) if k}
 
 
 def _completions(expansion: Expansion, p: FiringRate) -> list[FiringRate]:

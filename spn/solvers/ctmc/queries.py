@@ -26,6 +26,7 @@ from spn.core.expr.nodes import (
     walk,
 )
 from spn.core.formatting import DIGITS
+from spn.core.grouping import group_pairs
 from spn.core.measure import (
     INFINITE_TOTAL,
     Delay,
@@ -44,7 +45,7 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.model import Immediate, Net
+from spn.core.net.model import Net, immediate_transitions
 from spn.core.note import Note, note_not_converged
 from spn.solvers.markov.longrun import long_run
 from spn.solvers.markov.passage import Passage as Chain
@@ -76,7 +77,7 @@ def special_queries(model: Model) -> tuple[Special, ...]:
 def check_queries(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each query that exact methods do not support."""
     yield from check_token_delays(model, exact=True)
-    immediate = {t.name for t in model.net.transitions if isinstance(t, Immediate)}
+    immediate = {t.name for t in immediate_transitions(model.net)}
     for atom in special_queries(model):
         match atom:
             case Quantile(given=str(t), span=span) if t in immediate:
@@ -294,19 +295,12 @@ def bound_error(reward: Floats, error: float) -> float:
 
 def group_by_condition(queries: Iterable[Special]) -> dict[Node, list[Passage]]:
     """Group first-passage queries by their target condition."""
-    groups: dict[Node, list[Passage]] = {}
-    for q in queries:
-        if isinstance(q, Passage):
-            groups.setdefault(q.condition, []).append(q)
-    return groups
+    return group_pairs((q.condition, q) for q in queries if isinstance(q, Passage))
 
 
 def group_by_endpoints(queries: Iterable[Special]) -> list[list[Delay]]:
     """Group token-delay queries by their pair of transitions."""
-    groups: dict[tuple[str, str], list[Delay]] = {}
-    for q in queries:
-        if isinstance(q, Delay):
-            groups.setdefault((q.first, q.second), []).append(q)
+    groups = group_pairs(((q.first, q.second), q) for q in queries if isinstance(q, Delay))
     return list(groups.values())
 
 

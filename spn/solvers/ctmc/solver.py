@@ -367,10 +367,7 @@ def describe_classes(
 ) -> tuple[RecurrentClass, ...]:
     """Return the distinct recurrent classes, or () for a single non-absorbing one."""
     space = explored.space
-    kinds = {
-        **dict.fromkeys(space.dead.tolist(), "dead"),
-        **dict.fromkeys(space.stuck.tolist(), "stuck"),
-    }
+    kinds = recurrent_classes.name_absorbing(space.dead, space.stuck)
     if len(solved.classes) == 1 and not kinds:
         return ()
     rewards = dict(rewards)

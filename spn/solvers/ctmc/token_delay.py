@@ -11,11 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, number_members
 from spn.core.errors import Diagnostic
+from spn.core.grouping import index_items
 from spn.core.measure import Delay, Special
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Immediate, Net
+from spn.core.net.model import Net, immediate_transitions, place_index
 from spn.core.net.phase_expansion import expand
 from spn.core.net.tagged import TaggedNet, tag_token
 from spn.solvers.ctmc.queries import QueryResults
@@ -29,7 +30,7 @@ from spn.structural.token_path import find_token_path
 
 def check_delays(net: Net, queries: Iterable[Special]) -> Iterator[Diagnostic]:
     """Reject delays that start at an immediate transition, where tokens may arrive together."""
-    immediate = {t.name for t in net.transitions if isinstance(t, Immediate)}
+    immediate = {t.name for t in immediate_transitions(net)}
     for q in queries:
         if isinstance(q, Delay) and not is_mean(q) and q.first in immediate:
             yield Diagnostic(
@@ -82,11 +83,11 @@ def _passage(
     token is tagged. ``tagged.ahead`` then counts that token and those in front of it, so the
     passage ends when this place is empty.
     """
-    columns = {p.name: i for i, p in enumerate(space.net.places)}
+    columns = place_index(space.net)
     markings = np.asarray(space.markings)
     free = markings[:, columns[tagged.free]]
     ahead = markings[:, columns[tagged.ahead]]
-    index = {m: i for i, m in enumerate(map(tuple, np.asarray(untagged.markings).tolist()))}
+    index = index_items(map(tuple, np.asarray(untagged.markings).tolist()))
     own = markings[:, [columns[p.name] for p in untagged.net.places]]
     before = np.flatnonzero(free == 1)
     weight = np.zeros(space.n)
@@ -97,8 +98,7 @@ def _passage(
         space.rates.columns[begins], (weight[sources] * space.rates.values)[begins], space.n
     )
     inside = np.flatnonzero(free == 0)
-    number = np.full(space.n, -1)
-    number[inside] = np.arange(len(inside))
+    number = number_members(inside, space.n)
     on = free[sources] == 0
     rates = compressed(
         len(inside), number[sources[on]], number[space.rates.columns[on]], space.rates.values[on]

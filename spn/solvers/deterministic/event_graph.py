@@ -20,8 +20,10 @@ from itertools import islice
 
 import numpy as np
 
+from spn.core.arrays import split_by_label
 from spn.core.errors import MAX_REASONS, Diagnostic
 from spn.core.expr.nodes import ONE, Number, constant, exact
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
@@ -36,7 +38,7 @@ from spn.core.net.model import (
 )
 from spn.core.source import Span
 from spn.solvers.deterministic.howard import Cycle, Edge, maximum_cycle_ratio, tokenless_cycle
-from spn.statespace.components import members, strong_components
+from spn.statespace.components import strong_components
 from spn.structural.marked_graph import precedence_graph
 
 
@@ -219,7 +221,7 @@ def cycle_times(net: Net) -> CycleTimes:
     ordered = sorted(edges, key=lambda e: e.tail)
     indptr = np.searchsorted([e.tail for e in ordered], np.arange(n + 1)).astype(np.int64)
     count, label = strong_components(indptr, np.array([e.head for e in ordered], dtype=np.int64))
-    groups = [g.tolist() for g in members(count, label)]
+    groups = [g.tolist() for g in split_by_label(label, count)]
     periods: list[Fraction | None] = [Fraction(0)] * n
     slowest: list[Cycle | None] = [None] * n
     stopped = [""] * n
@@ -247,7 +249,7 @@ def _solve_component(
     stopped: list[str],
 ) -> None:
     """Set the cycle time of a component to the maximum of its own and those upstream."""
-    number = {v: k for k, v in enumerate(group)}
+    number = index_items(group)
     local = (
         inside
         if group == list(range(len(group)))

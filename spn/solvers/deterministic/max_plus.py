@@ -8,7 +8,7 @@ from itertools import chain
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE
-from spn.core.formatting import format_fractions
+from spn.core.formatting import format_fractions, list_first
 from spn.core.measure import (
     FiringRate,
     Measure,
@@ -122,7 +122,8 @@ def _notes(model: Model, times: CycleTimes) -> Iterator[Note]:
     for c in sorted(cycles.values(), key=lambda c: -c.ratio)[:3]:
         names = [model.net.transitions[e.head].name for e in c.edges]
         tokens = sum(e.tokens for e in c.edges)
-        where = f"{_abbreviate(names)} (through {_abbreviate([e.label for e in c.edges])})"
+        through = list_first([e.label for e in c.edges], MAX_LISTED)
+        where = f"{list_first(names, MAX_LISTED)} (through {through})"
         noun = "token" if tokens == 1 else "tokens"
         yield Note(
             f"critical cycle: {where}: {float(sum(e.weight for e in c.edges)):.10g}{unit} over "
@@ -137,9 +138,3 @@ def _notes(model: Model, times: CycleTimes) -> Iterator[Note]:
         if reason:
             yield Note(f"{model.net.transitions[k].name} stops permanently: {reason}")
             break
-
-
-def _abbreviate(names: list[str]) -> str:
-    return ", ".join(names[:MAX_LISTED]) + (
-        f" and {len(names) - MAX_LISTED} more" if len(names) > MAX_LISTED else ""
-    )

@@ -19,6 +19,7 @@ from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Atom, Exact, Node, exact, places_of
 from spn.core.failures import drop_measures
 from spn.core.formatting import count, format_fractions
+from spn.core.grouping import sum_pairs
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -39,7 +40,7 @@ from spn.core.measure import (
 from spn.core.measure import value as value_of
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Timed, timed_transitions
+from spn.core.net.model import Marking, Timed, name_tokens, timed_transitions
 from spn.core.net.zero_time import zero_time_loop
 from spn.core.note import Note
 from spn.core.result import Estimate, RecurrentClass, Result
@@ -344,10 +345,9 @@ class _Solution:
 
     def _quantile(self, q: Quantile) -> Weight:
         """Return a steady-state quantile, weighted by time or by firings."""
-        shares: dict[Fraction, Weight] = {}
-        for c in self.classes:
-            for v, w in self._weights(c, q):
-                shares[v] = shares.get(v, ZERO) + c.probability * w
+        shares = sum_pairs(
+            (v, c.probability * w) for c in self.classes for v, w in self._weights(c, q)
+        )
         total: Weight = sum(shares.values(), ZERO)
         reached: Weight = ZERO
         for v in sorted(shares):
@@ -398,7 +398,7 @@ class _Solution:
                 probability=float(c.probability),
                 size=sum(self.graph.states[i].kind == TANGIBLE for i in c.states),
                 kind=kind,
-                marking={p.name: k for p, k in zip(net.places, self._member(c), strict=True) if k},
+                marking=name_tokens(net, self._member(c)),
                 measures={
                     m.name: value_of(m.body, net, {p: float(v) for p, v in own.items()})
                     for m in steady

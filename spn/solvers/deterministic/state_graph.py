@@ -14,7 +14,10 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import split_by_label
 from spn.core.errors import LimitExceededError, SpnError, make_error
+from spn.core.graphs import find_reachable
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net.model import Net
 from spn.solvers.deterministic.steps import (
@@ -28,7 +31,7 @@ from spn.solvers.deterministic.steps import (
 )
 from spn.solvers.deterministic.unboundedness import Growth, growing_places, saturate
 from spn.solvers.markov.longrun import LongRun, long_run
-from spn.statespace.components import closed, members, strong_components
+from spn.statespace.components import closed, strong_components
 from spn.statespace.space import compressed
 
 BRANCHES_PER_STATE = 20  # that cost as much; delays with many values give few but dense states
@@ -169,7 +172,7 @@ def classes(g: Graph) -> tuple[Class, ...]:
     columns = np.array([j for row in g.targets for j in row], dtype=np.int64)
     count, label = strong_components(indptr, columns)
     sources = np.repeat(np.arange(len(g.states)), np.diff(indptr))
-    groups = members(count, label)
+    groups = split_by_label(label, count)
     final = [
         tuple(x.tolist())
         for x, is_closed in zip(groups, closed(count, label, sources, columns), strict=True)
@@ -199,7 +202,7 @@ def _visits(g: Graph, c: Sequence[int]) -> tuple[Weight, ...]:
 
 def _fork_chain(g: Graph, forks: Sequence[int]) -> list[dict[int, Fraction]]:
     """Return the transition probabilities between forks, indexed by position in `forks`."""
-    place = {i: k for k, i in enumerate(forks)}
+    place = index_items(forks)
     cache: dict[int, int] = {}
     rows = []
     for i in forks:
@@ -303,7 +306,7 @@ def _class_probabilities(g: Graph, final: Sequence[Sequence[int]]) -> list[Weigh
     """Return the absorption probability of each closed class from state 0."""
     owner = {i: k for k, c in enumerate(final) for i in c}
     forks = [i for i in range(len(g.states)) if len(g.targets[i]) > 1 and i not in owner]
-    stops = {**{i: k for k, i in enumerate(forks)}, **dict.fromkeys(owner, -1)}
+    stops = {**index_items(forks), **dict.fromkeys(owner, -1)}
     cache: dict[int, int] = {}
     rows: list[dict[int, Fraction]] = []
     for i in forks:
@@ -339,12 +342,7 @@ def _absorption(rows: list[dict[int, Fraction]], first: int, ends: int) -> list[
 
 def _redirect_unreachable(rows: list[dict[int, Fraction]]) -> list[dict[int, Fraction]]:
     """Redirect the states that are unreachable from state 0 to state 0."""
-    visited = {0}
-    work = [0]
-    while work:
-        new = [j for j in rows[work.pop()] if j not in visited]
-        visited.update(new)
-        work.extend(new)
+    visited = find_reachable([0], rows.__getitem__)
     return [row if k in visited else {0: ONE} for k, row in enumerate(rows)]
 
 
@@ -414,18 +412,9 @@ def find_period(g: Graph) -> tuple[Fraction, Fraction | None] | None:
 
 def _next_timed_state(g: Graph, i: int) -> int | None:
     """Return the next state in which time passes, or None unless it is unique."""
-    successors: set[int] = set()
-    seen = {i}
-    work = [i]
-    while work:
-        j = work.pop()
-        if g.after[j].wait != 0:
-            successors.add(j)
-        else:
-            new = [k for k in g.targets[j] if k not in seen]
-            seen.update(new)
-            work.extend(new)
-    return successors.pop() if len(successors) == 1 else None
+    reached = find_reachable([i], lambda j: g.targets[j] if g.after[j].wait == 0 else ())
+    successors = [j for j in reached if g.after[j].wait != 0]
+    return successors[0] if len(successors) == 1 else None
 
 
 def state_limit_error(net: Net, state: State, max_states: int) -> SpnError:

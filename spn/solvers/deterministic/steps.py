@@ -16,9 +16,10 @@ from typing import NamedTuple
 
 from spn.core import budget
 from spn.core.expr.nodes import Exact, exact
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking
+from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking, transition_index
 from spn.solvers.deterministic.sharing import link_rates
 
 ZERO = Fraction(0)
@@ -100,9 +101,9 @@ class Steps:
         self.max_states = max_states
         self.rounded = False
         self.timed = self.rules.timed
-        self.place = {t: k for k, t in enumerate(self.timed)}
+        self.place = index_items(self.timed)
         self.atoms = {t: self._atoms(self._transition(t)) for t in self.timed}
-        self.number = {t.name: i for i, t in enumerate(net.transitions)}
+        self.number = transition_index(net)
         self._needed: dict[Marking, tuple[int, ...]] = {}
 
     def first(self) -> State:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from fractions import Fraction
 
 from spn.core import budget
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.solvers.deterministic.state_graph import Graph, Weight, stationary_visits
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
@@ -125,7 +127,7 @@ def first_passage(g: Graph, holds: Sequence[bool], until: Fraction | None = None
     masses: dict[Fraction, Fraction] = {}
     settled = ZERO
     truncated = ZERO
-    for v in visits(g, lambda i: not holds[i] and can_reach[i]):
+    for v in visits(g, lambda i: not holds[i] and i in can_reach):
         if until is not None and v.time > until:
             break
         if ONE - settled < NEGLIGIBLE:
@@ -133,7 +135,7 @@ def first_passage(g: Graph, holds: Sequence[bool], until: Fraction | None = None
             break
         if holds[v.state]:
             masses[v.time] = masses.get(v.time, ZERO) + v.probability
-        elif can_reach[v.state]:
+        elif v.state in can_reach:
             continue
         settled += v.probability
     return PassageTime(tuple(sorted(masses.items())), truncated)
@@ -147,7 +149,7 @@ def mean_passage(g: Graph, holds: Sequence[bool]) -> Weight:
     rows: list[dict[int, Fraction]] = []
     for i in states:
         budget.spend(10)
-        if not can_reach[i]:
+        if i not in can_reach:
             return math.inf
         row = {0: ONE} if holds[i] else {}
         if not holds[i]:
@@ -162,17 +164,7 @@ def mean_passage(g: Graph, holds: Sequence[bool]) -> Weight:
     return time / cycles if cycles else math.inf
 
 
-def _leading_to(g: Graph, holds: Sequence[bool]) -> list[bool]:
-    """Mark the states from which a target state is reachable."""
-    before: list[list[int]] = [[] for _ in g.states]
-    for i, row in enumerate(g.targets):
-        for j in row:
-            before[j].append(i)
-    can_reach = list(holds)
-    work = [i for i, h in enumerate(holds) if h]
-    while work:
-        for i in before[work.pop()]:
-            if not can_reach[i]:
-                can_reach[i] = True
-                work.append(i)
-    return can_reach
+def _leading_to(g: Graph, holds: Sequence[bool]) -> Container[int]:
+    """Return the states from which a target state is reachable."""
+    before = group_pairs((j, i) for i, row in enumerate(g.targets) for j in row)
+    return find_reachable([i for i, h in enumerate(holds) if h], before.__getitem__)

@@ -23,6 +23,7 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.linear import linear_form
+from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.net.model import INFINITE, Timed
@@ -340,8 +341,4 @@ def _users(p: Phase) -> dict[str, list[tuple[Timed, int, str]]]:
 
 def _passing(p: Phase) -> dict[str, int]:
     """Count the tokens that pass each place in a phase."""
-    tokens: dict[str, int] = {}
-    for b in p.branches:
-        for s in b.stages:
-            tokens[s.place] = tokens.get(s.place, 0) + b.tokens
-    return tokens
+    return sum_pairs((s.place, b.tokens) for b in p.branches for s in b.stages)

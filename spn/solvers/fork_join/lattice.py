@@ -250,7 +250,7 @@ class _Lattice:
         moved = np.concatenate([np.zeros(min(whole + 1, self.points + 1)), below])
         first = moved[1 : self.points + 1]
         second = moved[: self.points]
-        return np.asarray((1 - rest) * first + rest * second)
+        return (1 - rest) * first + rest * second
 
     def _largest(self, time: Largest) -> tuple[Floats, float]:
         below = np.ones(self.points)

@@ -16,6 +16,7 @@ from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import Exact, constant
+from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import Net, Timed
 from spn.solvers.fork_join.lattice import Largest, Sum, Time, mean_of_largest_time
@@ -83,9 +84,7 @@ class Times:
 
         Each pair in `parts` holds a random time and its number of independent copies.
         """
-        counts: dict[Time, int] = {}
-        for part, n in parts:
-            counts[part] = counts.get(part, 0) + n
+        counts = sum_pairs(parts)
         distributions = [(part, n) for part, n in counts.items() if isinstance(part, Distribution)]
         if len(distributions) == len(counts):
             return expected_maximum(distributions)

@@ -33,6 +33,7 @@ from collections.abc import Mapping, Sequence
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import constant
+from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     ArcKind,
@@ -42,6 +43,7 @@ from spn.core.net.model import (
     Transition,
     cached_by_net,
     initial_marking,
+    name_tokens,
 )
 from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
@@ -164,9 +166,7 @@ class _CycleFinder:
 
     def find_cycle(self) -> tuple[Phase, ...]:
         """Return the phases that repeat. Earlier phases do not affect the long run."""
-        marking: Tokens = {
-            p.name: k for p, k in zip(self.net.places, initial_marking(self.net), strict=True) if k
-        }
+        marking: Tokens = name_tokens(self.net, initial_marking(self.net))
         seen: dict[tuple[tuple[str, int], ...], int] = {}
         phases: list[Phase] = []
         while True:
@@ -271,10 +271,11 @@ class _CycleFinder:
 
     def _check_capacities(self, phase: Phase) -> None:
         """Reject the phase unless each place can hold all tokens that pass through it at once."""
-        passing: dict[str, int] = {}
-        for b in phase.branches:
-            for place in (*(s.place for s in b.stages), b.end):
-                passing[place] = passing.get(place, 0) + b.tokens
+        passing = sum_pairs(
+            (place, b.tokens)
+            for b in phase.branches
+            for place in (*(s.place for s in b.stages), b.end)
+        )
         for p in self.net.places:
             if p.capacity is not None and p.capacity < passing.get(p.name, 0):
                 raise _NotForkJoinError(f"place {p.name} may fill up", p.span)
@@ -386,11 +387,9 @@ def outputs(t: Transition) -> dict[str, int]:
 
 def _total_multiplicities(t: Transition, kind: ArcKind) -> dict[str, int]:
     """Add up the arcs of one kind by place, leaving out those with a multiplicity of 0."""
-    totals: dict[str, int] = {}
-    for arc in t.arcs:
-        if arc.kind is kind and (tokens := multiplicity(arc)):
-            totals[arc.place] = totals.get(arc.place, 0) + tokens
-    return totals
+    return sum_pairs(
+        (arc.place, tokens) for arc in t.arcs if arc.kind is kind and (tokens := multiplicity(arc))
+    )
 
 
 def _moves_one(t: Transition) -> bool:

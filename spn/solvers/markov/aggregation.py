@@ -81,7 +81,7 @@ def regroup(rates: Rates, pi: Floats, label: Ints, solve: StationarySolver) -> F
     coupling = compressed(
         count, label[sources], label[rates.columns], share[sources] * rates.values
     )
-    return np.asarray(solve(coupling)[label] * share)
+    return solve(coupling)[label] * share
 
 
 class BlockSystem:

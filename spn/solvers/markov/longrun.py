@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Ints, number_members, split_by_label
 from spn.core.immutable import immutable
 from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
@@ -20,7 +20,7 @@ from spn.solvers.markov.stationary import (
     fits_in_memory,
     stationary,
 )
-from spn.statespace.components import closed, members, strong_components
+from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Rates, compressed
 
 
@@ -87,7 +87,7 @@ def long_run(
             return _single_class(rates, stationary(rates, tolerance, solver=solver, jumps=jumps))
         del jumps
     count, label = strong_components(rates.indptr, rates.columns)
-    groups = members(count, label)
+    groups = split_by_label(label, count)
     final = [
         g
         for g, is_closed in zip(
@@ -147,8 +147,7 @@ def restrict(rates: Rates, states: Ints) -> Rates:
     """Restrict a chain to a closed set of states, renumbered in order."""
     if len(states) == rates.n:
         return rates
-    number = np.full(rates.n, -1, dtype=np.int64)
-    number[states] = np.arange(len(states))
+    number = number_members(states, rates.n)
     sources = rates.sources()
     inside = number[sources] >= 0
     return compressed(

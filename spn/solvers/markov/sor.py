@@ -13,7 +13,7 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, sum_tails
 from spn.solvers.markov.jumps import JumpChain, Solution, flow_to_probabilities, unbalance
 from spn.statespace.space import Rates
 
@@ -58,7 +58,7 @@ class ErrorEstimator:
                 ratio = b / a if a > ROUNDING and b > ROUNDING else math.inf
                 q = max(q, ratio)
             to_come = step * q / (1.0 - q) if q < 1 else math.inf
-            distance = np.cumsum(self.steps[::-1])[::-1]
+            distance = sum_tails(self.steps)
             per_unit = max(
                 (float(m) / r for m, r in zip(distance, self.residuals, strict=True) if r > 0),
                 default=1.0,

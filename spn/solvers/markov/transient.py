@@ -23,7 +23,7 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Floats, Int32s, Ints
+from spn.core.arrays import Floats, Int32s, Ints, sum_tails
 from spn.core.immutable import immutable
 from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
 from spn.solvers.markov.reduction import EliminationPlan
@@ -180,7 +180,7 @@ class Propagator:
 
     def _products(self, p: Floats, mean: float) -> tuple[Floats, Floats]:
         first, weights = poisson(mean)
-        survival = np.concatenate([np.cumsum(weights[::-1])[::-1][1:], [0.0]])  # P(N > first + i)
+        survival = np.concatenate([sum_tails(weights)[1:], [0.0]])  # P(N > first + i)
         after = np.zeros_like(p)
         spent = np.zeros_like(p)
         stay = 1.0 - self.rates.exits() / self.q

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats
+from spn.core.arrays import Flags, Floats, number_members, split_by_label
 from spn.core.errors import LimitExceededError, make_error
 from spn.core.immutable import immutable
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 from spn.solvers.mrp.state_space import Regenerative, Triplets
-from spn.statespace.components import closed, members, strong_components
+from spn.statespace.components import closed, strong_components
 from spn.statespace.space import compressed
 
 MAX_STATES = 600  # their matrices are dense
@@ -135,10 +135,8 @@ def _sojourn_times(inside: Floats, leaving: Floats) -> Floats:
 
 def _block(moves: Triplets, rows: np.ndarray, columns: np.ndarray) -> Floats:
     """Extract a dense submatrix of the rates."""
-    row = np.full(moves.n, -1)
-    column = np.full(moves.n, -1)
-    row[rows] = np.arange(len(rows))
-    column[columns] = np.arange(len(columns))
+    row = number_members(rows, moves.n)
+    column = number_members(columns, moves.n)
     chosen = moves.where((row[moves.rows] >= 0) & (column[moves.columns] >= 0))
     matrix = np.zeros((len(rows), len(columns)))
     np.add.at(matrix, (row[chosen.rows], column[chosen.columns]), chosen.values)
@@ -154,7 +152,9 @@ def _growth(moves: Floats, ending: Floats, restarts: Floats) -> float:
     chain = compressed(n, rows, columns, both[rows, columns])
     count, label = strong_components(chain.indptr, chain.columns)
     for group, is_closed in zip(
-        members(count, label), closed(count, label, chain.sources(), chain.columns), strict=True
+        split_by_label(label, count),
+        closed(count, label, chain.sources(), chain.columns),
+        strict=True,
     ):
         lost = ending[group].sum() - restarts[np.ix_(group, group)].sum()
         if (

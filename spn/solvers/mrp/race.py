@@ -34,7 +34,7 @@ class Runner:
 
     def survival(self, t: Floats) -> Floats:
         """Return P(T > t) for the scaled firing time T."""
-        return np.asarray(self.distribution.survival(t / self.factor))
+        return self.distribution.survival(t / self.factor)
 
     def atoms(self) -> list[tuple[float, float]]:
         """Return the (time, probability) pairs of all discrete components."""
@@ -101,7 +101,7 @@ class Race:
                 if but is not None and is_atom and r.has_atoms():
                     side = np.sign(r.priority - self.runners[but].priority)
                 probability = probability * r.survival(t + side * (TIE * t + 1e-300))
-        return np.asarray(probability)
+        return probability
 
     def corners(self) -> Floats:
         """Return ascending breakpoints of the survival function, up to a negligible tail."""
@@ -181,9 +181,9 @@ class Race:
 
 
 def _inside(t: Floats, runner: Runner, leaf: Leaf) -> Floats:
-    return np.asarray((t / runner.factor - float(leaf.shift)) / float(leaf.scale))
+    return (t / runner.factor - float(leaf.shift)) / float(leaf.scale)
 
 
 def _time(u: Floats, runner: Runner, leaf: Leaf) -> Floats:
     inner = leaf.distribution.quantile(np.clip(u, 0.0, np.nextafter(1.0, 0.0)))
-    return np.asarray(runner.factor * (float(leaf.shift) + float(leaf.scale) * inner))
+    return runner.factor * (float(leaf.shift) + float(leaf.scale) * inner)

@@ -146,4 +146,4 @@ def _normalise_rows(probabilities: Floats) -> Floats:
     mostly = probabilities[:, at, at] > 0.5
     normalised = np.where(mostly[:, :, None], probabilities, probabilities / total[:, :, None])
     normalised[:, at, at] = np.where(mostly, stays, normalised[:, at, at])
-    return np.asarray(normalised)
+    return normalised

@@ -20,13 +20,12 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from functools import cached_property
-from itertools import pairwise
 
 import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Flags, Floats, Int32s, Ints
+from spn.core.arrays import Flags, Floats, Int32s, Ints, number_members, split_by_label
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
@@ -36,7 +35,7 @@ from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
 from spn.statespace.components import reaching, strong_components
 from spn.statespace.space import Rates, compressed
-from spn.statespace.vanishing import reduce_loop
+from spn.statespace.vanishing import ranges, reduce_loop
 
 _Entries = tuple[Ints, Ints, Floats]  # rows, columns, values
 
@@ -188,7 +187,7 @@ class _Subordinated:
             and len(self.running) <= DENSE
             and self.q * self.mean > STIFF_JUMPS
         )
-        self.ending = self._ending(internal, m.events.sums()) if self.stiff else np.zeros(0)
+        self.ending = self._ending(m.events.sums()) if self.stiff else np.zeros(0)
         if (
             not self.stiff
             and self.q * self.mean * (len(self.moves.rows) + len(self.running)) > MAX_STEPS
@@ -197,8 +196,7 @@ class _Subordinated:
 
     def _moves(self, internal: Triplets) -> Triplets:
         """Return the rates between running states, including paths through frozen ones."""
-        number = np.full(internal.n, -1, dtype=np.int64)
-        number[self.running] = np.arange(len(self.running))
+        number = number_members(self.running, internal.n)
         straight = internal.where((number[internal.rows] >= 0) & (number[internal.columns] >= 0))
         parts = [(number[straight.rows], number[straight.columns], straight.values)]
         if self.bypass is not None:
@@ -208,12 +206,12 @@ class _Subordinated:
             rows=rows, columns=columns, values=values / self.speed[rows], n=len(self.running)
         )
 
-    def _ending(self, internal: Triplets, events: Floats) -> Floats:
+    def _ending(self, events: Floats) -> Floats:
         """Return the preemption rates, including paths through frozen states."""
         rates = events[self.running]
         if self.bypass is not None:
             rates = rates + self.bypass.lost()
-        return np.asarray(rates / self.speed)
+        return rates / self.speed
 
     @cached_property
     def counts(self) -> JumpCounts:
@@ -322,10 +320,8 @@ class _Frozen:
     """
 
     def __init__(self, internal: Triplets, running: Ints, frozen: Ints, ending: Floats) -> None:
-        self.into = np.full(internal.n, -1, dtype=np.int64)
-        self.into[running] = np.arange(len(running))
-        self.number = np.full(internal.n, -1, dtype=np.int64)
-        self.number[frozen] = np.arange(len(frozen))
+        self.into = number_members(running, internal.n)
+        self.number = number_members(frozen, internal.n)
         self.running = running
         self.frozen = frozen
         self.kept = internal
@@ -340,7 +336,7 @@ class _Frozen:
         n = len(self.frozen)
         inner = internal.where((number[internal.rows] >= 0) & (number[internal.columns] >= 0))
         outer = internal.where((number[internal.rows] >= 0) & (number[internal.columns] < 0))
-        label = _batches(_groups(number[inner.rows], number[inner.columns], n))
+        label = _batches(label_components(number[inner.rows], number[inner.columns], n))
         parts = [_by_label(label, label[number[x.rows]], x) for x in (inner, outer)]
         order = np.argsort(label, kind="stable")
         ends = np.searchsorted(label[order], np.arange(int(label.max()) + 2))
@@ -381,11 +377,15 @@ class _Frozen:
             stays[spent],
         )
 
-    def lost(self) -> Floats:
-        """Return each running state's rate of freezing and then being preempted."""
-        entering = self.kept.where(
+    def _find_entering(self) -> Triplets:
+        """Return the rates from running states to frozen ones."""
+        return self.kept.where(
             (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
         )
+
+    def lost(self) -> Floats:
+        """Return each running state's rate of freezing and then being preempted."""
+        entering = self._find_entering()
         ends = 1.0 - np.bincount(self.reach.rows, self.reach.values, len(self.frozen))
         ends[ends < 1e-13] = 0.0
         rate = entering.values * ends[self.number[entering.columns]]
@@ -395,14 +395,10 @@ class _Frozen:
 
     def between(self) -> tuple[Ints, Ints, Floats]:
         """Return the rates between running states through frozen ones."""
-        entering = self.kept.where(
-            (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
-        )
+        entering = self._find_entering()
         start = np.searchsorted(self.reach.rows, np.arange(len(self.frozen) + 1))
         via = self.number[entering.columns]
-        count = start[via + 1] - start[via]
-        arc = np.repeat(np.arange(len(via)), count)
-        at = start[via][arc] + np.arange(len(arc)) - np.repeat(np.cumsum(count) - count, count)
+        arc, at = ranges(start[via], start[via + 1] - start[via])
         return (
             self.into[entering.rows][arc],
             self.reach.columns[at],
@@ -421,9 +417,7 @@ class _Frozen:
 
     def times(self, entries: Floats, running: Floats) -> Floats:
         """Return the time in frozen states, given direct entries and times in running states."""
-        entering = self.kept.where(
-            (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
-        )
+        entering = self._find_entering()
         from_ = self.into[entering.rows]
         to = self.number[entering.columns]
         stays = self.sojourn
@@ -435,7 +429,7 @@ class _Frozen:
         )
 
 
-def _groups(rows: Ints, columns: Ints, n: int) -> Ints:
+def label_components(rows: Ints, columns: Ints, n: int) -> Ints:
     """Label the weakly connected components."""
     both = compressed(
         n, np.concatenate([rows, columns]), np.concatenate([columns, rows]), np.ones(2 * len(rows))
@@ -460,9 +454,7 @@ def _batches(label: Ints) -> Ints:
 
 def _by_label(label: Ints, of: Ints, moves: Triplets) -> list[Triplets]:
     """Split a sparse matrix by the labels of its rows."""
-    order = np.argsort(of, kind="stable")
-    ends = np.searchsorted(of[order], np.arange(int(label.max()) + 2))
-    return [moves.where(order[a:b]) for a, b in pairwise(ends.tolist())]
+    return [moves.where(rows) for rows in split_by_label(of, int(label.max()) + 1)]
 
 
 def _assemble(parts: list[tuple[Ints, Ints, Floats]], n: int) -> Triplets:

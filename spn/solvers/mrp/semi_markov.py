@@ -31,7 +31,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Memory, Net, Timed, timed_transitions
+from spn.core.net.model import Memory, Net, Timed, name_tokens, timed_transitions
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
@@ -185,10 +185,7 @@ class _Solution:
         if self.steady_state is None or self.process is None:
             return ()
         space = self.process.space
-        kinds = {
-            **dict.fromkeys(space.dead.tolist(), "dead"),
-            **dict.fromkeys(space.stuck.tolist(), "stuck"),
-        }
+        kinds = recurrent_classes.name_absorbing(space.dead, space.stuck)
         if len(self.steady_state.classes) == 1 and not kinds:
             return ()
         steady = select_averages(self.model.measures, self.model.net)
@@ -213,7 +210,7 @@ class _Solution:
     def _marking(self, state: int) -> dict[str, int]:
         assert self.process is not None
         row = self.process.space.markings[state].tolist()
-        return {p.name: int(k) for p, k in zip(self.model.net.places, row, strict=True) if k}
+        return name_tokens(self.model.net, row)
 
     def details(self) -> dict[str, object]:
         assert self.process is not None

@@ -19,7 +19,7 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import Node, constant, exact
-from spn.core.formatting import count
+from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.measure import (
     Delay,
@@ -44,7 +44,7 @@ from spn.core.net.general_clock import (
     general_transitions,
     repeats,
 )
-from spn.core.net.model import Net, Timed, timed_transitions
+from spn.core.net.model import Net, Timed, name_tokens, timed_transitions
 from spn.core.net.phase_expansion import skeleton
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
@@ -214,7 +214,7 @@ def _reason(model: Model) -> str:
     names = [t.name for t in general_transitions(model.net)]
     if not names:
         return "all distributions are exponential or phase-type"
-    listing = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
+    listing = list_first(names, 4)
     clocks = "one general clock" if len(names) == 1 else "at most one of the general clocks"
     return f"{clocks} at a time ({listing}): Markov regenerative process"
 
@@ -452,10 +452,7 @@ class _Solution:
             return ()
         process = self.analysis.process
         steady_state = self.analysis.solved
-        kinds = {
-            **dict.fromkeys(process.dead.tolist(), "dead"),
-            **dict.fromkeys(process.stuck.tolist(), "stuck"),
-        }
+        kinds = recurrent_classes.name_absorbing(process.dead, process.stuck)
         if len(steady_state.classes) == 1 and not kinds:
             return ()
         classes = [
@@ -483,7 +480,7 @@ class _Solution:
 
     def _marking(self, process: Regenerative, state: int) -> dict[str, int]:
         row = process.markings[state].tolist()
-        return {p.name: k for p, k in zip(self.model.net.places, row, strict=True) if k}
+        return name_tokens(self.model.net, row)
 
     def details(self) -> dict[str, object]:
         assert self.analysis is not None

@@ -120,7 +120,6 @@ def _check_first_markings(net: Net, c: GeneralClockNet) -> None:
         running = {} if vanishing else {t: semantics.running_clocks(r, t, m) for t in chosen}
         if sum(running.values()) > 1:
             raise concurrent_clocks_error(
-                net,
                 c,
                 {net.transitions[t].name: k for t, k in running.items() if k},
                 semantics.marking_text(net, m),
@@ -128,7 +127,7 @@ def _check_first_markings(net: Net, c: GeneralClockNet) -> None:
 
 
 def concurrent_clocks_error(
-    net: Net, c: GeneralClockNet, active: dict[str, int], marking: str
+    c: GeneralClockNet, active: dict[str, int], marking: str
 ) -> AnalysisError:
     """Create the error for a marking with more than one active general clock."""
     first = next(t for t in c.general if t.name in active)
@@ -214,7 +213,7 @@ class _ProcessBuilder:
             marking = semantics.marking_text(
                 self.model, tuple(self.rows[at, : len(self.model.places)].tolist())
             )
-            raise concurrent_clocks_error(self.model, self.clocked, names, marking)
+            raise concurrent_clocks_error(self.clocked, names, marking)
         return np.where(total > 0, self.active.argmax(axis=0), NO_CLOCK)
 
     def _merge(self) -> tuple[Ints, Ints]:

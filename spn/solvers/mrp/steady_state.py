@@ -35,15 +35,15 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Ints, number_members, split_by_label
 from spn.core.immutable import immutable
-from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run
+from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run, restrict
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import TAIL, UNDERFLOW
 from spn.solvers.mrp.embedding import solve_matrix_free
-from spn.solvers.mrp.renewal import Renewal, reachable
+from spn.solvers.mrp.renewal import Renewal, label_components, reachable
 from spn.solvers.mrp.state_space import NO_CLOCK
-from spn.statespace.components import closed, members, strong_components
+from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Rates, compressed
 
 # The explicit chain takes one pass through the subordinated chains for each start state of a
@@ -149,7 +149,7 @@ def _find_closed_classes(chain: Rates) -> list[Ints]:
     count, label = strong_components(chain.indptr, chain.columns)
     is_closed = closed(count, label, chain.sources(), chain.columns)
     closed_classes = [
-        group for group, end in zip(members(count, label), is_closed, strict=True) if end
+        group for group, end in zip(split_by_label(label, count), is_closed, strict=True) if end
     ]
     return sorted(closed_classes, key=lambda group: int(group[0]))
 
@@ -160,13 +160,7 @@ def _label_components(renewal: Renewal) -> Ints:
     A running clock never leaves its component, so different components can be solved together.
     """
     internal = renewal.process.kept
-    both = compressed(
-        renewal.n,
-        np.concatenate([internal.rows, internal.columns]),
-        np.concatenate([internal.columns, internal.rows]),
-        np.ones(2 * len(internal.rows)),
-    )
-    return strong_components(both.indptr, both.columns)[1]
+    return label_components(internal.rows, internal.columns, renewal.n)
 
 
 def _find_start_states(renewal: Renewal) -> Ints:
@@ -189,11 +183,10 @@ def _solve_explicit(
         renewal, label, starts, passes
     )
     states = np.flatnonzero(renewal.free | (holding_times > 0))
-    number = np.full(renewal.n, -1, dtype=np.int64)
-    number[states] = np.arange(len(states))
+    number = number_members(states, renewal.n)
     chain = compressed(len(states), number[sources], number[targets], rates)
     reached = np.flatnonzero(reachable(chain, renewal.process.initial[states] > 0))
-    chain = _restrict(chain, reached)
+    chain = restrict(chain, reached)
     solution = long_run(chain, renewal.process.initial[states][reached], tolerance, solver=solver)
     embedded_states = states[reached]
     classes = [
@@ -251,19 +244,6 @@ def _compute_embedded_rates(
             )
     sources, targets, rates = (np.concatenate(x) for x in zip(*triplets, strict=True))
     return holding_times, (sources, targets, rates)
-
-
-def _restrict(chain: Rates, states: Ints) -> Rates:
-    """Renumber a chain to `states`, which no transition may leave."""
-    number = np.full(chain.n, -1, dtype=np.int64)
-    number[states] = np.arange(len(states))
-    inside = number[chain.sources()] >= 0
-    return compressed(
-        len(states),
-        number[chain.sources()[inside]],
-        number[chain.columns[inside]],
-        chain.values[inside],
-    )
 
 
 def _expand_class(

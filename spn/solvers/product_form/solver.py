@@ -29,6 +29,7 @@ from spn.core.expr.nodes import (
     places_of,
 )
 from spn.core.formatting import count
+from spn.core.grouping import group_pairs, index_items
 from spn.core.measure import (
     FiringRate,
     LinkRate,
@@ -229,9 +230,7 @@ class _MergedChains:
     def _demands(self, c: int) -> tuple[float, list[float]]:
         stages = [s for s in self.network.stages if s.chain == c]
         delay = math.fsum(self.demand(s) for s in stages if self.seconds(s) is not None)
-        held: dict[int | None, list[float]] = {}
-        for s in stages:
-            held.setdefault(s.station, []).append(self.demand(s))
+        held = group_pairs((s.station, self.demand(s)) for s in stages)
         return delay, [math.fsum(held.get(q, ())) for q in self.queues]
 
     def convolution(self) -> Convolution:
@@ -251,7 +250,7 @@ def _visits(chain: Chain) -> dict[str, float]:
     """Return the visit ratio of each place, scaled to a maximum of 1."""
     if len(chain.places) == 1:
         return {chain.places[0]: 1.0}
-    index = {p: k for k, p in enumerate(chain.places)}
+    index = index_items(chain.places)
     rates: dict[tuple[int, int], float] = {}
     for h in chain.hops:
         at = (index[h.source], index[h.target])
@@ -285,9 +284,7 @@ class Expressions:
     def __init__(self, network: Network) -> None:
         self.network = network
         self.chain = {p: c for c, chain in enumerate(network.chains) for p in chain.places}
-        self.stages: dict[str, list[StationVisit]] = {}
-        for s in network.stages:
-            self.stages.setdefault(s.place, []).append(s)
+        self.stages = group_pairs((s.place, s) for s in network.stages)
 
     def check(self, e: Node, *, given: bool = False) -> None:
         """Raise JointDistributionError if marginals do not determine the average of `e`."""
@@ -354,7 +351,6 @@ class _Solution:
     """The normalising constants of a network and the measures derived from them."""
 
     def __init__(self, model: Model, network: Network) -> None:
-        self.model = model
         self.network = network
         self.merged = _MergedChains(network)
         self.expressions = Expressions(network)

@@ -29,6 +29,8 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic
 from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import Node, Number, constant, places_of
+from spn.core.graphs import find_reachable
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
@@ -42,7 +44,6 @@ from spn.core.net.model import (
     initial_marking,
 )
 from spn.core.source import Span
-from spn.structural.gradient_arcs import find_reachable
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0655"
@@ -275,7 +276,7 @@ class _RoutingGraph:
     """Finder of the terminal components of the routing graph."""
 
     def __init__(self, routes: Mapping[str, Sequence[Hop]]) -> None:
-        self.order = {p: k for k, p in enumerate(routes)}
+        self.order = index_items(routes)
         self.successors = {p: [h.target for h in hops] for p, hops in routes.items()}
         self.predecessors: dict[str, list[str]] = {p: [] for p in routes}
         for hops in routes.values():

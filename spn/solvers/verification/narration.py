@@ -10,7 +10,17 @@ from itertools import groupby
 from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
 from spn.core.model import Property
 from spn.core.net import semantics
-from spn.core.net.model import INPUT, NEEDS, OUTPUT, ArcKind, Marking, Net, transition_index
+from spn.core.net.model import (
+    INPUT,
+    NEEDS,
+    OUTPUT,
+    ArcKind,
+    Marking,
+    Net,
+    find_arc_places,
+    name_tokens,
+    transition_index,
+)
 from spn.solvers.verification.staleness import EXCESS
 
 MAX_LINES = 12  # of each part
@@ -19,7 +29,7 @@ MAX_NAMES = 8  # in a line
 
 def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> list[str]:
     """Describe a run that violates a property, and the marking in which it ends."""
-    tokens = {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
+    tokens = name_tokens(net, marking)
     lines = _abridge(list(_describe_run(net, firings)), MAX_LINES)
     when = "Now" if firings else "Initially"
     is_dead = not p.conditions and semantics.is_dead(semantics.rules(net), marking)
@@ -98,7 +108,7 @@ def _describe_origins(net: Net, firings: Sequence[str]) -> dict[str, str]:
     """Say for each place who should fill it or, for a lock that many can return, who took it."""
     producers = defaultdict[str, list[str]](list)
     for t in net.transitions:
-        for place in {a.place for a in t.arcs if a.kind is OUTPUT}:
+        for place in find_arc_places(t, OUTPUT):
             producers[place].append(t.name)
     index = transition_index(net)
     takers = {

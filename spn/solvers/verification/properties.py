@@ -39,6 +39,7 @@ from spn.core.net.model import (
     Net,
     Timed,
     initial_marking,
+    name_tokens,
     timed_transitions,
     transition_index,
     with_marking,
@@ -62,7 +63,6 @@ from spn.statespace.properties import (
     GraphChecker,
     Monitor,
     Pending,
-    name_tokens,
 )
 from spn.statespace.space import TINY_SPEED, Graph, Limits
 from spn.statespace.unboundedness import path_to, sequence

@@ -37,6 +37,7 @@ from spn.core.expr.nodes import (
     rebuild_expression,
     walk,
 )
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.folding import Aggregate, ReplicaClass
@@ -53,7 +54,10 @@ from spn.core.net.model import (
     Place,
     Timed,
     Transition,
+    find_arc_places,
+    find_capacities,
     immediate_transitions,
+    reserve_name,
 )
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 
@@ -90,7 +94,7 @@ class Folder:
         self.n = replicas.count
         self.label = f"[{replicas}]"
         places = (p.name for p in net.places if owners.get(p.name) is replicas)
-        self.place = {name: k for k, name in enumerate(places)}  # positions in a local state
+        self.place = index_items(places)  # positions in a local state
         self.by_name = {t.name: t for t in net.transitions}
         self._check_links({x.name for x in net.links if owners.get(x.name) is replicas})
         self.own = [t for t in net.transitions if owners.get(t.name) is replicas]
@@ -172,7 +176,7 @@ class Folder:
         for t in (t for t in self.own if t.name in fifo_inputs):
             waiting |= {s for s in self.moves[t.name] if not self._is_local(t, s)}
             # Such a rival would face the first in the queue, and not the weight of all who wait.
-            needed = {a.place for a in t.arcs if a.kind in NEEDS} - self.place.keys()
+            needed = find_arc_places(t, *NEEDS) - self.place.keys()
             for u in immediate_transitions(self.net):
                 is_rival = any(a.kind is INPUT and a.place in needed for a in u.arcs)
                 if is_rival and u.priority == t.priority and u.name not in fifo_inputs:
@@ -221,7 +225,7 @@ class Folder:
         """Return whether the enabling of ``t`` in state ``s`` depends only on local arcs."""
         if any(a.place not in self.place for a in t.arcs if a.kind is not ArcKind.OUTPUT):
             return False
-        bounded = {p.name for p in self.net.places if p.capacity is not None}
+        bounded = set(find_capacities(self.net))
         if any(
             a.place in bounded and a.place not in self.place
             for a in t.arcs
@@ -251,7 +255,7 @@ class Folder:
 
     def _count_names(self) -> list[str]:
         taken = {p.name for p in self.net.places}
-        return [_unique_name(f"{self.label}{self._local_text(s)}", taken) for s in self.states]
+        return [reserve_name(f"{self.label}{self._local_text(s)}", taken) for s in self.states]
 
     def _local_text(self, s: Marking) -> str:
         inside = ", ".join(
@@ -353,7 +357,7 @@ class Folder:
                 for a in t.arcs
                 if a.place not in self.place
             )
-            name = _unique_name(f"{t.name}{self._local_text(self.states[s])}", taken)
+            name = reserve_name(f"{t.name}{self._local_text(self.states[s])}", taken)
             copies.append((name, s))
             arcs = (
                 Arc(kind=ArcKind.INPUT, place=self.names[s], span=t.span),
@@ -513,10 +517,3 @@ def _or(left: Node, right: Node) -> Node:
 
 def _and(left: Node, right: Node) -> Node:
     return left if _is_true(right) else Binary(BinaryOp.AND, left, right)
-
-
-def _unique_name(name: str, taken: set[str]) -> str:
-    while name in taken:
-        name += "'"
-    taken.add(name)
-    return name

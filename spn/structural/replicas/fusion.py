@@ -40,7 +40,8 @@ from spn.core.expr.nodes import (
     places_of,
     rebuild_expression,
 )
-from spn.core.measure import Average, Throughput, Utilisation, atoms, map_atoms
+from spn.core.grouping import group_pairs
+from spn.core.measure import Average, Throughput, Utilisation, atoms, list_atoms, map_atoms
 from spn.core.model import Model
 from spn.core.net.components import map_expressions
 from spn.core.net.joint import JointDraw, rows
@@ -123,7 +124,7 @@ def is_persistent(net: Net) -> bool:
 
 def fuse_series(model: Model) -> Model:
     """Apply all rules to a model whose measures are throughputs, utilisations and averages."""
-    observed = {a.given for m in model.measures for a in atoms(m.body) if isinstance(a, Average)}
+    observed = {a.given for a in list_atoms(model.measures) if isinstance(a, Average)}
     immediates = immediate_transitions(model.net)
     is_order_free = is_persistent(model.net) and observed.isdisjoint(t.name for t in immediates)
     model = _edit(model, map(_add_outputs, model.net.transitions), (), ())
@@ -148,10 +149,7 @@ def fuse_series(model: Model) -> Model:
 
 def _add_outputs(t: Transition) -> Transition:
     """Combine parallel output arcs."""
-    outputs = defaultdict(list)
-    for arc in t.arcs:
-        if arc.kind is OUTPUT:
-            outputs[arc.place].append(arc.multiplicity)
+    outputs = group_pairs((arc.place, arc.multiplicity) for arc in t.arcs if arc.kind is OUTPUT)
     totals = (
         Arc(kind=OUTPUT, place=place, multiplicity=fold(balanced_tree(BinaryOp.ADD, tokens)))
         for place, tokens in outputs.items()

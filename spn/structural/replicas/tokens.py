@@ -15,7 +15,7 @@ from spn.core import budget
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Atom, BinaryOp, Node, Number, as_node, constant, walk
-from spn.core.measure import Average, Throughput, Utilisation, atoms
+from spn.core.measure import Average, Throughput, Utilisation, list_atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.enabling import clock_count_expression
@@ -60,7 +60,7 @@ def reduce_replicas(folded: Model) -> Model | None:
     The result is also None if counting the replicas costs more than writing them out.
     """
     timed = timed_transitions(folded.net)
-    used = (a for m in folded.measures for a in atoms(m.body))
+    used = list_atoms(folded.measures)
     if not all(isinstance(a, Average | Throughput | Utilisation) for a in used):
         return None
     if not is_large(folded.net) and all(t.distribution.phase_type() for t in timed):

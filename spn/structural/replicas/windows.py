@@ -7,11 +7,11 @@ round modulo k + 1, and keeps the credits and completions of each such round in 
 
 from __future__ import annotations
 
-from collections import defaultdict
 from dataclasses import replace
 
 from spn.core.expr.nodes import Tokens, as_node, equal, places_of
-from spn.core.measure import Average, Throughput, atoms
+from spn.core.grouping import group_pairs
+from spn.core.measure import Average, Throughput, list_atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.folding import assume_equal_markings
@@ -25,7 +25,7 @@ from spn.core.net.model import (
     Place,
     immediate_transitions,
 )
-from spn.structural.marked_graph import Precedence, has_path, list_edges
+from spn.structural.marked_graph import has_path, list_edges
 
 MAX_CREDITS = 16
 
@@ -33,7 +33,7 @@ MAX_CREDITS = 16
 def number_rounds(folded: Model) -> Model:
     """Rewrite the first such bound that nothing else observes, or return the model unchanged."""
     net = folded.net
-    used = [a for m in folded.measures for a in atoms(m.body)]
+    used = list_atoms(folded.measures)
     averages = [a for a in used if isinstance(a, Average)]
     expressions = [a.value for a in averages]
     expressions += [node for t in net.transitions for node in list_expressions(t)]
@@ -57,10 +57,11 @@ def _count_credits(advance: Immediate, net: Net) -> int:
     if advance.name in owners or sides.keys() != expected or not is_plain:
         return 0
     edges = {place: edge for place, edge in list_edges(net).items() if place in owners}
-    graph: Precedence = defaultdict(list)
-    for producer, consumer, tokens in edges.values():
-        if producer in owners and consumer in owners:
-            graph[producer].append((consumer, tokens))
+    graph = group_pairs(
+        (producer, (consumer, tokens))
+        for producer, consumer, tokens in edges.values()
+        if producer in owners and consumer in owners
+    )
     if not edges.keys() >= set(sides.values()):
         return 0
     counts = set()

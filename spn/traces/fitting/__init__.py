@@ -2,7 +2,7 @@
 
 from spn.traces.fitting.files import fit_file
 from spn.traces.fitting.inputs import durations
-from spn.traces.fitting.moments import Matched, match_moments
+from spn.traces.fitting.moments import match_moments
 from spn.traces.fitting.resample import Bootstrap, bootstrap
 from spn.traces.fitting.result import Alternative, Fit
 from spn.traces.fitting.select import fit
@@ -11,7 +11,6 @@ __all__ = [
     "Alternative",
     "Bootstrap",
     "Fit",
-    "Matched",
     "bootstrap",
     "durations",
     "fit",

@@ -13,7 +13,7 @@ import math
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, sum_tails
 from spn.core.distributions.beta import LEAST, Beta
 from spn.core.distributions.normal import TruncatedNormal
 from spn.core.distributions.pareto import Pareto
@@ -110,7 +110,7 @@ def _mode(groups: Groups, low: float, high: float) -> tuple[float, float]:
         left = np.log(x - low)
         right = np.log(high - x)
         falling = w * right
-        down = falling[::-1].cumsum()[::-1] - falling
+        down = sum_tails(falling) - falling
         score = np.cumsum(w * left) - count * left + down - (groups.n - count) * right
     score = np.where(np.isfinite(score), score, -np.inf)
     best = int(score.argmax())

@@ -104,8 +104,7 @@ def sample_warnings(
     """Warn about a small sample, serial dependence and outliers."""
     warnings = []
     if len(x) < SMALL_SAMPLE:
-        noun = "durations" if len(x) > 1 else "duration"
-        warnings.append(f"only {len(x)} {noun}: parameters and family are uncertain")
+        warnings.append(f"only {count(len(x), 'duration')}: parameters and family are uncertain")
     if len(x) >= 10 and not equal(x, resolution):
         warnings += (
             [independence.warning()] if independence is not None and independence.doubtful else []

@@ -19,7 +19,6 @@ def cross_validate(
     estimate: Callable[[Floats], Distribution],
     x: Floats,
     rng: np.random.Generator,
-    folds: int = FOLDS,
 ) -> float:
     """Return the mean held-out log-density over k folds.
 
@@ -32,7 +31,7 @@ def cross_validate(
     """
     order = rng.permutation(len(x))[:MAX_SAMPLE_SIZE]
     total = 0.0
-    folds = min(folds, len(order))
+    folds = min(FOLDS, len(order))
     for i in range(folds):
         budget.check()
         test = x[order[i::folds]]

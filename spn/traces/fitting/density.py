@@ -43,25 +43,22 @@ def log_density(distribution: Distribution, x: Floats) -> Floats:
     budget.check()
     match distribution:
         case Exponential(rate=rate):
-            return np.asarray(math.log(rate) - rate * x)
+            return math.log(rate) - rate * x
         case Gamma(shape=shape, scale=scale):
             return _gamma(shape, scale, x)
         case Erlang(k=k, rate=rate):
             return _gamma(float(k), 1 / rate, x)
         case Lognormal(mu=mu, sigma=sigma):
             log = np.log(x)
-            return np.asarray(
+            return (
                 -log - math.log(sigma) - math.log(2 * math.pi) / 2 - ((log - mu) / sigma) ** 2 / 2
             )
         case Weibull(shape=shape, scale=scale):
             log = np.log(x / scale)
-            return np.asarray(math.log(shape / scale) + (shape - 1) * log - np.exp(shape * log))
+            return math.log(shape / scale) + (shape - 1) * log - np.exp(shape * log)
         case HyperExponential(probs=probs, rates=rates):
-            return np.asarray(
-                np.logaddexp.reduce(
-                    [math.log(p * r) - r * x for p, r in zip(probs, rates, strict=True) if p > 0],
-                    axis=0,
-                )
+            return _add_logarithms(
+                [math.log(p * r) - r * x for p, r in zip(probs, rates, strict=True) if p > 0]
             )
         case Shifted(distribution=tail, by=by):
             return _evaluate_on_support(
@@ -70,11 +67,7 @@ def log_density(distribution: Distribution, x: Floats) -> Floats:
         case Scaled(distribution=other, by=by):
             return log_density(other, x / float(by)) - math.log(float(by))
         case Mixture(parts=parts):
-            return np.asarray(
-                np.logaddexp.reduce(
-                    [math.log(p) + log_density(part, x) for p, part in parts], axis=0
-                )
-            )
+            return _add_logarithms([math.log(p) + log_density(part, x) for p, part in parts])
         case Markovian() | HypoExponential():
             return _evaluate_phase_type(distribution.phase_type(), x, density=True)
     return _bounded_log_density(distribution, x)
@@ -115,9 +108,7 @@ def _bounded_log_density(distribution: Distribution, x: Floats) -> Floats:
             )
         case TruncatedNormal(mu=mu, sigma=sigma):
             share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
-            return np.asarray(
-                -(((x - mu) / sigma) ** 2) / 2 - math.log(sigma * share * math.sqrt(2 * math.pi))
-            )
+            return -(((x - mu) / sigma) ** 2) / 2 - math.log(sigma * share * math.sqrt(2 * math.pi))
     raise TypeError(f"no density of {distribution.family}")
 
 
@@ -126,13 +117,13 @@ def log_survival(distribution: Distribution, x: Floats) -> Floats:
     budget.check()
     match distribution:
         case Exponential(rate=rate):
-            return np.asarray(-rate * x)
+            return -rate * x
         case Weibull(shape=shape, scale=scale):
-            return np.asarray(-((x / scale) ** shape))
+            return -((x / scale) ** shape)
         case Lognormal(mu=mu, sigma=sigma):
             from scipy.special import log_ndtr
 
-            return np.asarray(log_ndtr((mu - np.log(x)) / sigma))
+            return log_ndtr((mu - np.log(x)) / sigma)
         case Gamma() | Erlang():
             from scipy.special import gammaincc
 
@@ -143,26 +134,24 @@ def log_survival(distribution: Distribution, x: Floats) -> Floats:
             )
             return np.log(np.maximum(gammaincc(shape, x / scale), np.finfo(float).tiny))
         case HyperExponential(probs=probs, rates=rates):
-            return np.asarray(
-                np.logaddexp.reduce(
-                    [math.log(p) - r * x for p, r in zip(probs, rates, strict=True) if p > 0],
-                    axis=0,
-                )
+            return _add_logarithms(
+                [math.log(p) - r * x for p, r in zip(probs, rates, strict=True) if p > 0]
             )
         case Pareto(alpha=alpha, scale=scale):
-            return np.asarray(-alpha * np.log(np.maximum(x, scale) / scale))
+            return -alpha * np.log(np.maximum(x, scale) / scale)
         case Shifted(distribution=tail, by=by):
             y = np.maximum(x - float(by), np.finfo(float).tiny)
             return np.where(x > float(by), log_survival(tail, y), 0.0)
         case Mixture(parts=parts):
-            return np.asarray(
-                np.logaddexp.reduce(
-                    [math.log(p) + log_survival(part, x) for p, part in parts], axis=0
-                )
-            )
+            return _add_logarithms([math.log(p) + log_survival(part, x) for p, part in parts])
         case Markovian() | HypoExponential():
             return _evaluate_phase_type(distribution.phase_type(), x, density=False)
     return np.log(np.maximum(1 - distribution.cdf(x), MIN_SURVIVAL))
+
+
+def _add_logarithms(terms: list[Floats]) -> Floats:
+    """Return the logarithm of a sum, given those of its terms."""
+    return np.asarray(np.logaddexp.reduce(terms, axis=0))
 
 
 def _evaluate_on_support(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
@@ -175,7 +164,7 @@ def _gamma(shape: float, scale: float, x: Floats) -> Floats:
     """Evaluate the log-density in terms of x / mean to avoid cancellation at large shapes."""
     y = x / (shape * scale)
     constant = shape * math.log(shape) - shape - math.lgamma(shape)
-    return np.asarray(constant - math.log(shape * scale) - np.log(y) - shape * (y - 1 - np.log(y)))
+    return constant - math.log(shape * scale) - np.log(y) - shape * (y - 1 - np.log(y))
 
 
 def _evaluate_phase_type(chain: PhaseType, x: Floats, *, density: bool) -> Floats:
@@ -232,7 +221,5 @@ def evaluate_cdf(distribution: Distribution, x: Floats, survival: Floats | None 
     """
     budget.check()
     if isinstance(distribution, Markovian | HypoExponential):
-        return np.asarray(
-            -np.expm1(log_survival(distribution, x) if survival is None else survival)
-        )
+        return -np.expm1(log_survival(distribution, x) if survival is None else survival)
     return distribution.cdf(x)

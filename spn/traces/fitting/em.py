@@ -62,3 +62,17 @@ def _extrapolate(theta: Floats, once: Floats, twice: Floats) -> Floats | None:
     length = max(1.0, float(np.sqrt(change @ change)) / size)
     extrapolated = theta + 2 * length * change + length**2 * curvature
     return extrapolated if float(np.abs(extrapolated - theta).max()) < MAX_EXTRAPOLATION else None
+
+
+def assign_weights(log_f: Floats, weights: Floats) -> tuple[Floats, float]:
+    """Divide the weights of the values among the components of a mixture (the expectation step).
+
+    `log_f` (components, values) holds the logarithms of probability times density. Returns the
+    weights in the same shape, and the log-likelihood.
+    """
+    top = log_f.max(axis=0)
+    f = np.exp(log_f - top)
+    total = f.sum(axis=0)
+    f *= weights / total
+    with np.errstate(all="ignore"):
+        return f, float((top + np.log(total)) @ weights)

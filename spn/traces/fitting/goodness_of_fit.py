@@ -236,9 +236,7 @@ def spread_ties(x: Floats, grid: float) -> Floats:
     if grid == 0 or len(values) == len(x):
         return x
     tie_rank = np.arange(len(x)) - np.repeat(np.cumsum(counts) - counts, counts)
-    return np.asarray(
-        np.repeat(values, counts) + grid * ((tie_rank + 0.5) / np.repeat(counts, counts) - 0.5)
-    )
+    return np.repeat(values, counts) + grid * ((tie_rank + 0.5) / np.repeat(counts, counts) - 0.5)
 
 
 def grid_of(x: Floats) -> float:

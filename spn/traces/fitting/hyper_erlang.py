@@ -23,7 +23,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, bin_durations, full_sample
-from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend
+from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend, assign_weights
 from spn.traces.fitting.errors import FitError
 
 STAGES = 20  # total over all branches
@@ -159,23 +159,19 @@ def _run_em(
     m = len(orders)
     constant = np.array([math.lgamma(order) for order in orders])[:, None]
     powers = (k - 1) * log_x - constant
-    w = groups.weights
     x = groups.values
 
     def step(theta: Floats) -> tuple[Floats, float]:
         log_p = theta[:m] - np.logaddexp.reduce(theta[:m])
         log_f = (log_p + k[:, 0] * theta[m:])[:, None] + powers - np.exp(theta[m:])[:, None] * x
-        top = log_f.max(axis=0)
-        f = np.exp(log_f - top)
-        total = f.sum(axis=0)
-        f *= w / total
+        f, likelihood = assign_weights(log_f, groups.weights)
         counts = f.sum(axis=1)
         work = f @ x
         # An empty branch gives non-finite logarithms, which stop the iteration.
         with np.errstate(all="ignore"):
             return np.concatenate(
                 (np.log(counts / counts.sum()), np.log(k[:, 0] * counts / work))
-            ), float((top + np.log(total)) @ w)
+            ), likelihood
 
     theta = ascend(step, theta, cycles, tolerance)
     return theta, step(theta)[1]

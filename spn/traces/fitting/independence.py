@@ -120,9 +120,9 @@ def length_of_blocks(rho: float, n: int) -> int:
 def in_blocks(n: int, block: int, rng: np.random.Generator) -> Ints:
     """Draw ``n`` indices by the circular block bootstrap (Politis and Romano 1992)."""
     if block == 1 or n == 0:
-        return np.asarray(rng.integers(0, max(n, 1), n))
+        return rng.integers(0, max(n, 1), n)
     starts = rng.integers(0, n, math.ceil(n / block))
-    return np.asarray((starts[:, None] + np.arange(block)).ravel()[:n] % n)
+    return (starts[:, None] + np.arange(block)).ravel()[:n] % n
 
 
 def _format_p_value(p: float) -> str:

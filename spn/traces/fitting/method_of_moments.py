@@ -103,7 +103,7 @@ def _pareto(s: Sample) -> Distribution:
 
 
 def _two_erlangs(s: Sample) -> Distribution:
-    return match_moments(s.mean, s.cv).distribution
+    return match_moments(s.mean, s.cv)
 
 
 def _shift_to_mean(s: Sample, tail: Distribution) -> Distribution:

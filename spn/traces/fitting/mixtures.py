@@ -15,7 +15,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, bin_durations, full_sample
-from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend
+from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend, assign_weights
 from spn.traces.fitting.errors import FitError
 
 MAX_COMPONENTS = 3
@@ -38,8 +38,7 @@ def mixed_lognormal(
         raise FitError("a mixture needs at least 20 durations that differ")
     centre = float(np.log(x).mean())
     spread = float(np.log(x).std())
-    groups = bin_durations(x, FINE)
-    fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
+    fine = _standardise(bin_durations(x, FINE), centre, spread)
     candidates = [
         _run_em(fine, start)
         for m in range(2, max_components + 1)
@@ -51,10 +50,7 @@ def mixed_lognormal(
     if not admissible:
         raise FitError("one of its components would be almost empty")
     (theta, _) = max(admissible, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))
-    sample = full_sample(x)
-    theta, _ = _run_em(
-        Groups((np.log(sample.values) - centre) / spread, sample.weights), theta, POLISH
-    )
+    theta, _ = _run_em(_standardise(full_sample(x), centre, spread), theta, POLISH)
     return _distribution(theta, centre, spread)
 
 
@@ -69,9 +65,12 @@ def refit(distribution: Mixture, x: Floats) -> Distribution:
         for p, part in distribution.parts
         if isinstance(part, Lognormal)
     ]
-    groups = bin_durations(x, REFIT)
-    fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
+    fine = _standardise(bin_durations(x, REFIT), centre, spread)
     return _distribution(_run_em(fine, np.array(parts).T, 40, REFIT_TOLERANCE)[0], centre, spread)
+
+
+def _standardise(groups: Groups, centre: float, spread: float) -> Groups:
+    return Groups((np.log(groups.values) - centre) / spread, groups.weights)
 
 
 def _initial_guesses(groups: Groups, m: int) -> list[Floats]:
@@ -99,7 +98,6 @@ def _run_em(
     groups: Groups, start: Floats, cycles: int = 200, tolerance: float = TOLERANCE
 ) -> tuple[Floats, float]:
     y = groups.values
-    w = groups.weights
     m = start.shape[1]
 
     def step(theta: Floats) -> tuple[Floats, float]:
@@ -107,17 +105,14 @@ def _run_em(
         log_p = log_p - np.logaddexp.reduce(log_p)
         z = (y - centre[:, None]) / np.exp(log_width)[:, None]
         log_f = (log_p - log_width)[:, None] - z * z / 2
-        top = log_f.max(axis=0)
-        f = np.exp(log_f - top)
-        total = f.sum(axis=0)
-        f *= w / total
+        f, likelihood = assign_weights(log_f, groups.weights)
         counts = f.sum(axis=1)
         # An empty component gives non-finite values, which stop the iteration.
         with np.errstate(all="ignore"):
             middle = f @ y / counts
             width = np.sqrt(np.maximum(f @ (y * y) / counts - middle**2, MIN_WIDTH**2))
             new = np.concatenate((np.log(counts / counts.sum()), middle, np.log(width)))
-        return new, float((top + np.log(total)) @ w)
+        return new, likelihood
 
     theta = ascend(step, start.ravel(), cycles, tolerance)
     return theta.reshape(3, m), step(theta)[1]

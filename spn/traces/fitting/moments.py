@@ -12,22 +12,11 @@ from spn.core.distributions.hyperexponential import balanced
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, make_error
 from spn.core.expr.nodes import exact
-from spn.core.immutable import immutable
 
-MANY_STAGES = 100  # threshold for the warning about state space size
 ROUNDING = 1e-9
 
 
-@immutable(kw_only=True)
-class Matched:
-    """A moment match, its number of stages (0 for a constant) and an optional warning."""
-
-    distribution: Distribution
-    stages: int
-    warning: str = ""
-
-
-def match_moments(mean: float, cv: float) -> Matched:
+def match_moments(mean: float, cv: float) -> Distribution:
     """Construct a phase-type or constant distribution with the given moments.
 
     Parameters
@@ -39,7 +28,7 @@ def match_moments(mean: float, cv: float) -> Matched:
 
     Returns
     -------
-    Matched
+    Distribution
         A constant for cv = 0; a mixture of Erlang(k-1) and Erlang(k) with a common rate for
         1/k <= cv^2 <= 1/(k-1); an exponential for cv = 1; otherwise a balanced hyperexponential.
 
@@ -61,27 +50,21 @@ def match_moments(mean: float, cv: float) -> Matched:
         )
     square = cv * cv
     if cv == 0:
-        return Matched(distribution=Deterministic(value=exact(float(mean))), stages=0)
+        return Deterministic(value=exact(float(mean)))
     if abs(square - 1) < ROUNDING:
-        return Matched(distribution=Exponential(rate=1 / mean), stages=1)
+        return Exponential(rate=1 / mean)
     if square > 1:
-        return Matched(distribution=balanced(mean, cv), stages=2)
+        return balanced(mean, cv)
     return _erlangs(mean, square)
 
 
-def _erlangs(mean: float, square: float) -> Matched:
+def _erlangs(mean: float, square: float) -> Distribution:
     k = math.ceil(1 / square - ROUNDING / square)
     # At cv^2 = 1/k, up to rounding, p is 0 and the mixture reduces to Erlang(k).
     p = (k * square - math.sqrt(max(0.0, k * (1 + square) - k * k * square))) / (1 + square)
     p = min(1.0, max(0.0, p)) if p > ROUNDING else 0.0
     rate = (k - p) / mean
-    warning = (
-        f"{k} stages: an exact solver multiplies its states by about {k}; a constant is "
-        f"det({mean:g})"
-        if k >= MANY_STAGES
-        else ""
-    )
     if p == 0:
-        return Matched(distribution=Erlang(k=k, rate=rate), stages=k, warning=warning)
+        return Erlang(k=k, rate=rate)
     parts = ((p, Erlang(k=k - 1, rate=rate)), (1 - p, Erlang(k=k, rate=rate)))
-    return Matched(distribution=Mixture(parts=parts), stages=2 * k - 1, warning=warning)
+    return Mixture(parts=parts)

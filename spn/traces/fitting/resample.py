@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import fields
 
 import numpy as np
 
@@ -14,7 +15,7 @@ from spn.core.immutable import immutable
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
-from spn.traces.fitting.independence import in_blocks, independence, length_of_blocks
+from spn.traces.fitting.independence import Independence, in_blocks, independence, length_of_blocks
 from spn.traces.fitting.maxima import match_mean
 from spn.traces.fitting.method_of_moments import by_moments
 from spn.traces.fitting.result import Fit
@@ -136,7 +137,7 @@ def bootstrap(
     if not fitted.zeros:
         x = x[x > 0]
     if block is None:
-        block = _block_length(fitted)
+        block = _block_length(fitted.independence, fitted.n)
     if not 1 <= block <= len(x):
         raise make_error(DataError, "E0813", f"block must be between 1 and {len(x)}, got {block}")
     rng = np.random.default_rng(seed)
@@ -158,21 +159,15 @@ def bootstrap(
     )
 
 
-def _block_length(fitted: Fit) -> int:
-    independence = fitted.independence
-    return (
-        1
-        if independence is None or not independence.doubtful
-        else length_of_blocks(independence.correlations[0], fitted.n)
-    )
+def _block_length(test: Independence | None, n: int) -> int:
+    return length_of_blocks(test.correlations[0], n) if test and test.doubtful else 1
 
 
 def resample_indices(values: Floats, seed: Sequence[int]) -> Ints:
     """Draw the indices of one bootstrap sample, in blocks if the values are autocorrelated."""
     test = independence(np.asarray(values, dtype=float))
     n = len(values)
-    block = length_of_blocks(test.correlations[0], n) if test and test.doubtful else 1
-    return in_blocks(n, block, np.random.default_rng([*seed, n]))
+    return in_blocks(n, _block_length(test, n), np.random.default_rng([*seed, n]))
 
 
 def refit_resampled(fitted: Fit, durations: Sequence[float]) -> Distribution:
@@ -220,10 +215,8 @@ def _named_values(distribution: Distribution) -> Iterator[tuple[str, float]]:
 
 def _fields(value: object, name: str) -> Iterator[tuple[str, float]]:
     if isinstance(value, Distribution):
-        declared = value.__dataclass_fields__
-        fields: Mapping[str, object] = {k: getattr(value, k) for k, f in declared.items() if f.init}
-        for key, inner in fields.items():
-            yield from _fields(inner, f"{name}.{key}" if name else key)
+        for key in (f.name for f in fields(value) if f.init):
+            yield from _fields(getattr(value, key), f"{name}.{key}" if name else key)
     elif isinstance(value, tuple):
         for i, inner in enumerate(value):
             yield from _fields(inner, f"{name}[{i}]")

@@ -18,8 +18,9 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.family import assign
 from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.mixture import Mixture
-from spn.core.errors import DataError, closest_match, make_error
+from spn.core.errors import DataError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import exact
+from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.traces.fitting.censored import (
     CENSORED,
@@ -299,12 +300,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
             else _fit_family(options.kind, data, options.criterion)
         )
         if chosen.distribution is None:
-            raise make_error(
-                DataError,
-                "E0812",
-                f"{options.kind} cannot be fitted: {chosen.note}",
-                help="omit the family to have one selected",
-            )
+            raise _unfitted_error(chosen)
         warnings = [*warnings, *_check_named_family(chosen.distribution, x)]
         return _build_fit(
             data,
@@ -322,6 +318,11 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
             help=f"record at least {LEAST}, better {SMALL_SAMPLE}",
         )
     return _fit_auto(x, warnings, options)
+
+
+def _unfitted_error(chosen: Alternative) -> SpnError:
+    message = f"{chosen.family} cannot be fitted: {chosen.note}"
+    return make_error(DataError, "E0812", message, help="omit the family to have one selected")
 
 
 def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
@@ -443,12 +444,11 @@ def _family(name: str) -> str:
     kind = ALIASES.get(str(name).lower(), str(name).lower())
     choices = ["auto", *ESTIMATED, *NOT_BY_LIKELIHOOD]
     if kind not in choices:
-        suggestion = closest_match(kind, [*choices, *ALIASES])
         raise make_error(
             DataError,
             "E0811",
             f"no family {name!r} can be fitted",
-            help=f"did you mean {suggestion}?" if suggestion else ", ".join(choices),
+            help=(suggest_closest(kind, [*choices, *ALIASES]) or ", ".join(choices)),
         )
     return kind
 
@@ -662,11 +662,7 @@ def _prefer_simplest(candidates: Sequence[Alternative], criterion: str) -> tuple
     solvable = [(n, a) for a in equals if (n := _phases(a.distribution)) <= MAX_PHASES]
     if solvable:
         phases, chosen = min(solvable, key=lambda pair: (pair[0], pair[1].parameters))
-        advantage = (
-            f"exact solvers support it ({phases} phases)"
-            if phases > 1
-            else "exact solvers support it (1 phase)"
-        )
+        advantage = f"exact solvers support it ({count(phases, 'phase')})"
     else:
         # Candidates are sorted, so ties go to the better score.
         chosen = min(equals, key=lambda a: a.parameters, default=best)
@@ -817,12 +813,7 @@ def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[st
         else (candidates[0], REQUESTED)
     )
     if chosen.distribution is None:
-        raise make_error(
-            DataError,
-            "E0812",
-            f"{chosen.family} cannot be fitted: {chosen.note}",
-            help="omit the family to have one selected",
-        )
+        raise _unfitted_error(chosen)
     share = (
         f"{int(cut.sum())} of {len(x)} durations are censored and count only as lower bounds; no "
         "p-values"

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from spn.core.arrays import Ints
+from spn.core.arrays import Flags, Ints
 from spn.traces import classify
 from spn.traces.classify import CALLS, DEVICE_COPIES, MAX_INTEGER, STEP_MARK, TIMELINE
 from spn.traces.flows import count_partial_overlaps, dependencies_of_flows
@@ -48,6 +48,7 @@ from spn.traces.table import (
     finish,
     marks_of,
     step_of,
+    to_rows,
 )
 
 MAX_TIME_US: Final = 2.0**52  # about 140 years
@@ -287,7 +288,7 @@ class Events:
             node,
             kind,
             Layer.HOST,
-            classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE,
+            classify.find_pattern(op, kind),
         ), -1
 
     def _code(self, category: Any, name: Any) -> tuple[int, int]:
@@ -308,7 +309,7 @@ class Events:
         if mark and len(mark[1]) < 19:
             return int(mark[1]), _MARK
         kind, layer = classify.classify(category, name)
-        pattern = classify.collective(name) if kind is Kind.COMMUNICATION else Collective.NONE
+        pattern = classify.find_pattern(name, kind)
         label = self.table.label(name, kind, layer, pattern)
         if category == "Op":
             self.signatures.add("TensorFlow timeline")
@@ -498,7 +499,7 @@ class Events:
 
     def close(self) -> None:
         """Match each end event to the innermost open begin on its thread, by name if given."""
-        rows = np.array(self.endpoints, dtype=np.int64).reshape(-1, 7)
+        rows = to_rows(self.endpoints, 7)
         self.endpoints = array("q")
         texts = list(self.names)
         stack: list[list[int]] = []
@@ -563,11 +564,16 @@ def _clear_activation_gradients(events: Events, columns: Columns) -> None:
     columns.bytes[inputs] = 0
 
 
+def _select_backward(table: Table, columns: Columns) -> Flags:
+    """Mark the records of the backward pass."""
+    is_backward = [bool(_BACKWARD.search(name)) for name, *_ in table.labels]
+    return np.array(is_backward, dtype=bool)[columns.label]
+
+
 def _weigh_frozen_parameters(events: Events, columns: Columns) -> float:
     """Estimate the bytes of the weights that get no gradient, relative to those that do."""
     end = columns.start_ns + columns.duration_ns
-    names = [label[0] for label in events.table.labels]
-    backward = np.array([bool(_BACKWARD.search(name)) for name in names], dtype=bool)[columns.label]
+    backward = _select_backward(events.table, columns)
     uses = np.flatnonzero(np.isin(columns.entry, list(events.weights)))
     # Autocast nests an operator in itself, and checkpoints repeat it in the backward pass.
     uses = uses[np.diff(np.maximum.accumulate(end[uses]), prepend=0) > 0]
@@ -598,7 +604,7 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
     first, last = np.searchsorted(start[is_gradient], [start[updates], end[updates]])
     if not len(closures := updates[first < last]):
         return columns
-    in_pass = np.array([bool(_BACKWARD.search(name)) for name in names])[columns.label]
+    in_pass = _select_backward(table, columns)
     in_pass |= (
         (kind == Kind.COMMUNICATION)
         & (layer != Layer.DEVICE)
@@ -627,8 +633,8 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     format_ = _detect_profiler(events, about)
     _rename_threads(events)
     _clear_activation_gradients(events, columns)
-    layer = np.array([label[2] for label in table.labels], dtype=np.int8)[columns.label]
-    pairs = np.array(events.launches, dtype=np.int64).reshape(-1, 2)
+    layer = by_label(table, 2)[columns.label]
+    pairs = to_rows(events.launches, 2)
     events.launches = array("q")
     launched, launches = launches_of(columns, layer, pairs[pairs[:, 0] >= 0], table)
     describe_collectives(columns, table, layer, launches)
@@ -649,14 +655,12 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
         marks = _tensorflow_marks(table, columns)
         step = step_of(launched, marks)
     elif not events.marks and events.step_numbers:
-        marks, step = _marks_from_arguments(
-            np.array(events.step_numbers, dtype=np.int64).reshape(-1, 2), columns, rank
-        )
-    kind = np.array([label[1] for label in table.labels], dtype=np.int8)[columns.label]
+        marks, step = _marks_from_arguments(to_rows(events.step_numbers, 2), columns, rank)
+    kind = by_label(table, 1)[columns.label]
     kind = _update_kernels(kind, layer, columns, launched)
     _check_integrity(events)
     _check_nesting(table, columns, layer)
-    flows = dependencies_of_flows(np.array(events.flows, dtype=np.int64).reshape(-1, 5), columns)
+    flows = dependencies_of_flows(to_rows(events.flows, 5), columns)
     inputs = _input_dependencies(events, columns)
     ranks = sorted(int(sign[5:]) for sign in events.signatures if sign.startswith("rank "))
     metadata |= {"ranks_seen": ranks} if ranks else {}
@@ -691,15 +695,8 @@ def _detect_profiler(events: Events, about: Mapping[str, Any]) -> str:
         return TIMELINE
     if "Kineto" in events.signatures or "deviceProperties" in about or "distributedInfo" in about:
         return "Kineto"
-    profiler = next(
-        (
-            sign
-            for sign in ("TensorFlow timeline", "Horovod timeline", "BytePS timeline")
-            if sign in events.signatures
-        ),
-        None,
-    )
-    return profiler or "Chrome trace"
+    profilers = ("TensorFlow timeline", "Horovod timeline", "BytePS timeline")
+    return next((name for name in profilers if name in events.signatures), "Chrome trace")
 
 
 def _rename_threads(events: Events) -> None:
@@ -838,8 +835,7 @@ def _update_kernels(kind: Ints, layer: Ints, columns: Columns, launched: Ints) -
         return kind
     start = columns.start_ns[ranges]
     update = union(start, start + columns.duration_ns[ranges])
-    index = np.searchsorted(update.start, launched, side="right") - 1
-    inside = (index >= 0) & (launched < update.end[index])
+    inside = covers(update, launched)
     return np.where(
         inside & (kind == Kind.COMPUTE) & (layer == Layer.DEVICE), np.int8(Kind.UPDATE), kind
     )
@@ -898,7 +894,7 @@ def _input_dependencies(events: Events, columns: Columns) -> Ints:
     ):
         pairs += [(i, latest[name]) for name in events.inputs.get(entry, ()) if name in latest]
         latest[names[label]] = i
-    return np.array(pairs, dtype=np.int64).reshape(-1, 2)
+    return to_rows(pairs, 2)
 
 
 def _nanoseconds(microseconds: float) -> int:
@@ -917,9 +913,6 @@ def _number(value: object) -> float:
     if isinstance(value, int | float) and not isinstance(value, bool):
         return value
     try:
-        return float(str(value)) if value is not None else math.nan
+        return float(str(value))
     except ValueError:
         return math.nan
-
-
-__all__ = ["Events", "Marks", "trace"]

@@ -13,7 +13,7 @@ import numpy as np
 
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
-from spn.traces.classify import by_name, collective
+from spn.traces.classify import by_name, find_pattern
 from spn.traces.files import UTF16, Source
 from spn.traces.ranks import Position
 from spn.traces.readers.csv_rows import Report, Row, detect_delimiter, is_number, numbered_rows
@@ -29,8 +29,8 @@ from spn.traces.readers.table_columns import (
 )
 from spn.traces.readers.table_meaning import interpret
 from spn.traces.readers.table_roles import is_known_column
-from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Kind, Layer, Origin, Trace
-from spn.traces.table import BLOCK, Columns, Marks, Table, finish
+from spn.traces.records import NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
+from spn.traces.table import BLOCK, Columns, Marks, Table, finish, to_rows
 
 # Format detection: lines inspected, and maximum characters and words per column name.
 _SNIFF_LINES = 32
@@ -111,7 +111,7 @@ def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[C
 def build_trace(
     table: Table,
     layout: Layout,
-    rows: Iterable[tuple[int, Sequence[str]]],
+    rows: Iterable[Row],
     path: str,
     format_: str,
     digest: Callable[[], str],
@@ -173,14 +173,12 @@ def build_trace(
         "rates": layout.rates,
     }
     origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest(), about=about)
-    return with_ranks_and_steps(
-        table, np.array(ranks_and_steps, dtype=np.int64).reshape(-1, 2), origin
-    )
+    return with_ranks_and_steps(table, to_rows(ranks_and_steps, 2), origin)
 
 
 def _add_duration_blocks(
-    layout: Layout, rows: Iterator[tuple[int, Sequence[str]]], path: str, table: Table, thread: int
-) -> tuple[int, Iterator[tuple[int, Sequence[str]]]]:
+    layout: Layout, rows: Iterator[Row], path: str, table: Table, thread: int
+) -> tuple[int, Iterator[Row]]:
     """Add duration-only rows in vectorised blocks, which is five times faster.
 
     Stops at the first block that needs row-by-row handling. Returns the index of the last row added
@@ -196,9 +194,7 @@ def _add_duration_blocks(
     return entry, rows
 
 
-def _parse_block(
-    layout: Layout, block: Sequence[tuple[int, Sequence[str]]], path: str
-) -> Ints | None:
+def _parse_block(layout: Layout, block: Sequence[Row], path: str) -> Ints | None:
     """Convert a block to integer nanoseconds; None if any value is invalid, too large or too small."""
     column = layout.duration
     try:
@@ -220,9 +216,7 @@ def _label(table: Table, name: str, on_device: bool = False) -> int:
     kind = by_name(name)
     if on_device and kind is Kind.OTHER:
         kind = Kind.COMPUTE
-    return table.label(
-        name, kind, Layer.RANGE, collective(name) if kind is Kind.COMMUNICATION else Collective.NONE
-    )
+    return table.label(name, kind, Layer.RANGE, find_pattern(name, kind))
 
 
 def read_flagged(

@@ -24,7 +24,7 @@ from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.protobuf import Schema, decode_text, record_bounds
 from spn.traces.records import NO_TIME, Collective, Kind, Layer, Origin, Trace
-from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
+from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish, to_rows
 
 # NodeType
 _SEND = 5
@@ -112,12 +112,11 @@ class Graph:
     def _dependencies(self, columns: Columns) -> Ints:
         if not self.dependencies or not len(columns.key):
             return NO_DEPENDENCIES
-        pairs = np.array(
-            [(a, b) for a, b in dict.fromkeys(self.dependencies) if a != b and b in self.ids],
-            dtype=np.int64,
-        ).reshape(-1, 2)
+        pairs = to_rows(
+            [(a, b) for a, b in dict.fromkeys(self.dependencies) if a != b and b in self.ids], 2
+        )
         order = np.argsort(columns.key, kind="stable")
-        return np.asarray(order[np.searchsorted(columns.key[order], pairs)])
+        return order[np.searchsorted(columns.key[order], pairs)]
 
 
 class ExecutionConsumer:
@@ -148,11 +147,7 @@ class ExecutionConsumer:
         graph.ids.add(node_id)
         kind, layer = _execution_kind(name, attributes)
         collective_name = attributes.get("collective_name")
-        pattern = (
-            classify.collective(str(collective_name or name))
-            if kind is Kind.COMMUNICATION
-            else Collective.NONE
-        )
+        pattern = classify.find_pattern(str(collective_name or name), kind)
         thread = table.thread("", str(attributes.get("tid", node.get("tid", ""))))
         group = attributes.get("pg_size", -1)
         label = table.label(name, kind, layer, pattern)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import gc
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.garbage import pause_collection
 from spn.traces.classify import TIMELINE
 from spn.traces.files import Source
 from spn.traces.readers import chrome, execution_graphs, stepstats, xplane
@@ -101,20 +100,8 @@ def recognises(head: bytes) -> bool:
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
     """Read any supported JSON trace. Raise DataError (E0802) for other JSON."""
-    with _pause_gc():
+    with pause_collection():
         return _read(source)
-
-
-@contextmanager
-def _pause_gc() -> Iterator[None]:
-    """Suspend garbage collection, which would spend a third of the time on acyclic events."""
-    was_on = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_on:
-            gc.enable()
 
 
 def _read(source: Source) -> Trace:

@@ -21,14 +21,12 @@ from tempfile import TemporaryDirectory
 from typing import Any
 from urllib.parse import quote
 
-import numpy as np
-
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import SQLITE, Source, digest_of
 from spn.traces.readers.chrome import describe_collectives, launches_of
-from spn.traces.records import OPAQUE_GRAPH, Collective, Kind, Origin, Trace
-from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of
+from spn.traces.records import OPAQUE_GRAPH, Origin, Trace
+from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of, to_rows
 
 _CALL, _KERNEL, _GRAPH, _COPY, _FILL, _SYNC = (
     f"CUPTI_ACTIVITY_KIND_{name}"
@@ -224,7 +222,7 @@ class _Process:
         if not table.labels:
             table.problem("trace without any events", path)
         columns = table.columns()
-        pairs = np.array(self.launches, dtype=np.int64).reshape(-1, 2)
+        pairs = to_rows(self.launches, 2)
         layer = by_label(table, 2)[columns.label]
         launched, dependencies = launches_of(columns, layer, pairs, table)
         describe_collectives(columns, table, layer, dependencies)
@@ -274,7 +272,7 @@ def _label(table: Table, table_name: str, name: str) -> int:
         name,
         kind,
         layer,
-        classify.collective(name) if kind is Kind.COMMUNICATION else Collective.NONE,
+        classify.find_pattern(name, kind),
     )
 
 

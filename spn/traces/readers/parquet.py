@@ -43,7 +43,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         file = pyarrow.parquet.ParquetFile(stream)
         table = Table()
         header = parse_header(file.schema_arrow.names)
-        layout, rows = interpret(header, _rows(file), source.path, options, table.problem)
+        layout, rows = interpret(
+            header, enumerate(_rows(file), 1), source.path, options, table.problem
+        )
         digest = (
             digest_of(source.uncompressed_path).hexdigest()
             if source.uncompressed_path is not None
@@ -59,10 +61,8 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         ) from None
 
 
-def _rows(file: Any) -> Iterator[tuple[int, list[str]]]:
+def _rows(file: Any) -> Iterator[list[str]]:
     """Yield 1-based row numbers and cells as text, reading in batches."""
-    number = 0
     for batch in file.iter_batches(batch_size=1 << 14):
         for row in zip(*(column.to_pylist() for column in batch.columns), strict=True):
-            number += 1
-            yield number, ["" if cell is None else str(cell) for cell in row]
+            yield ["" if cell is None else str(cell) for cell in row]

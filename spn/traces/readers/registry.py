@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from spn.core.errors import DataError, closest_match, make_error
+from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.files import Source, list_files, open_sources
@@ -158,9 +158,8 @@ def _read(source: Source, options: Mapping[str, str]) -> list[Trace]:
 def _check_options(reader: Reader, options: Mapping[str, str], path: str) -> None:
     for option in options:
         if option not in reader.options:
-            suggestion = closest_match(option, reader.options)
             listed = ", ".join(sorted(reader.options)) or "none"
-            help = f"did you mean {suggestion}?" if suggestion else f"options: {listed}"
+            help = suggest_closest(option, reader.options) or f"options: {listed}"
             raise make_error(
                 DataError,
                 "E0806",

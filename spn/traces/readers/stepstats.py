@@ -24,7 +24,7 @@ from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.protobuf import Schema, decode_text
 from spn.traces.records import Collective, Kind, Layer, Origin, Trace
-from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish
+from spn.traces.table import NO_MARKS, Columns, Marks, Table, finish, to_rows
 
 _LABEL = re.compile(r"^(?:\[[^\]]*\] )*(?P<name>\S+) = (?P<op>\w+)\((?P<inputs>[^)]*)\)")
 _RECEIVED = re.compile(
@@ -114,7 +114,7 @@ class Run:
         """Label the work of a GPU, which is named NAME:TYPE after the operation that launched it."""
         op = node.name.rpartition(":")[2]
         kind = classify.tensorflow_kind("MEMCPY" if "MEMCPY" in node.label.upper() else op)
-        pattern = classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE
+        pattern = classify.find_pattern(op, kind)
         self.table.types.setdefault(node.name, op)
         return self.table.label(node.name, kind, Layer.HOST, pattern), ()
 
@@ -141,7 +141,7 @@ class Run:
             node.name,
             kind,
             layer,
-            classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE,
+            classify.find_pattern(op, kind),
         ), inputs
 
 
@@ -152,12 +152,7 @@ def recognises(head: bytes) -> bool:
         head[:32],
         re.DOTALL,
     )
-    return bool(match) and (
-        b"device:" in head[:256]
-        or b"/cpu:" in head[:256]
-        or b"/gpu:" in head[:256]
-        or b"/job:" in head[:256]
-    )
+    return bool(match) and bool(re.search(rb"device:|/cpu:|/gpu:|/job:", head[:256]))
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
@@ -242,18 +237,13 @@ def _assign_streams(table: Table) -> None:
 
 def _mark(columns: Columns) -> Marks:
     if not len(columns.start_ns):
-        return Marks(
-            number=np.zeros(0, np.int64),
-            start_ns=np.zeros(0, np.int64),
-            duration_ns=np.zeros(0, np.int64),
-        )
-    # a record may begin with the last end
+        return NO_MARKS
     start = columns.start_ns.min()
-    end = (columns.start_ns + columns.duration_ns).max() + 1
+    end = (columns.start_ns + columns.duration_ns).max()
     return Marks(
         number=np.array([-1]),
         start_ns=np.array([start]),
-        duration_ns=np.array([end - 1 - start if end - 1 > start else 1]),
+        duration_ns=np.array([max(end - start, 1)]),
     )
 
 
@@ -276,7 +266,7 @@ def _dependencies(run: Run, columns: Columns) -> Ints:
             producer = _producer(name, node_of[thread], entry in run.sent, by_node, by_name)
             if producer is not None and producer != i:
                 pairs.append((i, producer))
-    return np.array(pairs, dtype=np.int64).reshape(-1, 2) if pairs else NO_DEPENDENCIES
+    return to_rows(pairs, 2)
 
 
 def _producer(

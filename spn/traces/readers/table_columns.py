@@ -43,6 +43,9 @@ class Column:
     index: int
 
 
+Cells = Mapping[Column, list[str]]  # the texts of each column, in the examined rows
+
+
 @immutable(kw_only=True)
 class Layout:
     """Roles of the columns. If set, ``minus`` is subtracted from the ``duration`` column."""

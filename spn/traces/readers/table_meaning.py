@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import re
-from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, islice
@@ -13,9 +12,11 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.errors import DataError, make_error
+from spn.core.grouping import group_pairs
 from spn.traces.labels import UNITS, parse_label
 from spn.traces.readers.csv_rows import Report, Row
 from spn.traces.readers.table_columns import (
+    Cells,
     Column,
     Layout,
     get_cell,
@@ -98,7 +99,7 @@ def interpret(
     return layout, _split_phases(rows, header, scales, path)
 
 
-def _check_units(cells: Mapping[Column, list[str]], layout: Layout, path: str) -> None:
+def _check_units(cells: Cells, layout: Layout, path: str) -> None:
     """Reject start times, or a column of units, that may not have the unit of the durations."""
     if layout.start and layout.duration.scale and not layout.start.scale:
         message = f"the unit of column {layout.start.text!r} of {path} is unclear"
@@ -109,9 +110,7 @@ def _check_units(cells: Mapping[Column, list[str]], layout: Layout, path: str) -
             raise make_error(DataError, "E0806", message, help="convert all rows to one unit")
 
 
-def _check_rows(
-    cells: Mapping[Column, list[str]], layout: Layout, seconds: Floats, report: Report
-) -> str:
+def _check_rows(cells: Cells, layout: Layout, seconds: Floats, report: Report) -> str:
     """Report unequal or censored rows. Return why a row may stand for several steps, or ""."""
     if _SUMMARY.search(layout.duration.text):
         return f"the name {layout.duration.text!r} suggests a summary"
@@ -158,7 +157,7 @@ def _check_rows(
     return ""
 
 
-def _read_clock(cells: Mapping[Column, list[str]]) -> Floats:
+def _read_clock(cells: Cells) -> Floats:
     """Return the time of each row in seconds, from any column that has it, or else NaN."""
     for column, texts in cells.items():
         if column.scale and is_clock(column, cells):
@@ -189,9 +188,7 @@ def _split_phases(
 
 def _take_differences(rows: Iterator[Row], layout: Layout) -> Iterator[Row]:
     """Convert each rank's running total to the time per step."""
-    ranks = defaultdict(list)
-    for line, row in rows:
-        ranks[get_cell(row, layout.rank)].append((line, row))
+    ranks = group_pairs((get_cell(row, layout.rank), (line, row)) for line, row in rows)
     for own in ranks.values():
         totals = parse_floats([get_cell(row, layout.duration) for _, row in own])
         steps = np.arange(len(own), dtype=float)
@@ -203,9 +200,7 @@ def _take_differences(rows: Iterator[Row], layout: Layout) -> Iterator[Row]:
                 yield line, row
 
 
-def report_groups(
-    cells: Mapping[Column, list[str]], values: Floats, rank: Column | None, report: Report
-) -> None:
+def report_groups(cells: Cells, values: Floats, rank: Column | None, report: Report) -> None:
     """Report a column, such as a batch size, that splits the durations into distinct groups."""
     for column in (c for c in cells if c.scale is None):
         labels = np.array(cells[column])[values > 0]

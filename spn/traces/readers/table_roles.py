@@ -20,6 +20,7 @@ from spn.traces.ranks import AXES
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, Report, is_number
 from spn.traces.readers.table_columns import (
     RATE,
+    Cells,
     Column,
     Layout,
     find_column,
@@ -84,7 +85,7 @@ def is_known_column(name: str) -> bool:
     )
 
 
-def count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
+def count_workers(cells: Cells, report: Report) -> int:
     """Return the number in a column such as world_size, or 1 without one."""
     column = next((c for name in WORKER_COLUMNS for c in cells if c.text.lower() == name), None)
     if column is None:
@@ -108,9 +109,7 @@ def find_work_rates(cells: Mapping[str, list[str]]) -> dict[str, list[float]]:
     return rates
 
 
-def find_roles(
-    cells: Mapping[Column, list[str]], duration: Column, minus: Column | None, scale: int
-) -> Layout:
+def find_roles(cells: Cells, duration: Column, minus: Column | None, scale: int) -> Layout:
     """Identify the other columns from their names and first cells."""
     header = list(cells)
 
@@ -152,7 +151,7 @@ def find_roles(
     )
 
 
-def _find_phases(cells: Mapping[Column, list[str]], duration: Column) -> Column | None:
+def _find_phases(cells: Cells, duration: Column) -> Column | None:
     """Find a column of any name whose values are phases, such as train or forward."""
     columns = cells if is_step_time(duration.text) else ()
     return next((c for c in columns if {*cells[c]} & {"train", "forward", "fwd"}), None)
@@ -166,7 +165,7 @@ def is_counter(column: Column, cells: Sequence[str]) -> bool:
     )
 
 
-def is_clock(column: Column, cells: Mapping[Column, list[str]]) -> bool:
+def is_clock(column: Column, cells: Cells) -> bool:
     """Return whether a column has a name such as elapsed, and keeps rising on the first rank."""
     if not _CLOCK.search(column.base):
         return False
@@ -178,7 +177,7 @@ def is_clock(column: Column, cells: Mapping[Column, list[str]]) -> bool:
     )
 
 
-def _find_rank(cells: Mapping[Column, list[str]]) -> Column | None:
+def _find_rank(cells: Cells) -> Column | None:
     columns = {c.text.lower(): c for c in cells}
     for name in _RANK:
         if name in columns:
@@ -188,7 +187,7 @@ def _find_rank(cells: Mapping[Column, list[str]]) -> Column | None:
     return next((c for c in devices if cells[c] and _FIRST_DEVICE.fullmatch(min(cells[c]))), None)
 
 
-def select_first_rank(cells: Mapping[Column, list[str]]) -> Flags:
+def select_first_rank(cells: Cells) -> Flags:
     """Return a mask of the rows of the first rank, which is a scalar if there are no ranks."""
     rank = _find_rank(cells)
     return np.isin(cells[rank], cells[rank][:1]) if rank else np.array(True)
@@ -202,7 +201,7 @@ def _are_phases(columns: Sequence[Column]) -> bool:
 
 
 def find_durations(
-    cells: Mapping[Column, list[str]], path: str, options: Mapping[str, str]
+    cells: Cells, path: str, options: Mapping[str, str]
 ) -> tuple[list[Column], Column | None]:
     """Return the column of durations or those of phases, or else the columns of ends and starts.
 

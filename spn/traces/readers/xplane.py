@@ -9,7 +9,6 @@ The schema is a subset of tsl/profiler/protobuf/xplane.proto.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -21,6 +20,7 @@ from google.protobuf.message import DecodeError
 
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.traces import classify
 from spn.traces.files import Source
@@ -32,7 +32,6 @@ from spn.traces.records import (
     DISPATCH_MARKS,
     NEGATIVE_DURATION,
     ZERO_DURATION,
-    Collective,
     Kind,
     Layer,
     Origin,
@@ -166,8 +165,8 @@ class Space:
         if layer is Layer.DEVICE and kind is Kind.COMPUTE:
             self.devices.add(line.plane)
         size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
-        pattern = classify.collective(_instruction(name)) if kind is Kind.COMMUNICATION else None
-        label = self.table.label(name, kind, layer, pattern or Collective.NONE)
+        pattern = classify.find_pattern(_instruction(name), kind)
+        label = self.table.label(name, kind, layer, pattern)
         key = key if is_launch or layer is Layer.DEVICE else -1
         self.table.add(label, line.thread, start, duration, max(size, -1), -1, key, self.entry)
 
@@ -253,9 +252,9 @@ class Space:
         count = len(self.marks)
         zero = min(self.marks)[0]
         runs = sorted(run for run in self.runs.values() if run[0] >= zero)
-        programs = defaultdict(list)
-        for start, end, operations in runs:
-            programs[frozenset(operations)].append((start, end))
+        programs = group_pairs(
+            (frozenset(operations), (start, end)) for start, end, operations in runs
+        )
         # An evaluation after the loop may also run as often as there are steps.
         early = {frozenset(operations) for *_, operations in runs[: len(runs) // 2]}
         regular = [own for key, own in programs.items() if key in early and not len(own) % count]

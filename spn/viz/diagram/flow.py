@@ -23,8 +23,8 @@ from itertools import pairwise
 from statistics import fmean
 from typing import Final
 
+from spn.core.graphs import find_reachable
 from spn.core.net.model import ArcKind
-from spn.structural.gradient_arcs import find_reachable
 from spn.viz.diagram.fold import assign_columns, rank_nodes
 from spn.viz.diagram.model import MOVING, Diagram
 

@@ -316,7 +316,7 @@ MOMENTS = [  # mean, squared cv, stages of the longer branch, p of the shorter, 
 def test_two_erlangs_meet_a_mean_and_a_low_cv(
     mean: float, square: float, k: int, p: float, rate: float, third: float
 ) -> None:
-    distribution: Any = match_moments(mean, math.sqrt(square)).distribution
+    distribution: Any = match_moments(mean, math.sqrt(square))
     parts = distribution.parts if p > 0 else ((1.0, distribution),)
     assert (parts[-1][1].k, parts[-1][1].rate) == (k, pytest.approx(rate, rel=1e-11))
     assert [q for q, _ in parts] == pytest.approx([p, 1 - p] if p > 0 else [1.0], abs=1e-11)
@@ -327,20 +327,11 @@ def test_two_erlangs_meet_a_mean_and_a_low_cv(
 
 
 def test_other_moments() -> None:
-    assert match_moments(2, 0).distribution == Deterministic(
-        value=match_moments(2, 0).distribution.value
-    )  # type: ignore[attr-defined]
-    assert match_moments(2, 1).distribution == Exponential(rate=0.5)
+    assert match_moments(2, 0) == Deterministic(value=match_moments(2, 0).value)  # type: ignore[attr-defined]
+    assert match_moments(2, 1) == Exponential(rate=0.5)
     wide = match_moments(2, 3)
-    assert (wide.distribution.mean(), wide.distribution.cv(), wide.stages) == (
-        pytest.approx(2),
-        pytest.approx(3),
-        2,
-    )
-    many = match_moments(1, 0.01)
-    assert many.stages == 10000
-    assert "10000 stages" in many.warning
-    assert "det(1)" in many.warning
+    assert (wide.mean(), wide.cv()) == pytest.approx((2, 3))
+    assert match_moments(1, 0.01).k == 10000
     for mean, cv in ((0, 1), (-1, 1), (1, -1), (math.nan, 1), (1, math.inf)):
         with pytest.raises(DataError, match="positive mean"):
             match_moments(mean, cv)
@@ -356,7 +347,7 @@ def test_ties_are_not_correlation() -> None:
 
 def test_a_cv_of_one_over_a_root_is_a_single_erlang_distribution_whatever_the_rounding() -> None:
     for k in range(2, 80):
-        distribution = match_moments(3, math.sqrt(1 / k)).distribution
+        distribution = match_moments(3, math.sqrt(1 / k))
         assert isinstance(distribution, Erlang)
         assert distribution.k == k
 

@@ -27,7 +27,7 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Measure, Quantile, TimeAverage, measure_rewards
-from spn.core.net.model import Net, Timed
+from spn.core.net.model import Net, index_timed_transitions
 from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.absorption import memoryless_rate
@@ -145,7 +145,7 @@ class NetFacts:
         self._measured = {
             name: frozenset(measured_elements(terms, net)) for name, terms in self.terms.items()
         }
-        self.timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
+        self.timed = index_timed_transitions(net)
         self.is_memoryless = np.zeros(len(net.transitions), dtype=np.bool_)
         self.is_memoryless[[i for i, t in self.timed.items() if memoryless_rate(t)]] = True
         self._varying_speed = [

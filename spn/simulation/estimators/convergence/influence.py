@@ -34,6 +34,7 @@ from spn.core.expr.nodes import (
     constant,
     walk,
 )
+from spn.core.graphs import find_reachable
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -57,10 +58,10 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    find_capacities,
     initial_marking,
     timed_transitions,
 )
-from spn.structural.gradient_arcs import find_reachable
 from spn.structural.job_route import find_job_route
 
 Element = tuple[Literal["place", "transition", "link"], str]
@@ -144,7 +145,7 @@ class InfluenceGraph:
     def __init__(self, net: Net) -> None:
         self._net = net
         self._influences: dict[Element, list[Element]] = defaultdict(list)
-        capped = frozenset(p.name for p in net.places if p.capacity is not None)
+        capped = frozenset(find_capacities(net))
         self.saturation = {p.name: math.inf if p.name in capped else 0.0 for p in net.places}
         # Who needs tokens in each place, how many places each transition needs, and what it fills.
         self._needing: dict[str, list[int]] = defaultdict(list)
