@@ -22,6 +22,7 @@ MAX_DEVIATION: Final = 8.0  # points by which an exported arc may differ from it
 def find_points(model: Model) -> NetPoints:
     """Return the positions in the diagram of the unfolded net, or none if that cannot be drawn."""
     from spn.viz.diagram.draw import draw
+    from spn.viz.diagram.layout import sample_spline
     from spn.viz.diagram.scene import ShapeGroup, Spline
 
     if sum(len(t.arcs) for t in model.net.transitions) > MAX_ARCS:
@@ -37,7 +38,9 @@ def find_points(model: Model) -> NetPoints:
             points[group.css, data["name"]] = [(float(data["x"]), float(data["y"]))]
         elif isinstance(curve := group.items[0], Spline):
             kind = group.css.removeprefix("arc ")
-            points[kind, data["transition"], data["place"]] = _find_bends(curve.points)
+            points[kind, data["transition"], data["place"]] = _find_bends(
+                sample_spline(curve.points)
+            )
     return points
 
 

@@ -58,6 +58,10 @@ class Flow:
         if any(node.is_closed for node in diagram.nodes):  # Leave room for resources between boxes.
             self.column = {node: 2 * column for node, column in self.column.items()}
         self._add_other_nodes(diagram)
+        frames = [set(node.frames) for node in diagram.nodes]
+        for tail, head in pairwise(main_path):
+            if exited := frames[tail] - frames[head]:
+                self._move_past({n for n in self.column if exited <= frames[n]}, head)
         self.order = sorted(self.column, key=lambda n: (n in jobs, n not in main_path, n))
 
     def _find_main_path(self) -> list[int]:
@@ -68,6 +72,18 @@ class Flow:
             if path[0] in self._successors[node] and self.column[node] < self.column[path[0]]:
                 path.insert(0, node)
         return path
+
+    def _move_past(self, frame: set[int], first: int) -> None:
+        """Move the node `first`, and all that follow it, to the right of the nodes in a frame.
+
+        The failure and repair of a server can extend its frame beyond the point where jobs leave.
+        The main path would then have to bend around the frame, and no row could end there.
+        """
+        start = self.column[first]
+        shift = max(self.column[node] + 1 - start for node in frame)
+        for node in self.column.keys() - frame:
+            if shift > 0 and self.column[node] >= start:
+                self.column[node] += shift
 
     def _add_other_nodes(self, diagram: Diagram) -> None:
         """Give columns to the nodes that jobs do not pass, beginning next to those that they do."""

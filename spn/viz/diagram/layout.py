@@ -70,6 +70,11 @@ class Box(NamedTuple):
         """The point in the middle."""
         return (self.left + self.right) / 2, (self.top + self.bottom) / 2
 
+    @property
+    def corner_and_size(self) -> tuple[float, float, float, float]:
+        """The left, the top, the width and the height."""
+        return self.left, self.top, self.width, self.height
+
     def move(self, x: float, y: float) -> Box:
         """Return a translated copy."""
         return Box(self.left + x, self.top + y, self.right + x, self.bottom + y)

@@ -13,21 +13,24 @@ from itertools import product
 from typing import Final
 
 from spn.core.errors import AnalysisError, make_error
-from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Node as Expression
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.symbols import add_all
-from spn.core.formatting import common_unit, estimate, number, percent, with_unit
+from spn.core.expr.units import TIME_UNITS
+from spn.core.formatting import estimate, number, percent
 from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Timed
 from spn.core.result import Result
+from spn.core.training import is_training
 from spn.structural.gradient_arcs import get_array, get_arrays
 from spn.structural.gradient_flow import GradientFlow, explain_missing_staleness
 from spn.viz.diagram.model import Diagram, Footnote, Frame, FrameKind, Legend, Line, Node
 
 DIGITS: Final = 3
-MIN_RATE: Final = 1e-3  # per second; slower nets get a longer unit of time
+# Per second. Slower nets get a longer unit of time, but training is usually measured in seconds.
+MIN_RATE: Final = 0.1
+MIN_TRAINING_RATE: Final = 1e-3
 
 Solver = Callable[[Model], Result]
 
@@ -45,11 +48,9 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         what: max((v for (w, _), v in values.items() if w == what), default=0.0)
         for what in ("tokens", "throughput")
     }
-    rate = "" if model.unitless else "/s"
-    rate_size = 1.0
-    if not model.unitless and maxima["throughput"] < MIN_RATE:
-        unit, rate_size = common_unit([maxima["throughput"]], RATE)
-        rate = with_unit("", unit)
+    if result.growing_places:  # Reserve the darker half of the scale, so that these stand out.
+        maxima["tokens"] *= 2
+    rate, seconds = _choose_rate_unit(model, maxima["throughput"])
 
     def format_value(what: str, of: str, factor: float = 1.0) -> str:
         """Format a value with no more digits than its confidence interval supports."""
@@ -61,13 +62,16 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
 
     def annotate_node(n: Node) -> Node:
         if n.kind == "place":
-            if (mean := values.get(("tokens", n.name))) is None:
-                return n
-            notes = (*n.notes, f"mean {format_value('tokens', n.name)}")
+            mean = estimates["tokens", n.name].value
+            if math.isinf(mean):
+                return replace(n, notes=(*n.notes, "grows without bound"), heat=1.0)
+            if math.isnan(mean):
+                return replace(n, notes=(*n.notes, "mean unknown"))
+            notes = (*n.notes, "mean " + format_value("tokens", n.name))
             return replace(n, notes=notes, heat=mean / (maxima["tokens"] or 1.0))
         parts = []
         if ("throughput", n.name) in values:
-            parts.append(format_value("throughput", n.name, 1 / rate_size) + rate)
+            parts.append(format_value("throughput", n.name, seconds) + rate)
         if (use := values.get(("use", n.name))) is not None:
             parts.append(f"{format_value('use', n.name, 100)} % busy")
         frames = tuple(_annotate_frame(f, values) for f in n.frames)
@@ -90,7 +94,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
             method = f"{p.name} = {p.value}, {method}"
     legend = Legend(
         number(maxima["tokens"], DIGITS),
-        number(maxima["throughput"] / rate_size, DIGITS) + rate,
+        number(maxima["throughput"] * seconds, DIGITS) + rate,
         method,
     )
     return replace(
@@ -134,6 +138,16 @@ def with_route(diagram: Diagram, model: Model) -> Diagram:
     return replace(diagram, nodes=nodes, lines=lines, footnotes=footnotes)
 
 
+def _choose_rate_unit(model: Model, highest: float) -> tuple[str, float]:
+    """Return the unit for rates of up to `highest` per second, and the seconds in its period."""
+    if model.unitless:
+        return "", 1
+    if not 0 < highest < (MIN_TRAINING_RATE if is_training(model) else MIN_RATE):
+        return "/s", 1
+    unit = next((u for u in ("min", "h", "d") if highest * TIME_UNITS[u] >= 1), "year")
+    return f"/{unit}", float(TIME_UNITS[unit])
+
+
 def _annotate_frame(frame: Frame, values: Mapping[tuple[str, str], float]) -> Frame:
     """Add the highest utilisation among the links of a frame, if it has any."""
     keys = (("link", copies[0]) for copies in frame.members)
@@ -149,7 +163,7 @@ def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], M
         t.name for t in model.net.transitions if isinstance(t, Timed) and t.servers != INFINITE
     }
     expressions: dict[tuple[str, str], Expression] = {}
-    for node in diagram.nodes:
+    for k, node in enumerate(diagram.nodes):
         copies = (node.transitions or node.places)[0]  # A box shows its first timed transition.
         n = len(copies)
         replicas = 1 if model.figures else n  # The colours of an imported node are added up.
@@ -160,7 +174,8 @@ def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], M
             n = len({name.rpartition(".")[0] for name in copies})  # instances
         if n == len(copies):  # An array inside a box has no single throughput.
             expressions["throughput", node.name] = add_all(map(Throughput, copies)) / replicas
-        if node.name in single:
+        # An arrival is always busy, which would make it look like the bottleneck.
+        if node.name in single and k not in diagram.arrivals:
             parts = [name for names in node.transitions for name in names if name in single]
             expressions["use", node.name] = add_all(map(Utilisation, parts)) / n
         for frame in node.frames:

@@ -35,7 +35,7 @@ from spn.viz.diagram.dot import (
 from spn.viz.diagram.labels import wrap_text
 from spn.viz.diagram.layout import MARGIN, Box, Layout, Point, centre_box, interpolate, split_curve
 from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
-from spn.viz.diagram.model import Diagram, Footnote, FrameKind, Legend, Line, Look, Node
+from spn.viz.diagram.model import MOVING, Diagram, Footnote, FrameKind, Legend, Line, Look, Node
 
 HEAD_LENGTH: Final = 7.0  # length of an arrow's head
 HEAD_HALF_WIDTH: Final = 2.6  # half its width
@@ -180,7 +180,7 @@ def describe_diagram(diagram: Diagram) -> str:
     for line in diagram.lines:
         if line.kind is ArcKind.OUTPUT:
             outputs[line.transition].append(diagram.nodes[line.place].full)
-        elif line.kind in (ArcKind.INPUT, ArcKind.FLUSH):
+        elif line.kind in MOVING:
             inputs[line.transition].append(diagram.nodes[line.place].full)
     for n, node in enumerate(diagram.nodes):
         if node.kind == "transition":
@@ -221,6 +221,7 @@ def _with_footnotes(drawing: Scene, footnotes: Sequence[Footnote]) -> Scene:
 def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     """Append the overlay scales below a drawing."""
     top = drawing.height + 12
+    below = top + 9 + LINE_HEIGHT * NOTE_SIZE
     left = 12.0
     step = 14.0
     items: list[Shape] = []
@@ -243,7 +244,11 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
                 (left, top + 5),
             )
             items.append(Polygon(wedge, fill="ink"))
-        items += _label_scale(left, right, top, title, last)
+        items += [
+            Text(left, below, "0", NOTE_SIZE, start=True, fill="note"),
+            Text(right, below, last, NOTE_SIZE, fill="note"),
+            Text((left + right) / 2, below, title, NOTE_SIZE, fill="note"),
+        ]
         left = right + 32
     items.append(Text(left, top + 8, legend.method, NOTE_SIZE, start=True, fill="note"))
     width = max(drawing.width, left + text_width(legend.method, NOTE_SIZE) + MARGIN)
@@ -255,15 +260,6 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     )
 
 
-def _label_scale(left: float, right: float, top: float, title: str, last: str) -> list[Shape]:
-    below = top + 9 + LINE_HEIGHT * NOTE_SIZE
-    return [
-        Text(left, below, "0", NOTE_SIZE, start=True, fill="note"),
-        Text(right, below, last, NOTE_SIZE, fill="note"),
-        Text((left + right) / 2, below, title, NOTE_SIZE, fill="note"),
-    ]
-
-
 # --- frames ---------------------------------------------------------------------------------------
 
 
@@ -272,13 +268,14 @@ def _draw_frame(key: Frames, layout: Layout) -> ShapeGroup:
     box = layout.frames[key]
     edge, background, text = FRAME_ROLES[frame.kind]
     x, y = layout.titles[key]
-    border = Rectangle(box.left, box.top, box.width, box.height, 8, stroke=edge, fill=background)
+    border = Rectangle(*box.corner_and_size, 8, stroke=edge, fill=background)
     items: list[Shape] = []
     if frame.kind is FrameKind.PLATE:  # a stacked outline indicates replication
         items.append(replace(border, x=box.left + 3, y=box.top + 3, css="shadow"))
     if frame.heat is not None:
-        colour = f"use:{frame.heat:.2f}"
-        items.append(replace(border, stroke=colour, fill="", line=HALO, css="halo"))
+        items.append(
+            replace(border, stroke=f"use:{frame.heat:.2f}", fill="", line=HALO, css="halo")
+        )
     items.append(replace(border, css="shape"))
     lines = frame_title(frame)
     items += stack_lines(
@@ -294,9 +291,9 @@ def _draw_region(diagram: Diagram, region: tuple[int, ...], layout: Layout) -> S
     """Draw the dashed border around the nodes that a transition resets."""
     box = layout.regions[region]
     ink = choose_ink(next(line for line in diagram.lines if line.region == region))
-    border = Rectangle(box.left, box.top, box.width, box.height, 6, stroke=ink, dashed=True)
+    border = Rectangle(*box.corner_and_size, 6, stroke=ink, dashed=True, css="shape")
     names = " ".join(diagram.nodes[n].name for n in region)
-    return ShapeGroup("frame region", (replace(border, css="shape"),), data={"nodes": names})
+    return ShapeGroup("frame region", (border,), data={"nodes": names})
 
 
 # --- nodes ----------------------------------------------------------------------------------------
@@ -305,22 +302,21 @@ def _draw_region(diagram: Diagram, region: tuple[int, ...], layout: Layout) -> S
 def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
     """Draw a node. Its text is above and below it, unless an overview puts that `beside` it."""
     x, y = box.centre
-    ink = choose_ink(node)
     line_width = BOLD_WIDTH if node.is_added else 1.0
     data = {"name": node.name, "x": f"{x:.2f}", "y": f"{y:.2f}"}
     items: list[Shape | ShapeGroup] = []
     if node.look is Look.PLACE:
         fill = place_fill(node)
-        items.append(
-            Circle(x, y, box.width / 2, stroke=ink, fill=fill, line=line_width, css="shape")
-        )
+        shape: Shape = Circle(x, y, box.width / 2)
         items.append(ShapeGroup("tokens", tuple(_draw_tokens(node, box))))
         data["tokens"] = str(node.tokens)
     else:
         fill = choose_fill(node)
-        shape = Rectangle(box.left, box.top, box.width, box.height, 5 if node.is_closed else 0)
-        items.append(replace(shape, stroke=ink, fill=fill, line=line_width, css="shape"))
+        shape = Rectangle(*box.corner_and_size, 5 if node.is_closed else 0)
         data["timing"] = node.look.value
+    items.insert(
+        0, replace(shape, stroke=choose_ink(node), fill=fill, line=line_width, css="shape")
+    )
     items += _label_node(node, box, beside)
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
@@ -388,8 +384,7 @@ def _draw_halo(node: Node, box: Box) -> Iterator[Shape]:
     """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
     if node.look is not Look.PLACE and node.heat is not None:
         area = box.grow(HALO - 1.5)
-        halo = Rectangle(area.left, area.top, area.width, area.height, HALO)
-        yield replace(halo, fill=f"use:{node.heat:.2f}", css="halo")
+        yield Rectangle(*area.corner_and_size, HALO, fill=f"use:{node.heat:.2f}", css="halo")
 
 
 # --- arcs -----------------------------------------------------------------------------------------
@@ -401,7 +396,7 @@ def _draw_arc(
     line_width = flow_width(line)
     ink = choose_ink(line)
     heads, rest = draw_heads(curve, line.kind, max(1.0, line_width / 2.2), ink)
-    items: list[Shape | ShapeGroup] = [
+    items = [
         Spline(rest, stroke=ink, line=line_width, dashed=line.kind is ArcKind.TEST, css="curve"),
         *heads,
     ]
@@ -414,10 +409,11 @@ def _draw_arc(
     place = diagram.nodes[line.place]
     transition = diagram.nodes[line.transition]
     data = {"place": place.name, "transition": transition.name}
-    title = " → ".join(diagram.nodes[end].full for end in line.ends) + (
-        f": {line.label}" if line.label else ""
-    )
-    name = f"{transition.name}-{line.kind}-{place.name}" + (f"-{line.label}" if line.label else "")
+    title = " → ".join(diagram.nodes[end].full for end in line.ends)
+    name = f"{transition.name}-{line.kind}-{place.name}"
+    if line.label:
+        title += f": {line.label}"
+        name += f"-{line.label}"
     return ShapeGroup(f"arc {line.kind}", tuple(items), format_id("arc", name), title, data)
 
 

@@ -29,10 +29,13 @@ from spn.viz.diagram.model import Diagram
 LANE: Final = 6.0  # between arcs that return side by side
 INDENT: Final = 26.0  # before, after and below each row, for these arcs
 MIN_ROW: Final = 100.0  # on either side of a cut, for each arc that it crosses
-MAX_CUT_ARCS: Final = 3  # A reader cannot follow more from one row to the next.
 # A row costs the square of its length, which makes the rows equally long, and in addition:
-CUT: Final = 500.0**2  # times 1 + n², if n arcs are cut at its end
 OVERHANG: Final = 150.0**2  # for each point by which it is too long
+CUT: Final = 450.0**2  # for each unit of the badness of the cut at its end
+# The badness of a cut across 0, 1, 2 or 3 arcs. A reader cannot follow more to the next row.
+# A second arc is as bad as a row that is so long that names shrink from 7 to about 6.3 points.
+BADNESS: Final = (1, 2, 10, 12)
+DETOUR: Final = 4  # more badness for each of these arcs that points left
 
 Path = list[Point]
 
@@ -106,24 +109,30 @@ def _list_cut_arcs(paths: Sequence[Path], cut: float) -> list[Path]:
 def _choose_cuts(diagram: Diagram, layout: Layout, paths: Sequence[Path]) -> list[float]:
     """Return the x at which each further row begins, by dynamic programming.
 
-    A row begins with a place, a closed box or a frame, so that a queue stays with its server.
-    A frame is only cut if it is longer than a row.
+    A row preferably begins with a place, a closed box or a frame, so that a queue stays with its
+    server. An arc that points left, as those of a resource do, makes a cut worse, because it has to
+    go around both rows. A frame is only cut if it is longer than a row.
     """
     # A net that is higher than a page would not be printed any larger in narrower rows.
     limit = max(MAX_WIDTH, math.sqrt(layout.width * layout.height / 2))
     starts = [box for box, node in zip(layout.extents, diagram.nodes, strict=True) if node.places]
     starts += layout.frames.values()
-    obstacles = [box.grow(GAP) for box in (*layout.extents, *starts) if box.width < limit]
+    boxes = [*layout.extents, *starts]
+    obstacles = [box.grow(GAP) for box in boxes if box.width < limit]
     best: dict[float, tuple[float, list[float]]] = {0: (0, [])}  # cost and cuts, up to each cut
-    candidates = {box.left - 2 * GAP for box in starts if box.left > MIN_ROW}
-    for cut in [*sorted(candidates), layout.width]:
-        arcs = len(_list_cut_arcs(paths, cut))
-        is_worthwhile = arcs <= MAX_CUT_ARCS and min(cut, layout.width - cut) >= MIN_ROW * arcs
+    candidates = {box.left - 2 * GAP: box not in starts for box in boxes if box.left > MIN_ROW}
+    for cut, splits_station in [*sorted(candidates.items()), (layout.width, False)]:
+        crossing = _list_cut_arcs(paths, cut)
+        arcs = len(crossing)
+        is_worthwhile = arcs < len(BADNESS) and min(cut, layout.width - cut) >= MIN_ROW * arcs
         if is_worthwhile and not any(box.left < cut < box.right for box in obstacles):
+            badness = BADNESS[arcs] + DETOUR * sum(path[-1] < path[0] for path in crossing)
+            if splits_station:
+                badness += 1
             options = []
             for start, (cost, cuts) in best.items():
                 overhang = max(0, cut - start + 2 * INDENT - limit)
-                total = cost + (cut - start) ** 2 + CUT * (1 + arcs**2) + OVERHANG * overhang
+                total = cost + (cut - start) ** 2 + CUT * badness + OVERHANG * overhang
                 options.append((total, [*cuts, cut]))
             best[cut] = min(options)
     return best[layout.width][1][:-1]

@@ -177,6 +177,24 @@ def test_a_long_chain_keeps_names_of_seven_points_on_a_page(name):
     assert 10 * PAGE_WIDTH / spn.draw(NETS / f"{name}.spn").scene.width >= 7
 
 
+def test_a_resource_stays_in_the_row_of_its_transitions():
+    picture = Picture(spn.draw(NETS / "build_farm.spn"))
+    assert picture.x("pick") < picture.x("idle_runners") < picture.x("collect")
+    assert picture.y("pick") == pytest.approx(picture.y("collect"), abs=2)
+    assert 10 * PAGE_WIDTH / picture.width >= 6.3
+
+
+def test_a_row_ends_after_a_frame_and_not_within_the_branches_that_follow():
+    picture = Picture(spn.draw(NETS / "web_service.spn"))
+    returns = [(a, b) for (a, b), _ in picture.arcs if picture.x(b) < picture.x(a) - 200]
+    assert returns == [("app[1].serve", "lookup")]
+
+
+@pytest.mark.parametrize("options", [{}, {"open": "all"}, {"unfold": True}])
+def test_a_place_that_is_passed_to_a_component_shows_its_order(options):
+    assert ">order fifo<" in spn.draw(NETS / "web_service.spn", **options).svg()
+
+
 def test_each_row_of_a_chain_reads_from_left_to_right():
     picture = Picture(spn.draw(NETS / "tandem.spn"))
     chain = ["arrive", *(f"{kind}{k}" for k in range(1, 13) for kind in ("queue", "serve"))]

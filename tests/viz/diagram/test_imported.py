@@ -144,6 +144,16 @@ def test_exported_files_have_the_layout(tmp_path, source, suffix):
         )
 
 
+def test_exported_arcs_do_not_zigzag(tmp_path):
+    model = spn.parse("""place queue, scanning, free_lanes = 3
+    timed arrive : -> queue ~ exp(rate = 3/min)
+    immediate enter : queue, free_lanes -> scanning
+    timed scan : scanning -> free_lanes ~ exp(mean = 40 s) servers inf""")
+    spn.export(model, path := tmp_path / "exported.pnpro")
+    lines = spn.draw(path).diagram.lines
+    assert max(len(line.bends) for line in lines) <= 1
+
+
 @pytest.mark.parametrize("suffix", ["pnml", "pnpro"])
 def test_a_net_that_is_too_large_for_a_layout_is_still_exported(tmp_path, suffix):
     model = spn.parse(

@@ -31,6 +31,41 @@ def test_a_queue_with_its_averages() -> None:
     assert d.legend is not None and (d.legend.tokens, d.legend.throughput) == ("1.43", "0.857")
 
 
+def parse_open_queue(arrivals: str, service: str) -> spn.Model:
+    return spn.parse(f"""place queue, packing
+    timed arrive : -> queue ~ exp(rate = {arrivals})
+    timed serve : queue -> packing ~ exp(rate = {service}) servers 1
+    timed pack : packing -> ~ exp(rate = {service}) servers inf""")
+
+
+def test_a_place_that_grows_without_bound_is_the_darkest() -> None:
+    model = parse_open_queue("40/h", "20/h")
+    drawing = spn.draw(model, results=lambda m: spn.simulate(m, seed=1))
+    nodes = {n.name: n for n in drawing.diagram.nodes}
+    assert nodes["queue"].notes == ("grows without bound",)
+    assert (nodes["queue"].heat, nodes["packing"].heat) == (1, 0.5)
+
+
+def test_a_place_that_has_not_settled_is_labelled() -> None:
+    model = parse_open_queue("40/h", "20/h")
+    drawing = spn.draw(model, results=lambda m: spn.simulate(m, seed=1, max_firings=200_000))
+    assert drawing.diagram.nodes[0].notes == ("mean unknown",)
+
+
+@pytest.mark.parametrize("rate", ["5/s", "0.5/s", "3/min", "35/h", "2/h", "4/d"])
+def test_an_arrival_shows_only_its_throughput_in_a_convenient_unit(rate: str) -> None:
+    model = parse_open_queue(rate, f"10 * {rate}")
+    arrive, serve = spn.draw(model, results=spn.solve).diagram.nodes[2:4]
+    assert (arrive.notes, arrive.heat) == ((rate,), None)
+    assert serve.notes[-1] == f"{rate}, 10 % busy"
+
+
+def test_slow_training_is_still_shown_per_second() -> None:
+    model = spn.load("sgd/all_reduce.spn", workers=1, layers=1, spread=0, apply="det(100 s)")
+    legend = spn.draw(model, results=spn.solve).diagram.legend
+    assert legend is not None and legend.throughput.endswith("/s")
+
+
 def test_replicas_show_the_mean_of_one() -> None:
     model = spn.parse(
         "units none place up[i in 1..3] = 1 place down[i in 1..3] "
