@@ -10,7 +10,7 @@ from spn.cli.codes import Code
 from spn.cli.command import Lossy, ModelCommand, ModelFile, Seed, option
 from spn.cli.inputs import model_file
 from spn.cli.terminal import echo
-from spn.cli.watch import PageCommand
+from spn.cli.watch import PAGE_SEED, PageCommand
 from spn.core.files import write
 from spn.simulation.streams import fresh_seed
 
@@ -19,7 +19,8 @@ from spn.simulation.streams import fresh_seed
 class Play(ModelCommand, PageCommand):
     """Play the token game: fire transitions and watch tokens, clocks and estimates.
 
-    Without -o, this opens the page of `spn watch` with the game in its diagram.
+    Without -o, this opens the page of `spn watch` with the game in its diagram, and the
+    default seed is 1.
 
     Examples:
       spn play net.spn --property deadlock_free
@@ -46,10 +47,10 @@ class Play(ModelCommand, PageCommand):
         if self.property:
             self.reject("with --property", "path")
         follow = Path(self.path) if self.path else self.property
-        seed = fresh_seed() if self.seed is None else self.seed
         if not self.output:
             self.reject("without -o", "firings")
             settings = self.overrides(model_file(self.file))
+            seed = PAGE_SEED if self.seed is None else self.seed
             return self.serve([self.file], settings, seed, self.lossy, game=(0, follow))
 
         from spn.viz.tokengame.frames import View
@@ -58,6 +59,7 @@ class Play(ModelCommand, PageCommand):
 
         self.reject("with -o", "port", "no_browser")
         view = View(self.load(self.file))
+        seed = fresh_seed() if self.seed is None else self.seed
         page = standalone(view, seed, firings=self.firings, recording=find_recording(view, follow))
         write(page.encode(), self.output)
         echo(f"wrote {self.output}")

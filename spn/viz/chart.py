@@ -91,7 +91,7 @@ class Chart:
     """A single chart; a bar chart if it has ``categories``.
 
     Bars are grouped unless ``stacked``. ``flat`` makes them horizontal, with the first on top.
-    If the categories are consecutive integers, as in a histogram, ``origin`` is the first of them.
+    A histogram ``is_binned``. If its categories are consecutive integers, ``origin`` is the first.
     """
 
     title: str
@@ -101,6 +101,7 @@ class Chart:
     categories: tuple[str, ...] = ()
     stacked: bool = False
     flat: bool = False
+    is_binned: bool = False
     origin: int | None = None
     note: str = ""
 

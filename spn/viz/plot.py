@@ -399,6 +399,7 @@ def _trade_off_chart(table: ResultTable, x: str, y: str) -> Chart:
 def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
     """Yield a chart with one bar per value of `x`, for each combination of other coordinates."""
     first = table.measures[y]
+    is_binned = "bins" in table.details
     for name, rows in _list_series_rows(table, x):
         labels = tuple(table.format_coordinate(x, row.coordinates.get(x)) for row in rows)
         bars = _estimate_series("", range(len(rows)), rows, y, first.unit_factor)
@@ -408,7 +409,8 @@ def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
             y=Axis(title=label_with_unit(y, first.unit)),
             series=(replace(bars, kind="bars"),),
             categories=labels,
-            flat=max(map(len, labels)) > MAX_TICK_LABEL,
+            flat=max(map(len, labels)) > MAX_TICK_LABEL and not is_binned,
+            is_binned=is_binned,
         )
 
 
@@ -422,7 +424,7 @@ def _histogram_chart(table: ResultTable) -> Chart:
     # The first and the last bin may be open, as ">= 5" is.
     origins = {int(x) - k for k, x in enumerate(chart.categories) if x.isdecimal()}
     if len(origins) == 1 and "." not in "".join(chart.categories):
-        return replace(chart, origin=origins.pop(), flat=False)
+        return replace(chart, origin=origins.pop())
     return chart
 
 

@@ -44,6 +44,7 @@ MAX_COLUMNS: Final = 3  # charts in a row
 CORNERS: Final = ((5, -4), (-5, 4), (5, 4), (-5, -4), (5, -14), (-5, 14))  # of labels, in points
 GREY: Final = "#999999"
 MAX_LABEL: Final = 36  # characters in the name of a bar
+AXIS_CHARACTERS: Final = 48  # that fit along the x axis of a small chart, with the spaces
 _STYLE: Final[dict[str, Any]] = {
     "font.size": 10,
     "axes.spines.top": False,
@@ -442,16 +443,17 @@ def _bars(axes: Axes, chart: Chart) -> None:
 
 
 def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
-    tick_indices = range(
-        0, len(chart.categories), 1 if chart.flat else 1 + len(chart.categories) // 16
-    )
+    count = len(chart.categories)
+    # A histogram may skip long names, since they follow from those that are shown.
+    width = 1 + max(map(len, chart.categories)) if chart.is_binned else 3
+    tick_indices = range(0, count, 1 if chart.flat else 1 + count * width // AXIS_CHARACTERS)
     names = [_escape_math(_shorten_lines(chart.categories[i])) for i in tick_indices]
     earlier = axes.get_yticklabels() if chart.flat else axes.get_xticklabels()
     if is_overlaid and names != [label.get_text() for label in earlier]:
         help = "use separate axes, or give histograms of counts enough `bins` for one bar per value"
         raise make_error(AnalysisError, "E0705", "ax has bars for other values", help=help)
     if chart.flat:
-        axes.set_yticks(list(tick_indices), names)
+        axes.set_yticks(tick_indices, names)
         axes.yaxis.set_inverted(True)
         axes.axvline(0, color="#555555", linewidth=0.8)
         axes.grid(visible=False, axis="y")

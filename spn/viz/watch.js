@@ -136,6 +136,7 @@ function showChecks() {
   if (errors.size) showStatus("Error", "bad");
   else if (overloaded.size) showStatus(`Overloaded: ${[...overloaded].join(", ")}`, "bad");
   else if (violated.length) showStatus(`Fails: ${violated.join(", ")}`, "bad");
+  else if (listFindings("deadlock").some(Boolean)) showStatus("Deadlock", "bad");
   else if (panels.some((panel) => panel.isBusy)) showStatus("Computing…");
   else if (panels.some((panel) => panel.error)) showStatus("Some results are missing", "bad");
   else if (notes.includes("no_steady_state")) showStatus("No steady state");
@@ -156,7 +157,7 @@ function getCurrentData(section) {
   return state.panels[findSlot(section)]?.isCurrent ? section.data : null;
 }
 
-// Returns the overloaded places, or the kinds of the notes, of all current measures.
+// Returns the overloaded places, the probabilities of deadlocks, or the kinds of the notes, of all current measures.
 function listFindings(name) {
   return findAll(".measures").flatMap((section) => getCurrentData(section)?.[name] ?? []);
 }
@@ -263,7 +264,7 @@ function showDiagramTools(section, model) {
   for (const node of findAll("svg .transition", section)) {
     const path = node.dataset.name.replace(/\[.*?\]/g, ""); // worker[1].start is in worker.
     const instance = closed.find((name) => path.startsWith(`${name}.`));
-    node.ondblclick = instance && state.game !== model ? () => toggleInstance(model, instance) : null;
+    node.ondblclick = instance ? () => toggleInstance(model, instance) : null;
   }
   const overloaded = getCurrentData(find(`#measures-${model}`))?.overloaded ?? [];
   const selected = state.node?.[0] === model ? state.node[1] : null;
@@ -407,7 +408,10 @@ function showCounterexamples() {
     for (const row of findAll("tbody tr:not(:has(button))", section)) {
       const follow = row.cells[0].textContent;
       if (!names.includes(follow)) continue;
-      const button = createButton("Step through", () => change({ game: [model, follow] }));
+      const button = createButton("Step through", () => {
+        if (game?.data.recording) game.restart(); // The user may have left this very run.
+        change({ game: [model, follow] });
+      });
       button.setAttribute("aria-label", `Step through the counterexample to ${follow}`);
       row.insertCell().append(button);
     }

@@ -239,3 +239,14 @@ def test_a_pdf_has_truetype_fonts():
     pdf = spn.plot(table, y="steps").render("pdf")
     assert b"/FontFile2" in pdf
     assert b"/Type3" not in pdf
+
+
+@pytest.mark.parametrize("room", [12, 200])
+def test_a_histogram_is_upright_and_its_ticks_do_not_collide(room):
+    table = spn.histogram(spn.load("basics/mm1k.spn", room=room), "#queue")
+    plot = spn.plot(table)
+    plot.figure.set_figwidth(4.2)  # as on the live page
+    plot.figure.draw_without_rendering()
+    boxes = [label.get_window_extent() for label in plot.figure.axes[0].get_xticklabels()]
+    assert not plot.charts[0].flat and len(boxes) > 2
+    assert all(box.count_overlaps(boxes) == 1 for box in boxes)

@@ -119,7 +119,7 @@ def test_an_edit_updates_every_stage(page, file):
     expect(page.locator("#diagram-0 svg")).to_contain_text("crash")
     row = expect_measure(page, "working", mean_working(8))
     growth = 100 * (mean_working(8) / mean_working(4) - 1)
-    expect(row).to_contain_text(f"+{growth:.0f} % from {mean_working(4):.6g}")
+    expect(row).to_contain_text(f"+{growth:.0f} % from {mean_working(4):.4g}")
     expect(page.locator("#own")).to_contain_text("was 4")
     expect(page.locator("#status")).to_have_text("Fails: available")
 
@@ -207,7 +207,7 @@ def test_an_edit_cancels_a_long_solve(page, file, server):
     processes = psutil.Process(server[0].pid).children(recursive=True)
     file.write_text(MACHINES.replace("= 4", "= 7"))
     row = expect_measure(page, "working", mean_working(7))
-    expect(row).to_contain_text(f"from {mean_working(4):.6g}")
+    expect(row).to_contain_text(f"from {mean_working(4):.4g}")
     assert not all(process.is_running() for process in processes)
 
 
@@ -344,7 +344,7 @@ def test_a_transition_is_selected_with_the_keyboard(page):
     page.keyboard.press("Enter")
     expect(page.locator("#source pre:visible")).to_contain_text("timed repair : down -> up")
     repairs_per_hour = mean_working(4) / 10
-    expect_result(page, "throughput", re.compile(f"^{1e5 * repairs_per_hour / 3600:.5f}e-0?5/s"))
+    expect_result(page, "throughput", f"{24 * repairs_per_hour:.6g}/d")
     expect_result(page, "utilisation", f"{2 * repairs_per_hour:.6g}")
     page.keyboard.press("Escape")
     expect(page.locator("#source")).to_be_hidden()
@@ -536,6 +536,61 @@ def test_a_counterexample_is_stepped_through(page, file):
     expect(page.locator("#game.outdated .error")).to_contain_text("spare holds")
 
 
+def test_a_counterexample_that_was_left_does_not_return(page, file):
+    text = MACHINES + "property spare : always #down < 2"
+    file.write_text(text)
+    message = page.locator("#game:not(.outdated) .message")
+    for _ in range(2):
+        page.get_by_role("button", name="Step through").click()
+        expect(message).to_contain_text("spare")
+        page.get_by_role("button", name="New run").click()
+        expect(message).to_be_empty()
+    file.write_text(text.replace("= 4", "= 3"))
+    expect_tokens(page, 0, up=3)
+    expect(message).to_be_empty()
+
+
+def test_a_box_counts_its_jobs_and_opens_during_the_game(page, file):
+    file.write_text("""component Station(inp : place, out : place) {
+          place free = 3, busy
+          immediate start : inp, free -> busy
+          timed finish : busy -> out, free ~ exp(mean = 1 s) servers inf
+        }
+        place todo = 1, packed, done
+        use Station pack(todo, packed)
+        use Station label(packed, done)
+        timed again : done -> todo ~ exp(mean = 1 s)""")
+    expect(page.locator("#diagram-0:not(.outdated) svg")).to_contain_text("pack")
+    page.get_by_role("button", name="Token game").click()
+    box = page.locator("#diagram-0 .transition[data-name^=pack]")
+    expect_tokens(page, 0, todo=1)
+    expect(box.locator(".tokens circle")).to_have_count(0)
+    box.click()
+    expect_tokens(page, 1, todo=0)
+    expect(box.locator(".tokens circle")).to_have_count(1)
+    box.dblclick()
+    expect_tokens(page, 1, **{"pack.free": 2, "pack.busy": 1})
+
+
+def test_a_deadlock_is_said_first(page, file):
+    """The token stops for ever with probability 1 / (1 + 3)."""
+    file.write_text("""place start = 1, stopped, running
+        timed stop : start -> stopped ~ exp(rate = 1/s)
+        timed go : start -> running ~ exp(rate = 3/s)
+        timed work : running -> running ~ exp(rate = 1/s)
+        measure busy = E(#running)""")
+    expect(page.locator("#status")).to_have_text("Deadlock")
+    expect(page.locator("#measures-0 .content > :first-child")).to_contain_text("probability 25 %")
+    set_field(page, "Horizon", "1 s")
+    expect(page.locator("#status")).to_have_text("Up to date")
+
+
+def test_a_chosen_plot_is_in_view(page):
+    page.set_viewport_size({"width": 1366, "height": 650})
+    choose_plot(page, "over time", "working")
+    expect(page.locator("#plot .plot svg")).to_be_in_viewport(ratio=1)
+
+
 def test_the_game_adds_up_the_copies_of_a_folded_diagram(page, file):
     file.write_text('import "sgd/ssp.spn"')
     expect(page.locator("#diagram-0:not(.outdated) svg")).to_contain_text("credit")
@@ -548,7 +603,9 @@ def test_the_game_adds_up_the_copies_of_a_folded_diagram(page, file):
         listed = page.locator(
             "#game table:has(th:text-is('place')) td:nth-child(2)"
         ).all_inner_texts()
-        assert page.locator("#diagram-0 .tokens").evaluate_all(count_drawn) == sum(map(int, listed))
+        drawn = page.locator("#diagram-0 .tokens").evaluate_all(count_drawn)
+        slot = page.inner_text("#game tr[data-name='server.slot'] td:nth-child(2)")
+        assert drawn == sum(map(int, listed)) - int(slot)  # A box leaves out its idle server.
         page.keyboard.press("ArrowRight")
 
 
@@ -654,6 +711,10 @@ def test_several_files_and_the_end_of_the_command(browser, tmp_path):
         for model, load in enumerate((0.2, 0.1)):
             expect_measure(page, "working", mean_working(6, load), model)
             expect(page.locator("#comparison")).to_contain_text(f"{mean_working(6, load):.6g}")
+        choose_plot(page, "over time", "working")
+        expect(page.locator("#plot .command")).to_contain_text("--transient")
+        first, second = re.findall("--transient '(.*?)'", page.inner_text("#plot .command"))
+        assert first == second
         left, right = (page.locator(f"#diagram-{k}").bounding_box() for k in (0, 1))
         assert left["y"] == right["y"]
         (tmp_path / "fast.spn").write_text("place")
@@ -675,3 +736,25 @@ def test_several_files_and_the_end_of_the_command(browser, tmp_path):
 def test_invalid_command_lines(arguments, message, capsys):
     assert main(["watch", *arguments]) == 2
     assert message in capsys.readouterr().err
+
+
+def test_play_uses_seed_1_and_passes_on_a_lossy_import(tab, tmp_path):
+    """The import replaces the rate of `serve` by 1, so the place is full for 3/4 of the time."""
+    (tmp_path / "net.PNPRO").write_text("""<project name="net" version="121"><gspn name="net">
+        <nodes><place name="free" marking="1" x="1" y="1"/><place name="full" x="9" y="1"/>
+        <constant name="speed" consttype="REAL" value="3" x="1" y="9"/>
+        <transition name="arrive" type="EXP" delay="speed" x="5" y="1"/>
+        <transition name="serve" type="EXP" delay="FN:f" x="5" y="5"/></nodes><edges>
+        <arc kind="INPUT" tail="free" head="arrive"/><arc kind="OUTPUT" tail="arrive" head="full"/>
+        <arc kind="INPUT" tail="full" head="serve"/><arc kind="OUTPUT" tail="serve" head="free"/>
+        </edges></gspn></project>""")
+    with run_watch(tmp_path, "net.PNPRO", "--lossy", command="play") as (_, url):
+        tab.goto(url)
+        expect_measure(tab, "E(#full)", 3 / 4)
+        tab.get_by_label("Plot over speed").click()
+        for speed, free in read_chart(tab, "plot").items():
+            assert free == pytest.approx(1 / (1 + float(speed)), rel=1e-4)
+        expect(tab.locator("#plot .command")).to_contain_text("--seed 1 ")
+        for slot in ("diagram-0", "measures-0", "plot"):
+            run_shown_command(tab, slot, tmp_path)
+        tab.goto("about:blank")

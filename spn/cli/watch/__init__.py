@@ -36,6 +36,8 @@ from spn.io.loading import overridable_names
 from spn.io.sources import split_net_name
 from spn.viz.server import PageServer
 
+PAGE_SEED = 1  # A fixed seed gives the same page each time.
+
 
 @dataclass(kw_only=True)
 class PageCommand(Command):
@@ -104,7 +106,7 @@ class Watch(PageCommand):
 
     files: Annotated[list[str], Argument(metavar="FILE...", help="Model files.")]
     parameter: Assignments = None
-    seed: Annotated[int, option("Random seed.", "N", min=0)] = 1
+    seed: Annotated[int, option("Random seed.", "N", min=0)] = PAGE_SEED
 
     def run(self) -> int:
         return self.serve(self.files, parse_assignments(self.parameter), self.seed)

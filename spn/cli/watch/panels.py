@@ -18,10 +18,11 @@ from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revi
 from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import AnalysisError, DataError, SpnError, make_error, render
+from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.text import name as quote
 from spn.core.expr.text import to_text
-from spn.core.formatting import number, percent, with_unit
+from spn.core.formatting import common_unit, number, percent, with_unit
 from spn.core.measure import (
     STALENESS,
     Average,
@@ -72,6 +73,11 @@ OVERLOAD = (
     "Overloaded: tokens enter {} faster than they leave, so their number grows without bound. "
     "Lower the load, or set a horizon to study a limited time."
 )
+DEADLOCK = (
+    "Deadlock: with probability {}, the net ends in a marking in which nothing can fire. Long-run "
+    "values describe that end. Set a horizon to study the time before it, or play the token game."
+)
+CHANGE_DIGITS = 4  # of the earlier value in the column "change"
 FIRST_VALUES = 1.0  # seconds until provisional values replace those of the last edit
 # The options of the analyses for which the page has a field, with the functions that read them.
 RUN_OPTIONS: dict[str, Callable[[str], float]] = {
@@ -136,7 +142,7 @@ def draw_diagram(task: Task, report: Report) -> Panel:
     if options.values:
         flags.append("--values")
     if options.results:
-        flags += ["--results", *_format_seed(task)]
+        flags += ["--results", *_format_seed(revision)]
         solver = partial(solve, seed=revision.seed, **OVERLAY_ACCURACY)
     if "pipeline" in model.traits:  # Its chart has a panel of its own.
         flags.append("--no-gantt")
@@ -155,7 +161,7 @@ def draw_gantt_chart(task: Task, report: Report) -> Panel:
     for other in others:
         with suppress(SpnError):  # The other model's own panel shows the reason.
             drawings.append(_draw_steps(other))
-    flags = ["--gantt", "--steady", *_format_seed(task)]
+    flags = ["--gantt", "--steady", *_format_seed(revision)]
     schedules = [x.schedule for x in drawings if x.schedule]
     aligned = align_schedules(schedules)
     shared_horizon = aligned[0].horizon
@@ -182,11 +188,7 @@ def compute_measures(task: Task, report: Report) -> Panel:
     model = _add_default_measures(_load(revision))
     result = _solve(model, report, **_read_options(revision))
     _values, *classes = result.measure_blocks()
-    rows = tuple(
-        (name, _format_value(estimate), _describe_change(revision.previous.get(name), estimate))
-        for name, estimate in result.measures.items()
-    )
-    values = Table(tuple(map(Column, ("measure", "value", "change"))), rows)
+    values = _tabulate(result.measures, "value", revision.previous)
     notes = list(result.list_notes())
     failures = [note for note in notes if note.kind is NoteKind.FAILED_MEASURE]
     growth = [note for note in notes if note.kind in GROWTH_KINDS]
@@ -206,15 +208,18 @@ def compute_measures(task: Task, report: Report) -> Panel:
     if growth:  # This is the reason for any other caveat, so it stands alone.
         details += remarks
         remarks = []
-    blocks: tuple[Block, ...] = *growth, values, *remarks
+    blocks: list[Block] = [*growth, values, *remarks]
+    deadlock = sum(c.probability for c in result.classes if c.kind != "recurrent")
+    if deadlock:
+        blocks.insert(0, Note(DEADLOCK.format(percent(deadlock))))
     if details:
-        blocks += (Folded("Details", tuple(details)),)
+        blocks.append(Folded("Details", tuple(details)))
     flags = _fix_swept_parameters(model)
     if result.seed is not None:
         flags += _format_options(task)
     return Panel(
-        blocks=blocks,
-        data={"notes": [note.kind for note in notes], "overloaded": queues},
+        blocks=tuple(blocks),
+        data={"notes": [note.kind for note in notes], "overloaded": queues, "deadlock": deadlock},
         error="\n".join(map(str, failures)),
         estimates=result.measures,
         command=_format_command("solve", [revision], *flags),
@@ -247,9 +252,15 @@ def _format_value(estimate: Estimate) -> str:
     return f"{estimate} ({estimate.note})" if estimate.note else str(estimate)
 
 
-def _tabulate(estimates: Mapping[str, Estimate], heading: str) -> Table:
-    rows = tuple((name, _format_value(estimate)) for name, estimate in estimates.items())
-    return Table((Column("measure"), Column(heading)), rows)
+def _tabulate(
+    estimates: Mapping[str, Estimate], heading: str, previous: Mapping[str, Estimate]
+) -> Table:
+    """List the values. The page hides the column of changes if there are no `previous` ones."""
+    rows = tuple(
+        (name, _format_value(estimate), _describe_change(previous.get(name), estimate))
+        for name, estimate in estimates.items()
+    )
+    return Table(tuple(map(Column, ("measure", heading, "change"))), rows)
 
 
 def _report_provisional(
@@ -259,17 +270,18 @@ def _report_provisional(
     if not estimates or time.monotonic() - started < FIRST_VALUES:
         report(Panel(progress=activity))
         return
-    table = _tabulate(estimates, "provisional value")
+    table = _tabulate(estimates, "provisional value", {})
     report(Panel(blocks=(table,), progress=f"provisional · {activity}"))
 
 
 def _describe_change(old: Estimate | None, new: Estimate) -> str:
-    """Return a text such as "+3.4 % from 3.00829", or "" if the values cannot be compared."""
+    """Return a text such as "+3.4 % from 3.008", or "" if the values cannot be compared."""
     if old is None or old.base_unit != new.base_unit or not math.isfinite(old.high + new.high):
         return ""
-    old_text = old.in_unit_of(new).cells()[0]
-    if old_text == new.cells()[0]:
+    old = old.in_unit_of(new)
+    if old.cells()[0] == new.cells()[0]:
         return "unchanged"
+    old_text = replace(old, digits=CHANGE_DIGITS).cells()[0]
     difference = new.value - old.value
     if old.value == 0:
         return f"from {old_text}"
@@ -299,14 +311,17 @@ def measure_node(task: Task, report: Report) -> Panel:
     if isinstance(node, Place):
         measures = [Measure(name="mean tokens", body=Average(tokens))]
     else:
-        unit = "" if model.unitless else "1/s"
-        measures = [Measure(name="throughput", body=Throughput(node.name), unit=unit)]
+        measures = [Measure(name="throughput", body=Throughput(node.name))]
     if isinstance(node, Timed) and node.servers != INFINITE:
         measures.append(Measure(name="utilisation", body=Utilisation(node.name)))
     options = {"max_seconds": NODE_SECONDS} | _read_options(revision)
     result = _solve(replace(model, measures=tuple(measures), properties=()), report, **options)
-    values = _tabulate(result.measures, "value")
-    if not (isinstance(node, Place) and math.isfinite(result.measures["mean tokens"].high)):
+    estimates = dict(result.measures)
+    if (rate := estimates.get("throughput")) and not model.unitless:
+        unit, size = common_unit([rate.value], RATE)
+        estimates["throughput"] = replace(rate, unit=unit, unit_factor=size)
+    values = _tabulate(estimates, "value", {})
+    if not (isinstance(node, Place) and math.isfinite(estimates["mean tokens"].high)):
         return Panel(blocks=(values, *_list_caveats(result)))
     report(Panel(blocks=(values,), progress="computing the distribution"))
     options.setdefault("precision", BAR_PRECISION)
@@ -353,8 +368,7 @@ def prove_guarantees(task: Task, report: Report) -> Panel:
     (revision,) = task.revisions
     model = _load(revision)
     guarantees = derive_guarantees({model.name: model})
-    command = _format_command("compare", [revision])
-    return Panel(blocks=tuple(guarantees.blocks), command=command)
+    return Panel(blocks=tuple(guarantees.blocks), command=_format_command("compare", [revision]))
 
 
 def compare_models(task: Task, report: Report) -> Panel:
@@ -398,7 +412,7 @@ def plot_over_parameter(task: Task, report: Report) -> Panel:
 
 def _compare(task: Task, measure: str, **options: Any) -> ResultTable:
     return compare(
-        [revision.path for revision in task.revisions],
+        [load(x.path, lossy=True) if x.lossy else x.path for x in task.revisions],
         measure=measure or None,
         params=_select_settings(task.revisions),
         **_read_options(task.revisions[0]),
@@ -409,6 +423,9 @@ def _compare(task: Task, measure: str, **options: Any) -> ResultTable:
 def plot_each_model(task: Task, report: Report) -> Panel:
     """Plot a measure over time or as a distribution, with one chart for each model."""
     options: PlotOptions = task.options
+    if options.kind == "time" and not options.values:  # All charts get the same time axis.
+        ends = (_choose_end(_load(revision)) for revision in task.revisions)
+        options = replace(options, values=max(ends, key=parse_duration))
     charts = []
     tables = []
     commands = []
@@ -426,24 +443,24 @@ def _tabulate_over_time(
 ) -> tuple[ResultTable, list[str]]:
     """Return the values of a measure over time, and the flags of `spn solve` that give them."""
     model = _add_default_measures(model)
-    end = options.values or _choose_end(model)
-    until = parse_duration(end)
+    until = parse_duration(options.values)
     (measure,) = (m for m in model.measures if m.name == options.measure)
-    kinds = measure_kinds(measure.body)
-    is_average = all(kind == LONG_RUN or isinstance(kind, Delay) for kind in kinds)
-    if not (has_curve(measure, model) or is_average) and measure.name in _list_distributions(model):
-        return _tabulate_distribution(model, options, **run)  # Has the event happened by each time?
-    if has_curve(measure, model) or not is_average:  # `transient` explains why there is no curve.
-        table = transient(model, until, of=measure.name, **run)
-        return table, ["--transient", end, "--for", measure.name]
-    # A utilisation or a delay has no value at an instant, but it has one up to each time.
-    model = replace(model, measures=(measure,), properties=(), sweeps=())
-    simulate = partial(solve, model, replications=REPLICATIONS, **run)
-    horizons = (until * (k + 1) / HORIZONS for k in range(HORIZONS))
-    rows = tuple(Row({"horizon": time}, simulate(horizon=time)) for time in horizons)
-    note = Note("This measure has no value at an instant, so each point averages from time 0.")
-    units = {"horizon": choose_time_unit(model, until)}
-    return ResultTable(rows=rows, units=units, notes=(note,)), ["--horizon", end]
+    if not has_curve(measure, model):
+        if all(kind == LONG_RUN or isinstance(kind, Delay) for kind in measure_kinds(measure.body)):
+            # A utilisation or a delay has no value at an instant, but it has one up to each time.
+            model = replace(model, measures=(measure,), properties=(), sweeps=())
+            simulate = partial(solve, model, replications=REPLICATIONS, **run)
+            horizons = (until * (k + 1) / HORIZONS for k in range(HORIZONS))
+            rows = tuple(Row({"horizon": time}, simulate(horizon=time)) for time in horizons)
+            note = Note(
+                "This measure has no value at an instant, so each point averages from time 0."
+            )
+            units = {"horizon": choose_time_unit(model, until)}
+            return ResultTable(rows=rows, units=units, notes=(note,)), ["--horizon", options.values]
+        if measure.name in _list_distributions(model):  # Has the event happened by each time?
+            return _tabulate_distribution(model, options, **run)
+    table = transient(model, until, of=measure.name, **run)  # It explains if there is no curve.
+    return table, ["--transient", options.values, "--for", measure.name]
 
 
 def _choose_end(model: Model) -> str:
@@ -527,11 +544,13 @@ def _format_command(name: str, revisions: Sequence[Revision], *flags: str) -> st
     words = ["spn", name, *(revision.argument for revision in revisions)]
     for parameter, value in _select_settings(revisions).items():
         words += ["-p", f"{parameter}={value}"]
+    if revisions[0].lossy:
+        words.append("--lossy")
     return shlex.join([*words, *flags])
 
 
-def _format_seed(task: Task) -> list[str]:
-    return ["--seed", str(task.revisions[0].seed)]
+def _format_seed(revision: Revision) -> list[str]:
+    return ["--seed", str(revision.seed)]
 
 
 def _read_options(revision: Revision) -> dict[str, Any]:
@@ -541,8 +560,9 @@ def _read_options(revision: Revision) -> dict[str, Any]:
 
 def _format_options(task: Task) -> list[str]:
     """Return the flags that correspond to :func:`_read_options`."""
-    flags = _format_seed(task)
-    for name, text in task.revisions[0].run:
+    revision = task.revisions[0]
+    flags = _format_seed(revision)
+    for name, text in revision.run:
         flags += [FLAGS[name], text]
     return flags
 

@@ -69,9 +69,6 @@ class _WatchedModel:
         """Return the task for this model's panel of some kind."""
         return Task(f"{kind}-{self.index}", compute, (self.revision,), options, is_quick)
 
-    def revise(self, **changes: Any) -> None:
-        self.revision = replace(self.revision, previous=self.estimates, **changes)
-
     def learn_from(self, panel: Panel) -> None:
         """Keep what later tasks need from the result of a task for this model."""
         self.estimates = panel.estimates or self.estimates
@@ -104,6 +101,7 @@ class Session:
         # The index of a model, with a name in its net or with what the game replays.
         self._node: tuple[int, str] | None = None
         self._game: tuple[int, Path | str | None] | None = None
+        self._has_left_replay = False
         self._plan: list[Task] = []
         self._results: dict[Task, Panel] = {}  # only of tasks in the plan
         self._shown: dict[str, tuple[int, Panel]] = {}  # by slot, with the version that changed it
@@ -147,6 +145,12 @@ class Session:
             if slot not in self._shown or self._shown[slot][1] is not panel:
                 self._shown[slot] = self._version, panel
         self._changed.notify_all()
+
+    def _revise(self, model: _WatchedModel, **changes: Any) -> None:
+        """Begin a new revision. Its game does not return to a replay that the user has left."""
+        model.revision = replace(model.revision, previous=model.estimates, **changes)
+        if self._has_left_replay and self._game and self._game[0] == model.index:
+            self._game = model.index, None
 
     def _plan_quick_tasks(self) -> Iterator[Task]:
         for model in self._models:
@@ -273,7 +277,7 @@ class Session:
             for model in self._models:
                 if any(read_version(path) != version for path, version in model.files.items()):
                     model.reset_files()
-                    model.revise(saves=model.revision.saves + 1)
+                    self._revise(model, saves=model.revision.saves + 1)
                     self._update()
 
     def _list_folders(self) -> set[Path]:
@@ -373,6 +377,7 @@ class Session:
                     self._node = node
                 case {"game": game}:
                     self._game = game
+                    self._has_left_replay = False
                 case _:
                     return {"error": "the request is not understood"}
             self._update()
@@ -388,12 +393,15 @@ class Session:
         else:
             del values[name]
         for model in self._models:
-            model.revise(settings=tuple(self._settings.items()), run=tuple(self._run.items()))
+            self._revise(
+                model, settings=tuple(self._settings.items()), run=tuple(self._run.items())
+            )
 
     def play(self, request: dict[str, Any]) -> dict[str, Any]:
         """Answer a move in the token game that a ``slot`` shows."""
         games = self._shown[request["slot"]][1].games
         assert games is not None
+        self._has_left_replay = True  # The page replays a run without asking for its moves.
         with self._action_lock:
             return games.respond(request)
 

@@ -9,6 +9,7 @@ const MAX_FRAMES = 4000; // undo history of a live game
 const SPEEDS = [0.5, 1, 2, 5, 10, 30, 100, 1000]; // firings per second
 const MAX_FRAME_RATE = 20; // redraws per second
 const MAX_ANIMATED_SPEED = 5; // highest speed at which tokens are animated
+const SECOND_CLICK_MS = 300; // how long a click on a closed box waits for a second one
 const MAX_LISTED = 40; // entries in the lists of enabled transitions and firings
 
 /** Untimed backend that uses the table of reachable markings (spn.viz.tokengame.table). */
@@ -91,7 +92,8 @@ const wait = (milliseconds) => new Promise((done) => setTimeout(done, millisecon
 /** Tokens, enabled transitions and clocks on a drawing of the net.
 
    A node of the drawing may stand for several nodes of the net: the copies of an array, or the contents of a closed box. It then shows
-   the total of their tokens, and is enabled if one of their transitions is. */
+   the total of their tokens, and is enabled if one of their transitions is. A box counts only the places that start empty, which hold
+   the jobs inside it. With the idle servers added, the total of a station would never change. */
 class Picture {
   constructor(svg, data, fire) {
     this.svg = svg;
@@ -103,7 +105,10 @@ class Picture {
     for (const node of svg.querySelectorAll(".place, .transition")) {
       for (const name of [node.dataset.name, ...(node.dataset.members?.split(" ") ?? [])]) this.nodes.set(name, node);
     }
-    this.places = this.group(data.places).map(([node, members]) => ({ members, held: null, ...this.holder(node) }));
+    this.places = this.group(data.places).map(([node, members]) => {
+      const counted = members.filter((i) => node.matches(".place") || !data.places[i].initial);
+      return { members: counted, held: null, ...this.holder(node) };
+    });
     this.transitions = this.group(data.transitions).map(([node, members]) => this.button(node, members, fire));
     this.arcs = new Map();
     for (const arc of svg.querySelectorAll(".arc")) {
@@ -132,6 +137,7 @@ class Picture {
     const { x, y, width, height } = node.querySelector(".shape").getBBox();
     if (node.matches(".place")) return { tokens: node.querySelector(".tokens"), x: x + width / 2, y: y + height / 2, r: width / 2 };
     const badge = node.appendChild(drawing("g", { class: "inside" }, drawing("circle", { cx: x + width, cy: y, r: 9 })));
+    badge.append(drawing("title", {}, "Tokens inside, in the places that start empty"));
     return { tokens: badge.appendChild(drawing("g", { class: "tokens" })), x: x + width, y, r: 9 };
   }
 
@@ -142,11 +148,15 @@ class Picture {
     const clock = drawing("rect", { class: "clock", x: x - 3, width: 2, y, height: 0 });
     node.querySelector(".shape").after(outline, clock);
     const button = { node, members, clock, y, height, next: undefined, isAlwaysButton: node.hasAttribute("tabindex") };
+    let pending;
     const press = (event) => {
+      clearTimeout(pending);
       if (button.next === undefined) return;
       event.preventDefault();
       event.stopPropagation();
-      fire(button.next);
+      // On the live page, a double click opens a closed box, and should fire nothing.
+      if (!node.ondblclick || !event.detail) fire(button.next);
+      else if (event.detail === 1) pending = setTimeout(fire, SECOND_CLICK_MS, button.next);
     };
     node.addEventListener("click", press);
     node.addEventListener("keydown", (event) => { if (event.key === "Enter" || event.key === " ") press(event); });
@@ -340,7 +350,7 @@ function part(title, ...content) {
 
 /** Starts a game with its controls in `root`. It is played on `data.svg`, or on `board` if the page already has a drawing of the net.
 
-   Returns the functions `moveTo`, which continues the game on another drawing of the same net, and `stop`. */
+   Returns the functions `moveTo`, which continues the game on another drawing of the same net, `restart` and `stop`. */
 function play(root, data, send, board = null) {
   const recording = data.recording;
   let frames = recording ? recording.frames.slice() : [];
@@ -600,6 +610,7 @@ function play(root, data, send, board = null) {
   else restart();
   return {
     moveTo: (svg) => enqueue(() => { picture = new Picture(svg, data, choose); show(); }),
+    restart,
     stop() { halt(); stopped.abort(); },
   };
 }
