@@ -74,7 +74,7 @@ class Check(ModelCommand):
                 "places": places,
                 "transitions": transitions,
                 "parameters": len(model.parameters),
-                "measures": [m.name for m in model.measures],
+                "measures": model.measure_names,
             }
         if not self.json:
             print_diagnostics(*diagnostics)

@@ -1,6 +1,6 @@
 """Type aliases for NumPy arrays, and common operations on them. Docstrings give the shapes."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -13,6 +13,7 @@ Floats = NDArray[np.float64]
 Ints = NDArray[Any]
 Int32s = NDArray[np.int32]  # where a kernel requires this width, as for the numbers of states
 Flags = NDArray[np.bool_]
+ArrayFunction = Callable[[Floats], Floats]
 
 
 def number_members(members: Ints, n: int) -> Ints:

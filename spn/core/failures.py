@@ -22,7 +22,7 @@ def attribute_errors(
     """
     failures: dict[str, Diagnostic] = {}
     for measure in measures:
-        body = (measure.folded or measure).body
+        body = measure.compact.body
         nodes = [measure, *walk(body), *(x for atom in atoms(body) for x in expressions_in(atom))]
         spans = {getattr(node, "span", None) for node in nodes}
         for diagnostic in diagnostics:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from spn.core.errors import DataError, make_error
 
+StrPath = str | os.PathLike[str]
 FileVersion = tuple[int, ...]
 
 
@@ -26,7 +27,7 @@ def read_version(path: Path) -> FileVersion:
     return status.st_dev, status.st_ino, status.st_mtime_ns, status.st_ctime_ns, status.st_size
 
 
-def writable(path: str | os.PathLike[str]) -> None:
+def writable(path: StrPath) -> None:
     """Raise DataError if a path cannot be written, without creating anything."""
     target = Path(path)
     reason = ""
@@ -45,7 +46,7 @@ def writable(path: str | os.PathLike[str]) -> None:
         )
 
 
-def write(content: bytes, path: str | os.PathLike[str]) -> None:
+def write(content: bytes, path: StrPath) -> None:
     """Write a file, raising DataError with its name on failure."""
     try:
         Path(path).write_bytes(content)

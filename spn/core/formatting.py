@@ -284,3 +284,8 @@ def list_first(names: Sequence[str], limit: int) -> str:
     """Return at most `limit` names and the number of the others, as in ``a, b and 5 more``."""
     listed = ", ".join(names[:limit])
     return f"{listed} and {len(names) - limit} more" if len(names) > limit else listed
+
+
+def format_seconds(seconds: float) -> str:
+    """Format a time to three significant digits in a convenient unit, such as ``180 ms``."""
+    return quantity(seconds, TIME, 3)

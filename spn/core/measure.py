@@ -431,7 +431,7 @@ def reject_passage_rewards(measures: Iterable[Measure]) -> list[Diagnostic]:
 
 def follows_gradients(measure: Measure) -> bool:
     """Return whether a measure needs a simulation that follows each gradient."""
-    body = (measure.folded or measure).body
+    body = measure.compact.body
     return any(isinstance(atom, Staleness | Discarded) for atom in atoms(body))
 
 

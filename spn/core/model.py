@@ -199,7 +199,7 @@ class Model(NotebookDisplay):
     @property
     def size_parameter(self) -> str:
         """The name of the parameter in ``role size``, or "" if there is none."""
-        return (self.net.folded or self.net).roles.size
+        return self.net.compact.roles.size
 
     @property
     def has_edited_net(self) -> bool:
@@ -249,6 +249,11 @@ class Model(NotebookDisplay):
         if self.measures:
             lines.append(f"measures: {', '.join(m.name for m in self.measures)}")
         return "\n".join([*lines, *(f"warning: {w.message}" for w in self.warnings)])
+
+    @property
+    def measure_names(self) -> list[str]:
+        """The names of the measures, in their order."""
+        return [m.name for m in self.measures]
 
 
 def get_folded(model: Model) -> Model | None:

@@ -69,7 +69,7 @@ def digest(model: Model) -> str:
 
 def digest_net(net: Net) -> str:
     """Return the hexadecimal SHA-256 of a net alone."""
-    return hashlib.sha256(_net_text(net.folded or net).encode()).hexdigest()
+    return hashlib.sha256(_net_text(net.compact).encode()).hexdigest()
 
 
 @cached_by_net

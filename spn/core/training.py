@@ -26,7 +26,7 @@ EXAMPLES = "examples"  # per second
 
 def is_training(model: Model) -> bool:
     """Return whether a model or one of its imports declares a role or a trait."""
-    return bool(model.traits) or (model.net.folded or model.net).roles != Roles()
+    return bool(model.traits) or model.net.compact.roles != Roles()
 
 
 def find_parameter(model: Model, name: str) -> Parameter | None:
@@ -48,7 +48,7 @@ def has_measures(model: Model, *names: str) -> bool:
 
 def is_mechanism(model: Model) -> bool:
     """Return whether a model declares a step, or is one of training that measures its steps."""
-    return bool((model.net.folded or model.net).roles.step) or has_measures(model, STEPS, STEP_TIME)
+    return bool(model.net.compact.roles.step) or has_measures(model, STEPS, STEP_TIME)
 
 
 def describe_layers(models: Mapping[str, Model]) -> list[str]:

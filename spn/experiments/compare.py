@@ -24,7 +24,7 @@ from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.staleness import add_staleness
 from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.solvers import Solver
 
 
@@ -106,7 +106,7 @@ def run_comparison(
     method: str | Solver,
     *,
     measure: str | None,
-    params: Mapping[str, Setting] | None,
+    params: Params | None,
     conclude: Callable[[ResultTable, list[Point], Sequence[Row]], ResultTable],
     preview: Callable[[ResultTable], None] | None = None,
     **options: Any,
@@ -230,7 +230,7 @@ def _select_measure(
     """Return the points restricted to the measure, its name, and whether it is a time."""
     if not models:
         raise make_error(ModelError, "E0691", "there is no model or parameter value to compare")
-    declared = {label: [m.name for m in model.measures] for label, model in models.items()}
+    declared = {label: model.measure_names for label, model in models.items()}
     first, *others = declared.values()
     has_pipeline = any(training.find_parameter(m, training.STAGES) for m in models.values())
     if has_pipeline and training.EXAMPLES in first:

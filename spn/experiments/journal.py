@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from spn.core.errors import DataError, Diagnostic, make_error
-from spn.core.files import write
+from spn.core.files import StrPath, write
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
 
@@ -24,7 +23,7 @@ class Journal:
     the run that created the file.
     """
 
-    def __init__(self, path: str | os.PathLike[str], seed: int) -> None:
+    def __init__(self, path: StrPath, seed: int) -> None:
         self.path = Path(path)
         if not self.path.is_file() or not self.path.stat().st_size:
             write(f"{HEADER}{seed}".encode(), path)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import math
-import os
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -26,6 +25,7 @@ from spn.core.errors import (
 )
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.units import read_literal_unit
+from spn.core.files import StrPath
 from spn.core.formatting import common_unit
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
@@ -40,7 +40,7 @@ from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
 from spn.io.loading import ModelSource, load
 from spn.lang.dependencies import list_effective
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types
@@ -86,7 +86,7 @@ class Point:
 
     coordinates: Coordinates
     model: ModelSource | Callable[..., Model]
-    params: Mapping[str, Setting] = field(default_factory=dict)
+    params: Params = field(default_factory=dict)
     measures: Sequence[str] | None = None
     properties: bool = False
     transform: Callable[[Model], Model] | None = None
@@ -126,7 +126,7 @@ class Point:
                 raise make_error(ModelError, "E0201", message, help=help)
         return replace(model, measures=tuple(declared[n] for n in self.measures or declared))
 
-    def with_params(self, values: Mapping[str, Setting]) -> Point:
+    def with_params(self, values: Params) -> Point:
         """Return the point at other parameter values, which also become its coordinates."""
         return replace(
             self, coordinates={**self.coordinates, **values}, params={**self.params, **values}
@@ -179,7 +179,7 @@ class Context:
     executor: object = None
     max_seconds: float | None = None
     progress: Callable[[int, int], None] | None = None
-    checkpoint: str | os.PathLike[str] | None = None
+    checkpoint: StrPath | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
     solved: dict[Hashable, Result | None] = field(default_factory=dict, repr=False, compare=False)
 

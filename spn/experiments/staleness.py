@@ -39,7 +39,7 @@ def add_staleness(
     """
     rows = list(table.rows)
     models = {k: replace(points[k], measures=None).load() for k, x in enumerate(rows) if x.result}
-    has_reads = any((m.net.folded or m.net).roles.read for m in models.values())
+    has_reads = any(m.net.compact.roles.read for m in models.values())
     if not (is_requested or has_reads):
         return table
     notes = []
@@ -69,7 +69,7 @@ def add_staleness(
 def _derive_constant_mean(model: Model) -> float | None:
     """Return the mean staleness if Little's law gives it without solving the net."""
     with suppress(UnsupportedError):
-        mean = constant(Gradients(model.net.folded or model.net).derive_mean())
+        mean = constant(Gradients(model.net.compact).derive_mean())
         return None if mean is None else float(mean)
     return None
 
@@ -133,7 +133,7 @@ def _list_exact_values(model: Model, estimates: Mapping[str, Estimate]) -> dict[
     exact = {}
     if (mean := _derive_constant_mean(model)) is not None:
         exact[STALENESS] = Estimate(value=mean, method=METHOD)
-    if not GradientFlow(model.net.folded or model.net).may_discard:
+    if not GradientFlow(model.net.compact).may_discard:
         share = estimates[DISCARDED]
         exact[DISCARDED] = Estimate(
             value=0.0, method=METHOD, unit=share.unit, unit_factor=share.unit_factor

@@ -21,7 +21,7 @@ from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import ModelSource, overridable_names
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.solvers import Solver
 
 MAX_ARGUMENT = 300  # characters; a parameter can be a long array
@@ -35,7 +35,7 @@ def sweep(
     method: str | Solver = "auto",
     *,
     measures: str | Iterable[str] | None = None,
-    params: Mapping[str, Setting] | None = None,
+    params: Params | None = None,
     properties: bool = False,
     uncertainty: int | None = None,
     **options: Any,
@@ -150,7 +150,7 @@ def name_models(models: Models) -> dict[str, ModelSource]:
 
 
 def grid_points(
-    models: Models, grid: Grid, params: Mapping[str, Setting], *, is_shared: bool = True
+    models: Models, grid: Grid, params: Params, *, is_shared: bool = True
 ) -> tuple[list[Point], list[str]]:
     """Return the points of a grid, and notes on models that lack a parameter.
 

@@ -22,7 +22,7 @@ from spn.io.sources import make_source
 from spn.lang.build import Instantiation
 from spn.lang.dependencies import has_effect
 from spn.lang.elaborate import elaborate
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.lang.syntax.ast import File, Param
 from spn.lang.syntax.parse import parse as parse_text
 from spn.structural.extrapolation import flag_extrapolation
@@ -33,7 +33,7 @@ class ModelText(TextDefinition):
     """A text of the model language, with its given values and the files that it reads."""
 
     instance: Instantiation
-    settings: Mapping[str, Setting]
+    settings: Params
     files: Files
 
     @classmethod
@@ -42,7 +42,7 @@ class ModelText(TextDefinition):
         file: File,
         name: str,
         base: Path,
-        settings: Mapping[str, Setting],
+        settings: Params,
         bootstrap_seed: int | None = None,
     ) -> ModelText:
         """Check a syntax tree and evaluate its constants. Data files are looked up in `base`."""

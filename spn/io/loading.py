@@ -7,13 +7,13 @@ the file becomes a *definition* (:mod:`spn.io.definitions`), which builds the mo
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import Diagnostic, ModelError, Severity, make_error
+from spn.core.files import StrPath
 from spn.core.keywords import convert_mapping
 from spn.core.model import Model, Override, Parameter
 from spn.core.net.model import Net, Roles
@@ -32,17 +32,15 @@ from spn.io.sources import (
     split_net_name,
 )
 from spn.lang.include import resolve_includes
-from spn.lang.overrides import Setting, names
+from spn.lang.overrides import Params, Setting, names
 from spn.lang.syntax.ast import File, list_roles, list_traits
 from spn.lang.syntax.parse import parse as parse_text
 
 T = TypeVar("T")
-ModelSource = Model | str | os.PathLike[str]
+ModelSource = Model | StrPath
 
 
-def _merge_overrides(
-    params: Mapping[str, Setting] | None, overrides: Mapping[str, Setting]
-) -> dict[str, Setting]:
+def _merge_overrides(params: Params | None, overrides: Params) -> dict[str, Setting]:
     params = convert_mapping(params)
     for name in overrides:
         if name in params:
@@ -53,10 +51,10 @@ def _merge_overrides(
 
 
 def load(
-    path: str | os.PathLike[str],
+    path: StrPath,
     /,
     *,
-    params: Mapping[str, Setting] | None = None,
+    params: Params | None = None,
     lossy: bool | None = None,
     **overrides: Setting,
 ) -> Model:
@@ -114,7 +112,7 @@ def load(
     return _check_lossy(model, lossy)
 
 
-def load_unexpanded(path: Path, settings: Mapping[str, Setting], min_size: int) -> Model | None:
+def load_unexpanded(path: Path, settings: Params, min_size: int) -> Model | None:
     """Check a model file and its parameters, but leave its net empty.
 
     This is enough for an overview, and takes no longer for more workers. The result is None unless
@@ -139,7 +137,7 @@ def load_unexpanded(path: Path, settings: Mapping[str, Setting], min_size: int) 
     )
 
 
-def load_if_path(model: T | str | os.PathLike[str]) -> T | Model:
+def load_if_path(model: T | StrPath) -> T | Model:
     """Load the model at a path, and return any other argument as it is."""
     if isinstance(model, str) and "\n" in model:
         raise TypeError("expected a Model or a path, got several lines; spn.parse reads model text")
@@ -151,8 +149,8 @@ def parse(
     /,
     *,
     name: str = "<text>",
-    base: str | os.PathLike[str] | None = None,
-    params: Mapping[str, Setting] | None = None,
+    base: StrPath | None = None,
+    params: Params | None = None,
     lossy: bool | None = None,
     **overrides: Setting,
 ) -> Model:
@@ -230,7 +228,7 @@ def warn_needless_lossy(model: Model) -> Diagnostic:
     )
 
 
-def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
+def overridable_names(path: StrPath | Source, /) -> tuple[str, ...]:
     """Return the parameter and ``dist`` names that :func:`load` can override."""
     if isinstance(path, Source):
         return names(resolve_includes(parse_text(path), Files(Path())))
@@ -255,7 +253,7 @@ def elaborate_file(file: File, base: Path) -> Model:
 
 
 def evaluate_settings(
-    source: Source, base: Path, params: Mapping[str, Setting]
+    source: Source, base: Path, params: Params
 ) -> tuple[list[Parameter], list[Override]]:
     """Return the parameters and the overrides of the model in a text, without building its net.
 

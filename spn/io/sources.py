@@ -18,7 +18,7 @@ from typing import TextIO
 
 from spn.core import resources
 from spn.core.errors import DataError, ModelError, SpnError, closest_match, make_error
-from spn.core.files import FileVersion, read_version
+from spn.core.files import FileVersion, StrPath, read_version
 from spn.core.source import Source
 from spn.io.formats import format_of
 
@@ -55,7 +55,7 @@ def track(*paths: Path) -> None:
             versions[path] = read_version(path)
 
 
-def find(path: str | os.PathLike[str]) -> Path:
+def find(path: StrPath) -> Path:
     """Resolve a path, falling back to a bundled model such as ``sgd/ring.spn``."""
     file = Path(path)
     if file.exists() or file.is_absolute():
@@ -65,7 +65,7 @@ def find(path: str | os.PathLike[str]) -> Path:
     return shipped if parts and ".." not in parts and shipped.is_file() else file
 
 
-def split_net_name(path: str | os.PathLike[str]) -> tuple[Path, str]:
+def split_net_name(path: StrPath) -> tuple[Path, str]:
     """Split ``FILE#NET`` into a path and a net name, unless a file has that exact name."""
     full_path = find(path)
     before, mark, net = os.fspath(path).rpartition("#")
@@ -74,7 +74,7 @@ def split_net_name(path: str | os.PathLike[str]) -> tuple[Path, str]:
     return find(before), net
 
 
-def open_source(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
+def open_source(what: StrPath | Source) -> tuple[Source, Path, str]:
     """Return the source, its data directory and the model name."""
     if isinstance(what, Source):
         return what, Path("."), derive_title(what.name)

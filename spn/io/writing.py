@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
 from spn.core.errors import ModelError, closest_match, make_error
 from spn.core.figure import NetPoints
+from spn.core.files import StrPath
 from spn.core.model import Model
 from spn.core.source import Source
 from spn.io.definitions import ModelText
@@ -16,7 +16,7 @@ from spn.io.files import Files
 from spn.io.formats import TARGETS, target_of
 from spn.io.formats.plain import ExportedModel, describe_loss, export_warning, omission_warnings
 from spn.io.sources import open_source
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.lang.syntax.parse import parse as parse_text
 from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_identity import find_shared_queue
@@ -24,9 +24,7 @@ from spn.structural.token_identity import find_shared_queue
 LANGUAGE = "spn"  # format key of the model language
 
 
-def format_model(
-    what: str | os.PathLike[str] | Source, /, *, freeze: bool = False
-) -> tuple[Source, str]:
+def format_model(what: StrPath | Source, /, *, freeze: bool = False) -> tuple[Source, str]:
     """Return the original source and its canonical form.
 
     If ``freeze`` is true, each ``fit(...)`` is replaced by the fitted distribution.
@@ -38,9 +36,7 @@ def format_model(
     return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
 
 
-def unroll_model(
-    what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None
-) -> tuple[Source, str]:
+def unroll_model(what: StrPath | Source, /, *, params: Params | None = None) -> tuple[Source, str]:
     """Return the original source and a version with components, loops and parameters expanded."""
     from spn.lang.source.netfile import model_text
 

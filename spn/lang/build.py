@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
@@ -65,7 +65,7 @@ from spn.lang.evaluate import Frame, ModelTooLargeError
 from spn.lang.expand import Element, ExpandedArc, Expander, Wiring
 from spn.lang.include import Reader
 from spn.lang.lower import Lowering
-from spn.lang.overrides import Setting, convert_values, names
+from spn.lang.overrides import Params, convert_values, names
 from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.studies import SweepEvaluator, check_query
@@ -97,7 +97,7 @@ class Instantiation:
         self,
         file: ast.File,
         name: str,
-        given: Mapping[str, Setting],
+        given: Params,
         resolver: Resolver,
         reader: Reader | None,
     ) -> None:

@@ -32,6 +32,7 @@ class FittedText:
 
 
 Setting = Given | Distribution | FittedText | FitLike | Sequence[float]
+Params = Mapping[str, Setting]  # by parameter name
 
 
 def names(file: ast.File) -> tuple[str, ...]:
@@ -43,7 +44,7 @@ def names(file: ast.File) -> tuple[str, ...]:
     )
 
 
-def select_texts(file: ast.File, overrides: Mapping[str, Setting]) -> dict[str, str]:
+def select_texts(file: ast.File, overrides: Params) -> dict[str, str]:
     """Return the distributions and arrays that are given as text, which must be checked."""
     return {
         s.name.text: str(value)
@@ -67,7 +68,7 @@ def substitute_texts(file: ast.File, texts: Mapping[str, str]) -> ast.File:
     return replace(file, statements=tuple(map(substitute, file.statements)))
 
 
-def convert_values(file: ast.File, overrides: Mapping[str, Setting]) -> dict[str, Any]:
+def convert_values(file: ast.File, overrides: Params) -> dict[str, Any]:
     """Return the other overrides; raise ModelError for unknown names or wrong kinds."""
     declared = names(file)
     problems = [_unknown(name, file) for name in overrides if name not in declared]

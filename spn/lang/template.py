@@ -13,7 +13,7 @@ from spn.lang.constants import Constants
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.infer import Type
 from spn.lang.libraries import Libraries, transitive_imports
-from spn.lang.overrides import Setting, select_texts, substitute_texts
+from spn.lang.overrides import Params, select_texts, substitute_texts
 from spn.lang.replicas import list_plans
 from spn.lang.scope import Module, Report
 from spn.lang.syntax import ast
@@ -101,7 +101,7 @@ def _check(home: Module, report: Report, *, is_library: bool) -> Mapping[str, Ty
 _templates: dict[object, Template] = {}
 
 
-def check_file(file: ast.File, given: Mapping[str, Setting], reader: Reader | None) -> Template:
+def check_file(file: ast.File, given: Params, reader: Reader | None) -> Template:
     """Return the template of a file, reusing an earlier one if no text has changed."""
     template = _check_once(file, {}, reader)
     texts = select_texts(template.file, given)

@@ -167,7 +167,7 @@ def _prove_folded(model: Model, p: Property) -> bool:
     if not has_many_replicas(model.net):
         return False
     attempts = _get_attempts(model.net)
-    key = p.folded or p
+    key = p.compact
     if key not in attempts:
         with budget.uncounted():  # The counted work must not depend on who asks first.
             attempts[key] = _attempt_folded_proof(model, p)

@@ -116,7 +116,7 @@ def find_property(properties: Sequence[Property], p: Property) -> Property:
     It is recognised in `properties` by its position in the file. A claim without operands needs no
     other form, and neither does a limit that a caller has made up, such as ``survives(n - 1)``.
     """
-    if not (p.folded or p).conditions:
+    if not p.compact.conditions:
         return p
     if p.span is None and not any(map(find_places, p.conditions)):
         return p

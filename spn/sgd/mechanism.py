@@ -30,6 +30,7 @@ from pathlib import Path
 
 from spn.core import resources
 from spn.core.errors import ModelError, hide_location, make_error, suggest
+from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.model import Model, Override, Parameter
 from spn.core.source import Source
@@ -40,12 +41,12 @@ from spn.io.loading import evaluate_settings, parse
 from spn.io.sources import open_source
 from spn.lang.bundled import extract_meaning, is_from_library
 from spn.lang.include import resolve_includes
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
 from spn.lang.syntax.parse import parse as parse_text
 
-MechanismSource = str | os.PathLike[str] | Model
+MechanismSource = StrPath | Model
 # What frameworks call the mechanisms of the library.
 _SYNONYMS = {
     "ddp": "all-reduce",
@@ -104,7 +105,7 @@ class Mechanism:
     source: Source = field(repr=False)
     base: Path = field(repr=False)
     is_bundled: bool = False
-    presets: Mapping[str, Setting] = field(default_factory=dict)
+    presets: Params = field(default_factory=dict)
     added_imports: tuple[Path, ...] = ()
     added_declarations: Mapping[str, str] = field(default_factory=dict)
 
@@ -235,17 +236,17 @@ class Mechanism:
         """Builds the model from keywords, and is small enough to send to another process."""
         return partial(_load_source, self.full_source, self.base, next(_serial_numbers))
 
-    def load(self, params: Mapping[str, Setting]) -> Model:
+    def load(self, params: Params) -> Model:
         """Build the model with these values alone."""
         return self.loader(**params)
 
-    def read_parameters(self, params: Mapping[str, Setting]) -> dict[str, Parameter]:
+    def read_parameters(self, params: Params) -> dict[str, Parameter]:
         """Return the parameters of the model with these values, without building its net."""
         with _hiding_library_location():
             parameters, _ = evaluate_settings(self.full_source, self.base, params)
         return {p.name: p for p in parameters}
 
-    def read_overrides(self, params: Mapping[str, Setting]) -> list[Override]:
+    def read_overrides(self, params: Params) -> list[Override]:
         """Return the overrides of the model with these values, without building its net."""
         _, overrides = evaluate_settings(self.full_source, self.base, params)
         return overrides
@@ -253,6 +254,11 @@ class Mechanism:
     def read_default(self, name: str, **params: float) -> float:
         """Return the declared value of a parameter, which may depend on the others."""
         return _read_defaults(self, **params)[name]
+
+    @property
+    def updates_on_arrival(self) -> bool:
+        """Whether a server applies gradients without waiting at a barrier."""
+        return Trait.SERVER in self.traits and Trait.BARRIER not in self.traits
 
 
 def _get_value(declaration: ast.Param | ast.Dist) -> Hashable:

@@ -20,6 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.files import StrPath
 from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.model import Model
@@ -85,7 +86,7 @@ class Checkpoint:
         return [] if done else [f"repeat the command to resume from {self.path}"]
 
 
-def open_checkpoint(path: str | os.PathLike[str], of: Identity) -> Checkpoint:
+def open_checkpoint(path: StrPath, of: Identity) -> Checkpoint:
     """Read the checkpoint at ``path``, or create it if there is none.
 
     Raises
@@ -108,7 +109,7 @@ def open_checkpoint(path: str | os.PathLike[str], of: Identity) -> Checkpoint:
     return checkpoint
 
 
-def read_seed(path: str | os.PathLike[str]) -> int | None:
+def read_seed(path: StrPath) -> int | None:
     """Return the seed stored in a checkpoint, or None if the file does not exist."""
     content = _read(Path(path))
     return None if content is None else _decode(Path(path), content)[0].seed

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import csv
 import math
-import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,6 +17,7 @@ import numpy as np
 
 from spn.core.arrays import Floats, Ints
 from spn.core.errors import AnalysisError, DataError, make_error
+from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
@@ -342,7 +342,7 @@ SINKS: dict[str, Callable[[Path, Net, Marking], _Sink]] = {".csv": _Csv, ".parqu
 @strict_keywords
 def write_path(
     model: Model,
-    file: str | os.PathLike[str],
+    file: StrPath,
     horizon: float,
     *,
     seed: int | None = None,

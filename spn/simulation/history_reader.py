@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import csv
-import os
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.files import StrPath
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import transition_index
@@ -22,7 +22,7 @@ LINE = 2  # of the first row of a CSV file
 
 
 @strict_keywords
-def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = None) -> History:
+def read_path(model: Model, file: StrPath, *, most: int | None = None) -> History:
     """Read a trajectory from a CSV or Parquet file.
 
     Parameters

@@ -42,7 +42,7 @@ from spn.simulation.control import Control, Progress, SimulationStoppedError, av
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.barriers import count_inputs
-from spn.simulation.estimators.base import PRECISION, Estimates, Estimation, no_estimate_error
+from spn.simulation.estimators.base import PRECISION, Estimation, StoppingRule, no_estimate_error
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
@@ -87,7 +87,7 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
     max_firings: float = 1e9,
     n_jobs: int | None = None,
     progress: Callable[[Progress], None] | None = None,
-    until: Callable[[Estimates], bool] | None = None,
+    until: StoppingRule | None = None,
     engine: EngineChoice = "auto",
     executor: object = None,
     checkpoint: str | PathLike[str] | None = None,
@@ -192,7 +192,7 @@ class _Execution:
     max_firings: float
     n_jobs: int | None
     progress: Callable[[Progress], None] | None
-    until: Callable[[Estimates], bool] | None
+    until: StoppingRule | None
     engine: EngineChoice
 
     def __post_init__(self) -> None:
@@ -273,7 +273,7 @@ def _estimate_folded(
     model: Model,
     control: Control,
     options: SimulationOptions,
-    until: Callable[[Estimates], bool] | None,
+    until: StoppingRule | None,
     engine: EngineChoice,
 ) -> Result | None:
     """Run the max-plus recursion on the folded net, or return None if it does not apply."""
@@ -293,7 +293,7 @@ def _run_recursion(
     model: Model,
     options: SimulationOptions,
     control: Control,
-    until: Callable[[Estimates], bool] | None,
+    until: StoppingRule | None,
     engine: EngineChoice,
 ) -> Result:
     """Estimate the measures by the max-plus recursion, or raise NoRecursionError."""
@@ -368,7 +368,7 @@ def _estimate(
     model: Model,
     control: Control,
     options: SimulationOptions,
-    until: Callable[[Estimates], bool] | None,
+    until: StoppingRule | None,
     engine: EngineChoice,
 ) -> Result:
     """Estimate measures of one kind."""
@@ -448,7 +448,7 @@ def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[
             "precise_for must name at least one measure",
             help="leave it out to select all",
         )
-    available = [m.name for m in model.measures]
+    available = model.measure_names
     for name in names or ():
         if name not in available:
             help = suggest_closest(name, available) or f"it has {', '.join(available) or 'none'}"
@@ -501,7 +501,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
         seconds=sum(r.seconds for r in results),
         provenance=provenance(model, first.provenance.options, first.provenance.seed),
     )
-    return with_missing(merged, [m.name for m in model.measures])
+    return with_missing(merged, model.measure_names)
 
 
 @immutable(kw_only=True)

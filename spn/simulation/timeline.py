@@ -14,7 +14,6 @@ from __future__ import annotations
 import gzip
 import json
 import math
-import os
 from bisect import bisect_right, insort
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,6 +27,7 @@ from numpy.typing import NDArray
 from spn.core.compiled import CompiledNet
 from spn.core.errors import AnalysisError, DataError, make_error, suggest_closest
 from spn.core.expr.nodes import constant, places_of
+from spn.core.files import StrPath
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
@@ -404,7 +404,7 @@ class _File:
         self.stream.close()
 
 
-def replaceable(path: str | os.PathLike[str]) -> bool:
+def replaceable(path: StrPath) -> bool:
     """Return whether a path is unused or holds a simulated timeline, not a measured trace."""
     target = Path(path)
     try:
@@ -420,7 +420,7 @@ def replaceable(path: str | os.PathLike[str]) -> bool:
 @strict_keywords
 def write_timeline(
     model: Model,
-    file: str | os.PathLike[str],
+    file: StrPath,
     horizon: float,
     *,
     seed: int | None = None,

@@ -43,7 +43,7 @@ def check_correlation(net: Net) -> list[Diagnostic]:
             code=CODE,
             message=f"{t.name} draws its work from row {row.name} together with others: "
             "correlated delays require simulation",
-            span=t.distribution_span or t.span,
+            span=t.delay_span,
             help="simulate, or give each of them a distribution of its own, such as "
             "empirical(…) or fit(…), to leave their correlation out",
         )

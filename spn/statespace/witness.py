@@ -64,7 +64,7 @@ def list_ranges(distribution: Distribution) -> Iterator[tuple[float, float]]:
             for low, _ in list_ranges(d.whole):
                 yield shift + scale * low, shift + scale * d.high
         elif d.family in BOUNDED:
-            low, high = (shift + scale * d.quantile(np.array([0.0, 1.0]))).tolist()
+            low, high = (shift + scale * d.support()).tolist()
             yield low, high
         elif d.family in ("det", "empirical") and (atoms := d.atoms()):
             values = [shift + scale * float(x) for x, probability in atoms if probability]

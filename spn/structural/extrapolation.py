@@ -23,7 +23,7 @@ def flag_extrapolation(model: Model, sample_sizes: Iterable[int]) -> Model:
     if parameter is None:
         return model
     workers = int(parameter.value)
-    net = model.net.folded or model.net
+    net = model.net.compact
     used = {id(t.distribution): t.distribution for t in timed_transitions(net)}
     listed = (leaf.distribution.sample_size for d in used.values() for leaf in leaves(d))
     size = min(filter(None, (*sample_sizes, *listed)), default=0)

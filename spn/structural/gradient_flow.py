@@ -601,7 +601,7 @@ class GradientFlow:
 def explain_missing_staleness(net: Net) -> str:
     """Say why the gradients of a net cannot be followed and what to do, or return "" if they can."""
     try:
-        GradientFlow(net.folded or net)
+        GradientFlow(net.compact)
     except UnsupportedError as error:
         return f"gradients cannot be followed, because {error}"
     return ""
@@ -613,7 +613,7 @@ def describe_gradients(model: Model, *, is_brief: bool = False) -> Iterator[str 
     With `is_brief`, the sentence is given only if it reports a guess: that a place holds waiting
     workers, and not gradients.
     """
-    net = model.net.folded or model.net
+    net = model.net.compact
     roles = net.roles
     is_undeclared = not roles.gradient and "gradient" not in roles.absent
     if roles.read and is_undeclared and all(m.name != STALENESS for m in model.measures):

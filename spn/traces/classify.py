@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any
 
-from spn.traces.records import Collective, Kind, Layer
+from spn.traces.records import Collective, JsonObject, Kind, Layer
 
 STEP_MARK = re.compile(r"ProfilerStep#(\d+)$")
 GRADIENT = "torch::autograd::AccumulateGrad"  # runs once for each parameter tensor
@@ -142,7 +140,7 @@ def find_pattern(name: str, kind: Kind) -> Collective:
     return collective(name) if kind is Kind.COMMUNICATION else Collective.NONE
 
 
-def group_size(arguments: Mapping[str, Any]) -> int:
+def group_size(arguments: JsonObject) -> int:
     """Return the size of the collective's process group, or -1 if unknown."""
     value = arguments.get("Group size", arguments.get("group_size"))
     return value if isinstance(value, int) and 0 < value < 2**31 else -1
@@ -167,7 +165,7 @@ def tensorflow_kind(op: str) -> Kind:
     )
 
 
-def size(arguments: Mapping[str, Any]) -> int:
+def size(arguments: JsonObject) -> int:
     """Return the bytes that a record transfers, or -1 if unknown.
 
     An explicit byte count takes precedence, then the element count and dtype, then the input
@@ -201,8 +199,7 @@ def _input_size(dims: object, types: object) -> int:
         for d, t in zip(dims, types, strict=False)
         if str(t).lower() in _SIZES
     ]
-    known_sizes = [s for s in sizes if s >= 0]
-    return sum(known_sizes) if known_sizes else -1
+    return sum_known(sizes)
 
 
 def _elements(dims: object) -> int:
@@ -218,3 +215,9 @@ def _elements(dims: object) -> int:
 def width(dtype: str) -> int:
     """Return the item size in bytes of a lower-case dtype name, or 0 if unknown."""
     return _SIZES.get(dtype, 0)
+
+
+def sum_known(sizes: list[int]) -> int:
+    """Add up the sizes that are known, or return -1 if none is."""
+    known_sizes = [size for size in sizes if size >= 0]
+    return sum(known_sizes) if known_sizes else -1

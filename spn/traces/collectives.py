@@ -64,7 +64,7 @@ def collectives(trace: Trace) -> Collectives:
         Empty if there are fewer than two ranks. Steps whose order of collectives differs between
         ranks are omitted. Both cases are reported in ``problems``.
     """
-    ranks = tuple(np.unique(trace.rank[trace.rank >= 0]).tolist())
+    ranks = tuple(trace.list_ranks().tolist())
     chosen = np.flatnonzero(_collective_mask(trace))
     number = np.append(trace.mark_number, -1)[trace.step]  # Step -1 selects the appended value.
     if len(ranks) < 2 or not len(chosen):
@@ -116,7 +116,7 @@ def _collective_mask(trace: Trace) -> Flags:
         (trace.kind == Kind.COMMUNICATION) & (trace.collective != Collective.NONE) & trace.timed()
     )
     mask &= (trace.collective != Collective.SEND) & (trace.collective != Collective.RECV)
-    on_device = (trace.layer == Layer.DEVICE).any()
+    on_device = trace.on_device().any()
     return np.asarray(mask & (trace.layer == (Layer.DEVICE if on_device else Layer.RANGE)))
 
 

@@ -162,9 +162,7 @@ def _merge_problems(traces: Sequence[Trace]) -> tuple[Problem, ...]:
             counts[problem.what] += problem.count
             examples.setdefault(
                 problem.what,
-                f"{problem.example} ({trace.origin.path})"
-                if problem.example
-                else trace.origin.path,
+                f"{problem.example} ({trace.path})" if problem.example else trace.path,
             )
     return tuple(
         Problem(what=what, count=n, example=examples[what]) for what, n in counts.most_common()

@@ -10,14 +10,17 @@ import hashlib
 import re
 import tarfile
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
 from typing import IO
 
 from spn.core import budget
-from spn.core.errors import DataError, SpnError, make_error
+from spn.core.errors import DataError, make_error
+from spn.traces.errors import make_content_error, make_damage_error
+
+Options = Mapping[str, str]  # what the user says about a file, such as its unit
 
 GZIP = b"\x1f\x8b"
 CHUNK = 1 << 20
@@ -90,8 +93,7 @@ class Source:
 
     def text(self) -> Iterator[str]:
         """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
-        encoding = "utf-16" if self.head[:2] in UTF16 else "utf-8-sig"
-        decoder = codecs.getincrementaldecoder(encoding)(errors="replace")
+        decoder = codecs.getincrementaldecoder(detect_encoding(self.head))(errors="replace")
         for chunk in self.unpacked():
             text = decoder.decode(chunk)
             self.replaced += text.count("\ufffd")
@@ -107,9 +109,7 @@ class Source:
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
             if len(rest) > MAX_BUFFER_BYTES:
-                raise make_error(
-                    DataError,
-                    "E0802",
+                raise make_content_error(
                     f"{self.path} has a line of more than {MAX_BUFFER_BYTES >> 20} MiB",
                 )
             yield from (line.rstrip("\r\n") for line in lines)
@@ -122,9 +122,7 @@ class Source:
         for chunk in self.unpacked():
             data += chunk
             if len(data) > MAX_BUFFER_BYTES:
-                raise make_error(
-                    DataError,
-                    "E0802",
+                raise make_content_error(
                     f"{self.path} holds more than {MAX_BUFFER_BYTES >> 20} MiB",
                     help="record fewer steps",
                 )
@@ -257,18 +255,9 @@ def _decompress(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
                     decompressor.unused_data if decompressor.eof else decompressor.unconsumed_tail
                 )
     except zlib.error as error:
-        raise _gzip_error(path, str(error)) from None
+        raise make_damage_error(path, "gzip file", str(error), "copy or record it again") from None
     if begun and not decompressor.eof:
-        raise _gzip_error(path, "it is truncated")
-
-
-def _gzip_error(path: str, reason: str) -> SpnError:
-    return make_error(
-        DataError,
-        "E0802",
-        f"{path} is a damaged gzip file: {reason}",
-        help="copy or record it again",
-    )
+        raise make_damage_error(path, "gzip file", "it is truncated", "copy or record it again")
 
 
 class _Stream:
@@ -300,17 +289,12 @@ def _members(archive: Source) -> Iterator[Source]:
                     continue
                 count += 1
                 if count > MAX_MEMBERS:
-                    raise make_error(
-                        DataError, "E0802", f"{archive.path} holds more than {MAX_MEMBERS:,} files"
+                    raise make_content_error(
+                        f"{archive.path} holds more than {MAX_MEMBERS:,} files"
                     )
                 yield _open_member(archive.path, member.name, data)
     except tarfile.TarError as error:
-        raise make_error(
-            DataError,
-            "E0802",
-            f"{archive.path} is a damaged tar archive: {error}",
-            help="copy it again",
-        ) from None
+        raise make_damage_error(archive.path, "tar archive", error, "copy it again") from None
     if not count:
         raise make_error(DataError, "E0803", f"{archive.path} is an archive without files")
 
@@ -332,9 +316,12 @@ def _open_member(archive: str, name: str, file: IO[bytes]) -> Source:
 def _reject_unsupported(data: bytes, path: str) -> None:
     file_type = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
     if file_type:
-        raise make_error(
-            DataError,
-            "E0802",
+        raise make_content_error(
             f"{path} is {file_type}",
             help="extract it first; only gzip and tar are read directly",
         )
+
+
+def detect_encoding(head: bytes) -> str:
+    """Return the encoding of a text file, according to its byte order mark."""
+    return "utf-16" if head[:2] in UTF16 else "utf-8-sig"

@@ -61,7 +61,7 @@ def _find_unobserved_operators(trace: Trace) -> Ints:
     When its buffers are full, PyTorch's profiler stops recording both kernels and their launches,
     but continues to record operators.
     """
-    on_device = trace.layer == Layer.DEVICE
+    on_device = trace.on_device()
     times = launch_times(trace)[on_device]
     first = np.full(len(trace.parts), np.iinfo(np.int64).max)
     last = -first
@@ -80,8 +80,8 @@ def count_process_devices(trace: Trace) -> tuple[int, int]:
     Under ``nn.DataParallel``, four GPUs work side by side on four copies. If the layers are spread
     over them, as by ``device_map="auto"``, they take turns and there is one copy.
     """
-    kernels = (trace.part == 0) & (trace.layer == Layer.DEVICE) & (trace.kind == Kind.COMPUTE)
-    if trace.origin.format != "Kineto" or not kernels.any():
+    kernels = (trace.part == 0) & trace.on_device() & (trace.kind == Kind.COMPUTE)
+    if not trace.is_kineto() or not kernels.any():
         return 1, 1
     starts = trace.start_ns[kernels]
     ends = starts + trace.duration_ns[kernels]

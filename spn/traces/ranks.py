@@ -31,7 +31,7 @@ def find_ranks(table: Table, columns: Columns) -> tuple[Ints, dict[int, Position
     keys: list[tuple[int | str, ...]] = [tuple(position.values()) for position in positions]
     if not any(keys):
         nodes = np.array([node for node, _ in table.threads])
-        is_collective = np.isin(by_label(table, 3)[columns.label], _GROUP_PATTERNS)
+        is_collective = np.isin(by_label(table, columns, 3), _GROUP_PATTERNS)
         members = set(nodes[columns.thread[is_collective]])
         keys = [(len(node), node) if node in members else () for node in nodes]  # w2 before w10
     ranks = index_items(sorted(set(keys) - {()}))

@@ -16,6 +16,8 @@ from spn.core.immutable import immutable
 from spn.core.table import Table
 from spn.traces.statistics import duration_statistics, statistics_table
 
+JsonObject = Mapping[str, Any]  # parsed from a file, so its values may have any type
+
 NO_TIME = -(2**63)  # unknown start time
 ENTRIES_PER_PART = 2**31  # entries are 32-bit integers
 INCOMPLETE = "trace that is not complete"
@@ -198,7 +200,7 @@ class Trace(Tabular):
         span = f"{self.span_ns() / 1e9:.6g} s" if len(self) else "empty"
         problems = f", {sum(p.count for p in self.problems)} problems" if self.problems else ""
         return (
-            f"Trace({self.origin.path!r}: {self.origin.format}, {len(self)} records of "
+            f"Trace({self.path!r}: {self.origin.format}, {len(self)} records of "
             f"{len(self.operations)} operations, "
             f"{len(self.mark_number)} steps, {span}{problems})"
         )
@@ -219,7 +221,7 @@ class Trace(Tabular):
     def to_dict(self) -> dict[str, Any]:
         """Return the file, its format and the statistics of each operation."""
         return {
-            "file": self.origin.path,
+            "file": self.path,
             "format": self.origin.format,
             "operations": self.to_records(),
         }
@@ -273,7 +275,7 @@ class Trace(Tabular):
         occurs on a device, only the records of the device are therefore selected.
         """
         chosen = self.named(operation) & (self.duration_ns > 0)
-        on_device = chosen & (self.layer == Layer.DEVICE)
+        on_device = chosen & self.on_device()
         return on_device if on_device.any() else chosen
 
     def counts(self) -> dict[str, int]:
@@ -281,3 +283,34 @@ class Trace(Tabular):
         counts = np.bincount(self.operation, minlength=len(self.operations))
         order = sorted(range(len(counts)), key=lambda i: (-counts[i], self.operations[i]))
         return {self.operations[i]: int(counts[i]) for i in order}
+
+    @property
+    def end_ns(self) -> Ints:
+        """The end of each record, which has a meaning only if the record is timed."""
+        return self.start_ns + self.duration_ns
+
+    @property
+    def about(self) -> JsonObject:
+        """The metadata of the first file."""
+        return self.parts[0].about
+
+    def on_device(self) -> Flags:
+        """Return a mask of the records that ran on a device, such as GPU kernels."""
+        return np.asarray(self.layer == Layer.DEVICE)
+
+    def has_match(self, pattern: str) -> bool:
+        """Return whether the name of any record contains a regular expression."""
+        return bool(self.matching(pattern).any())
+
+    def list_ranks(self) -> Ints:
+        """Return the known ranks in ascending order."""
+        return np.unique(self.rank[self.rank >= 0])
+
+    def is_kineto(self) -> bool:
+        """Return whether PyTorch's profiler wrote the trace."""
+        return self.origin.format == "Kineto"
+
+    @property
+    def path(self) -> str:
+        """The file, or a description of several files."""
+        return self.origin.path

@@ -13,6 +13,7 @@ import numpy as np
 
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
+from spn.traces.errors import make_meaning_error
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations, table_columns
 from spn.traces.readers.csv_rows import Report, Row, is_index, is_number, numbered_rows
@@ -92,7 +93,7 @@ def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
         raise make_error(
             DataError,
             "E0803",
-            f"{trace.origin.path} holds no complete step",
+            f"{trace.path} holds no complete step",
             help="; ".join(str(p) for p in complete_steps.problems),
         )
     step_index = members(trace, complete_steps, mark)
@@ -130,9 +131,7 @@ def _read_table(
         and not (is_index(c.text) or table_columns.RATE.search(c.text))
     ]
     if len({c.base for c in columns}) < len(columns):
-        raise make_error(
-            DataError, "E0806", f"the columns of {source.path} must have distinct names"
-        )
+        raise make_meaning_error(f"the columns of {source.path} must have distinct names")
     # The unit is meant for the columns without one. If there are none, it must agree.
     mixed = any(c.scale is None for c in columns)
     scales = [

@@ -245,7 +245,7 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
         keep &= ~lacking
         example = f"step {boundaries.number[lacking][0]}"
         problems += (Problem(what=MISSING_KERNELS, count=int(lacking.sum()), example=example),)
-    on_device = bool((trace.layer == Layer.DEVICE).any())
+    on_device = bool(trace.on_device().any())
     kept = np.flatnonzero(keep)
     by_step = _group_by_step(trace, boundaries.step_of, len(boundaries.number))
     rows = np.array(
@@ -317,7 +317,7 @@ def busy(trace: Trace, among: Flags | None = None) -> Busy:
     """Compute the busy intervals of all records, or of those selected by ``among``."""
     timed = trace.timed()
     chosen = np.flatnonzero(timed if among is None else timed & among)
-    return _find_busy(_select_records(trace, chosen), bool((trace.layer == Layer.DEVICE).any()))
+    return _find_busy(_select_records(trace, chosen), bool(trace.on_device().any()))
 
 
 def _select_records(trace: Trace, chosen: Ints) -> _Records:
@@ -470,7 +470,7 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
         raise make_error(
             DataError,
             "E0805",
-            f"{trace.origin.path} has no start times, so steps cannot be detected",
+            f"{trace.path} has no start times, so steps cannot be detected",
             help=help,
         )
     if (boundaries := _from_optimizer(trace)) is not None:
@@ -480,7 +480,7 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
         raise make_error(
             DataError,
             "E0805",
-            f"{trace.origin.path} has no step marks (ProfilerStep#N) with a time, and its "
+            f"{trace.path} has no step marks (ProfilerStep#N) with a time, and its "
             "operations do not repeat regularly",
             help="call profiler.step() once a step when recording (StepTraceAnnotation in JAX, an "
             'NVTX range "step N" for Nsight), or name the operation that starts each step: --mark OP, or mark = "OP" in fit(…)',
@@ -509,10 +509,10 @@ def _from_operation(trace: Trace, mark: str, by: str) -> _Boundaries:
     chosen = trace.named(mark) & trace.timed()
     if not chosen.any():
         raise unknown_operation(trace, mark)
-    end = trace.start_ns + trace.duration_ns
+    end = trace.end_ns
     timed = trace.timed()
-    if (chosen & (trace.layer == Layer.DEVICE)).any():
-        timed &= trace.layer == Layer.DEVICE
+    if (chosen & trace.on_device()).any():
+        timed &= trace.on_device()
         chosen &= timed
         for process in _split_processes(trace, np.zeros_like(chosen)):
             chosen &= ~process | (trace.node() == trace.node()[process & chosen].min(initial=2**30))
@@ -534,7 +534,7 @@ def _from_optimizer(trace: Trace) -> _Boundaries | None:
     ]
     edges = []
     for process in processes:
-        ends = np.sort((trace.start_ns + trace.duration_ns)[process & calls])
+        ends = np.sort(trace.end_ns[process & calls])
         gradients_before = np.searchsorted(trace.start_ns[process & gradients], ends)
         ends = ends[np.append(np.diff(gradients_before) > 0, True)]
         # The time before the first call includes start-up, so it counts only if it is all there is.
@@ -680,7 +680,7 @@ def unknown_operation(trace: Trace, name: str) -> SpnError:
     if name in counts:
         help = "execution graphs record the order of operations, not their durations"
         return make_error(
-            DataError, "E0804", f"{trace.origin.path} has no durations for {name!r}", help=help
+            DataError, "E0804", f"{trace.path} has no durations for {name!r}", help=help
         )
     suggestion = closest_match(name, counts)
     listed = list_first([f"{op} ({n})" for op, n in counts.items()], 8) or "nothing"
@@ -688,6 +688,6 @@ def unknown_operation(trace: Trace, name: str) -> SpnError:
     return make_error(
         DataError,
         "E0804",
-        f"{trace.origin.path} has no operation {name!r}",
+        f"{trace.path} has no operation {name!r}",
         help=f"{help}operations: {listed}",
     )

@@ -10,15 +10,17 @@ from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError
 from spn.traces.collectives import collectives
 from spn.traces.intervals import union
-from spn.traces.records import NO_TIME, WARMUP_STEP, Kind, Layer, Trace
+from spn.traces.records import NO_TIME, WARMUP_STEP, Kind, Trace
 from spn.traces.steps import PHASES, Steps, busy, steps, transferred_bytes
 from spn.traces.table_steps import TableSteps, format_sum, read_table_steps
 from spn.traces.transfers import Phases, phases, receptions
 
+Section = dict[str, Any]  # the summary or a part of it, as in its JSON output
+
 NS = 1e9
 
 
-def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
+def summary(trace: Trace, mark: str | None = None) -> Section:
     """Summarise the files, records, steps, collectives, links and problems of a trace.
 
     Parameters
@@ -57,7 +59,7 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
             for p in trace.parts
         ],
         "nodes": list(trace.nodes),
-        "ranks": np.unique(trace.rank[trace.rank >= 0]).tolist(),
+        "ranks": trace.list_ranks().tolist(),
         "records": len(trace),
         "operations": len(trace.operations),
         "dependencies": len(trace.dependencies),
@@ -76,12 +78,12 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
     }
 
 
-def _kinds(trace: Trace) -> list[dict[str, Any]]:
+def _kinds(trace: Trace) -> list[Section]:
     rows = []
     for kind in Kind:
         chosen = trace.kind == kind
         if chosen.any():
-            device = chosen & (trace.layer == Layer.DEVICE)
+            device = chosen & trace.on_device()
             size, unknown = (
                 transferred_bytes(trace)
                 if kind is Kind.COMMUNICATION
@@ -122,7 +124,7 @@ def _busy_time(trace: Trace, among: Flags) -> int:
     return total
 
 
-def _row_steps(table: TableSteps | None, reason: str) -> dict[str, Any]:
+def _row_steps(table: TableSteps | None, reason: str) -> Section:
     """Summarise the rows of a table that a prediction reads as steps, or say why there are none."""
     empty = {"count": 0, "phases": [], "device_period": None, "bytes": None, "left_out": []}
     if table is None:
@@ -140,7 +142,7 @@ def _row_steps(table: TableSteps | None, reason: str) -> dict[str, Any]:
     }
 
 
-def _steps(complete_steps: Steps) -> dict[str, Any]:
+def _steps(complete_steps: Steps) -> Section:
     size = complete_steps.bytes[complete_steps.bytes >= 0]
     return {
         "count": len(complete_steps),
@@ -165,7 +167,7 @@ def _steps(complete_steps: Steps) -> dict[str, Any]:
     }
 
 
-def _phase(name: str, values: Ints) -> dict[str, Any]:
+def _phase(name: str, values: Ints) -> Section:
     mean = float(values.mean())
     return {
         "name": name,
@@ -180,7 +182,7 @@ def _mean(values: Ints) -> float | None:
     return float(values.mean()) / NS if len(values) else None
 
 
-def _collectives(trace: Trace) -> dict[str, Any]:
+def _collectives(trace: Trace) -> Section:
     matched = collectives(trace)
     return {
         "matched": len(matched),
@@ -191,7 +193,7 @@ def _collectives(trace: Trace) -> dict[str, Any]:
     }
 
 
-def _links(trace: Trace, complete_steps: Steps | None) -> list[dict[str, Any]]:
+def _links(trace: Trace, complete_steps: Steps | None) -> list[Section]:
     """Summarise the traffic in each direction.
 
     Rates are measured at the receiver, because a send returns as soon as the message is buffered.
@@ -203,7 +205,7 @@ def _links(trace: Trace, complete_steps: Steps | None) -> list[dict[str, Any]]:
     return received + [row for row in sent if row["source"] is not None or not received]
 
 
-def _directions(trace: Trace, link_phases: Phases, received: bool) -> list[dict[str, Any]]:
+def _directions(trace: Trace, link_phases: Phases, received: bool) -> list[Section]:
     rows = []
     for source, target in sorted(
         set(zip(link_phases.source.tolist(), link_phases.target.tolist(), strict=True))

@@ -115,14 +115,16 @@ class Table:
     def columns(self) -> Columns:
         """Return the columns sorted by start time, emptying the table."""
         self.flush()
-        arrays = {
-            name: _concatenate_blocks(self.blocks.pop(name), _NARROW.get(name, np.int64))
-            for name in _ROW
-        }
+        arrays = {name: _concatenate_blocks(self.blocks.pop(name)) for name in _ROW}
         order = np.argsort(arrays["start_ns"], kind="stable").astype(np.int32)
         for name in _ROW:
             arrays[name] = arrays[name][order]
         return Columns(**arrays)
+
+    @property
+    def names(self) -> list[str]:
+        """The name of the operation of each label."""
+        return [label[0] for label in self.labels]
 
 
 @dataclass(slots=True)
@@ -142,6 +144,11 @@ class Columns:
         """Return the given rows, in their order."""
         return Columns(*(getattr(self, name)[rows] for name in _ROW))
 
+    @property
+    def end_ns(self) -> Ints:
+        """The end of each record."""
+        return self.start_ns + self.duration_ns
+
 
 @immutable(kw_only=True)
 class Marks:
@@ -151,13 +158,18 @@ class Marks:
     start_ns: Ints
     duration_ns: Ints
 
+    @property
+    def end_ns(self) -> Ints:
+        """The end of each step."""
+        return self.start_ns + self.duration_ns
 
-NO_MARKS = Marks(
-    number=np.zeros(0, dtype=np.int64),
-    start_ns=np.zeros(0, dtype=np.int64),
-    duration_ns=np.zeros(0, dtype=np.int64),
-)
+
 NO_DEPENDENCIES: Ints = np.zeros((0, 2), dtype=np.int64)
+
+
+def to_rows(values: Sequence[Any], width: int) -> Ints:
+    """Return integers, or tuples of them, as an array of shape (rows, width), even if empty."""
+    return np.array(values, dtype=np.int64).reshape(-1, width)
 
 
 def marks_of(rows: Sequence[tuple[int, int, int]]) -> Marks:
@@ -166,21 +178,21 @@ def marks_of(rows: Sequence[tuple[int, int, int]]) -> Marks:
     return Marks(number=number, start_ns=start, duration_ns=duration)
 
 
+NO_MARKS = marks_of([])
+
+
 def step_of(timestamp: Ints, marks: Marks) -> Ints:
     """Return the index of the mark that contains each timestamp, or -1."""
     if len(marks.number) == 0:
         return np.full(len(timestamp), -1, dtype=np.int32)
     index = np.searchsorted(marks.start_ns, timestamp, side="right") - 1
-    inside = (index >= 0) & (timestamp < (marks.start_ns + marks.duration_ns)[index])
+    inside = (index >= 0) & (timestamp < marks.end_ns[index])
     return np.where(inside, index, -1).astype(np.int32)
 
 
-def by_label(table: Table, column: int) -> Ints:
-    """Return one field of every label: name index (0), kind (1), layer (2) or pattern (3)."""
-    if column == 0:
-        names = index_items(dict.fromkeys(label[0] for label in table.labels))
-        return np.array([names[label[0]] for label in table.labels], dtype=np.int32)
-    return np.array([label[column] for label in table.labels], dtype=np.int8)
+def by_label(table: Table, columns: Columns, position: int) -> Ints:
+    """Return one field of each record's label: its kind (1), layer (2) or pattern (3)."""
+    return np.array([label[position] for label in table.labels], dtype=np.int8)[columns.label]
 
 
 def _check_single_clock(table: Table, columns: Columns) -> None:
@@ -191,12 +203,7 @@ def _check_single_clock(table: Table, columns: Columns) -> None:
         return
     at = int(gaps.argmax())
     count, example = min((at + 1, first + at), (len(gaps) - at, first + at + 1))
-    names = list(table.labels)
-    table.problem(
-        MIXED_CLOCKS,
-        names[int(columns.label[example])][0],
-        count,
-    )
+    table.problem(MIXED_CLOCKS, table.names[columns.label[example]], count)
 
 
 def finish(  # noqa: PLR0913 (one argument for each column)
@@ -216,9 +223,9 @@ def finish(  # noqa: PLR0913 (one argument for each column)
     """
     n = len(columns.label)
     _check_single_clock(table, columns)
-    operation, names = _drop_unused_names(
-        by_label(table, 0)[columns.label], tuple(dict.fromkeys(label[0] for label in table.labels))
-    )
+    operations = index_items(dict.fromkeys(table.names))
+    operation_of_label = np.array([operations[name] for name in table.names], dtype=np.int32)
+    operation, names = _drop_unused_names(operation_of_label[columns.label], tuple(operations))
     nodes = index_items(dict.fromkeys(node for node, _ in table.threads))
     return Trace(
         operations=names,
@@ -228,9 +235,9 @@ def finish(  # noqa: PLR0913 (one argument for each column)
         thread_node=np.array([nodes[node] for node, _ in table.threads], dtype=np.int32),
         operation=operation,
         thread=columns.thread,
-        kind=by_label(table, 1)[columns.label] if kind is None else kind,
-        layer=by_label(table, 2)[columns.label],
-        collective=by_label(table, 3)[columns.label],
+        kind=by_label(table, columns, 1) if kind is None else kind,
+        layer=by_label(table, columns, 2),
+        collective=by_label(table, columns, 3),
         group=columns.group,
         communicator=_number_communicators(table, columns),
         rank=np.full(n, rank, dtype=np.int32) if isinstance(rank, int) else rank.astype(np.int32),
@@ -270,12 +277,7 @@ def _drop_unused_names(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, t
     )
 
 
-def _concatenate_blocks(blocks: list[Ints], dtype: type) -> Ints:
-    joined = np.concatenate(blocks) if blocks else np.zeros(0, dtype=dtype)
+def _concatenate_blocks(blocks: list[Ints]) -> Ints:
+    joined = np.concatenate(blocks)
     blocks.clear()
     return joined
-
-
-def to_rows(values: Sequence[Any], width: int) -> Ints:
-    """Return integers, or tuples of them, as an array of shape (rows, width), even if empty."""
-    return np.array(values, dtype=np.int64).reshape(-1, width)

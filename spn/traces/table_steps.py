@@ -70,7 +70,7 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     names, warnings = _choose_operations(totals)
     if not names:
         return None
-    _reject_nesting(totals, names, trace.origin.path)
+    _reject_nesting(totals, names, trace.path)
     is_local = len(names) > 1 or names == ["compute"]
     counts = {name: int(trace.select(name).sum()) for name in names}
     # A rare phase, such as a checkpoint, can take most of the time.

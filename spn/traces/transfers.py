@@ -143,8 +143,7 @@ def _sources(trace: Trace) -> Ints:
     """Return the node of each record's remote predecessor, or -1."""
     node = trace.node()
     source = np.full(len(trace), -1, dtype=np.int64)
-    if len(trace.dependencies):
-        after, before = trace.dependencies.T
-        other = node[after] != node[before]
-        source[after[other]] = node[before[other]]
+    after, before = trace.dependencies.T
+    other = node[after] != node[before]
+    source[after[other]] = node[before[other]]
     return source

@@ -9,8 +9,6 @@ from fractions import Fraction
 from itertools import pairwise
 from typing import NamedTuple
 
-import numpy as np
-
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
@@ -440,7 +438,7 @@ def _find_limits(leaf: Leaf, *, is_size: bool) -> tuple[float, float]:
     The engines keep a positive time from vanishing, but not a size or the excess over a minimum.
     """
     d = leaf.distribution.marginal if isinstance(leaf.distribution, Column) else leaf.distribution
-    ends = d.quantile(np.array([0.0, 1.0])) if d.family in _BOUNDED else (0.0, math.inf)
+    ends = d.support() if d.family in _BOUNDED else (0.0, math.inf)
     low, high = (float(leaf.shift) + float(leaf.scale) * float(x) for x in ends)
     least = low * (1 + MARGIN)
     most = high * (1 - MARGIN)

@@ -135,7 +135,7 @@ class Total(Combination):
 
     @cached_property
     def _range(self) -> Floats:
-        return np.asarray(sum(n * d.quantile(np.array([0.0, 1.0])) for n, d in self.terms))
+        return np.asarray(sum(n * d.support() for n, d in self.terms))
 
     def _support(self) -> Distribution:
         return self._convolution

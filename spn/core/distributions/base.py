@@ -160,6 +160,10 @@ class Distribution(ABC):
             else float(np.sqrt(variance) / mean)
         )
 
+    def support(self) -> Floats:
+        """Return the least and the greatest possible value, which may be infinite."""
+        return self.quantile(np.array([0.0, 1.0]))
+
 
 ZERO = Fraction(0)
 
@@ -213,3 +217,8 @@ def to_floats(values: Any) -> Floats:
                 items[i] = to_floats(item)
         array = np.reshape(items, array.shape)
     return array.astype(float, copy=False)
+
+
+def clip_times(values: Any) -> Floats:
+    """Convert times as `to_floats` does, and replace negative ones by 0."""
+    return np.maximum(to_floats(values), 0.0)

@@ -145,7 +145,7 @@ def _split(leaf: Leaf, cap: Exact) -> Iterator[tuple[float, Distribution]]:
         return
     whole = Shifted(distribution=Scaled(distribution=d, by=leaf.scale), by=leaf.shift)
     # The quantile of a normal distribution at 0 is rounded.
-    ends = [0.0, math.inf] if d.family == "normal" else d.quantile(np.array([0.0, 1.0])).tolist()
+    ends = [0.0, math.inf] if d.family == "normal" else d.support().tolist()
     low, high = (float(leaf.shift + leaf.scale * exact(x)) for x in ends)
     if high <= float(cap):
         yield 1.0, whole

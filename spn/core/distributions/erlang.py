@@ -12,8 +12,8 @@ from spn.core.distributions.base import (
     Encoding,
     PhaseType,
     Style,
+    clip_times,
     phases_in_series,
-    to_floats,
 )
 from spn.core.distributions.family import (
     Arguments,
@@ -54,12 +54,12 @@ class Erlang(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         from scipy.special import gammainc
 
-        return np.asarray(gammainc(self.k, np.maximum(to_floats(x), 0.0) * self.rate))
+        return np.asarray(gammainc(self.k, clip_times(x) * self.rate))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import gammaincc
 
-        return np.asarray(gammaincc(self.k, np.maximum(to_floats(x), 0.0) * self.rate))
+        return np.asarray(gammaincc(self.k, clip_times(x) * self.rate))
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import gammaincinv

@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, clip_times
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -41,10 +41,10 @@ class Exponential(Distribution):
         return 1 / self.rate / self.rate
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(-np.expm1(-self.rate * np.maximum(to_floats(x), 0.0)))
+        return np.asarray(-np.expm1(-self.rate * clip_times(x)))
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(np.exp(-self.rate * np.maximum(to_floats(x), 0.0)))
+        return np.asarray(np.exp(-self.rate * clip_times(x)))
 
     def quantile(self, p: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):

@@ -7,7 +7,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, clip_times
 from spn.core.distributions.erlang import MAX_PHASES, stages
 from spn.core.distributions.family import (
     Arguments,
@@ -46,12 +46,12 @@ class Gamma(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         from scipy.special import gammainc
 
-        return np.asarray(gammainc(self.shape, np.maximum(to_floats(x), 0.0) / self.scale))
+        return np.asarray(gammainc(self.shape, clip_times(x) / self.scale))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import gammaincc
 
-        return np.asarray(gammaincc(self.shape, np.maximum(to_floats(x), 0.0) / self.scale))
+        return np.asarray(gammaincc(self.shape, clip_times(x) / self.scale))
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import gammaincinv

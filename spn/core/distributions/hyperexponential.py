@@ -10,7 +10,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, clip_times
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -64,13 +64,13 @@ class HyperExponential(Distribution):
         )
 
     def cdf(self, x: Floats | float) -> Floats:
-        at = np.maximum(to_floats(x), 0.0)
+        at = clip_times(x)
         return np.asarray(
             sum(-p * np.expm1(-r * at) for p, r in zip(self.probs, self.rates, strict=True))
         )
 
     def survival(self, x: Floats | float) -> Floats:
-        at = np.maximum(to_floats(x), 0.0)
+        at = clip_times(x)
         return np.asarray(
             sum(p * np.exp(-r * at) for p, r in zip(self.probs, self.rates, strict=True))
         )

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import ArrayFunction, Floats
 
 
 def invert(
-    cdf: Callable[[Floats], Floats],
+    cdf: ArrayFunction,
     p: Floats | float,
     low: Floats | float = 0.0,
     high: Floats | float = np.inf,
@@ -34,7 +32,7 @@ def invert(
     return above.view(np.float64).reshape(np.shape(p))
 
 
-def invert_unbounded(cdf: Callable[[Floats], Floats], p: Floats | float) -> Floats:
+def invert_unbounded(cdf: ArrayFunction, p: Floats | float) -> Floats:
     """Return quantiles of a continuous distribution with support [0, inf)."""
     levels = np.asarray(p, dtype=float)
     inner = np.where(levels >= 1, 0.5, levels)  # a search for the level 1 would overflow

@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, Style, clip_times
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -56,15 +56,11 @@ class Lognormal(Distribution):
 
     def cdf(self, x: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
-            return np.asarray(
-                _normal_cdf((np.log(np.maximum(to_floats(x), 0.0)) - self.mu) / self.sigma)
-            )
+            return np.asarray(_normal_cdf((np.log(clip_times(x)) - self.mu) / self.sigma))
 
     def survival(self, x: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
-            return np.asarray(
-                _normal_cdf((self.mu - np.log(np.maximum(to_floats(x), 0.0))) / self.sigma)
-            )
+            return np.asarray(_normal_cdf((self.mu - np.log(clip_times(x))) / self.sigma))
 
     def quantile(self, p: Floats | float) -> Floats:
         return np.exp(self.mu + self.sigma * np.asarray(_normal_quantile(p)))

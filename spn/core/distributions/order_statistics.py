@@ -11,12 +11,12 @@ accurate when there are many variables.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import ArrayFunction, Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.leaves import leaves
@@ -93,7 +93,7 @@ def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple
 
 
 def mean_of(
-    survival: Callable[[Floats], Floats], points: Floats, size: float, tolerance: float = TOLERANCE
+    survival: ArrayFunction, points: Floats, size: float, tolerance: float = TOLERANCE
 ) -> tuple[float, float]:
     """Integrate a survival function; return the mean and its estimated absolute error.
 
@@ -108,7 +108,7 @@ def mean_of(
 
 
 def doublings(
-    survival: Callable[[Floats], Floats], last: float, size: float, share: float = NEGLIGIBLE
+    survival: ArrayFunction, last: float, size: float, share: float = NEGLIGIBLE
 ) -> list[float]:
     """Return successive doublings of ``last`` until the tail is below ``share * size``."""
     end = last or size
@@ -119,7 +119,7 @@ def doublings(
     return points
 
 
-def _power_tail(survival: Callable[[Floats], Floats], end: float) -> tuple[float, float]:
+def _power_tail(survival: ArrayFunction, end: float) -> tuple[float, float]:
     """Integrate a power-law tail from ``end`` to infinity and estimate the error.
 
     The error comes from comparing two estimates of the tail index. See Karamata's theorem in N. H.
@@ -182,7 +182,7 @@ def _levels(distribution: Distribution) -> Floats:
 
 
 def integrate(
-    f: Callable[[Floats], Floats],
+    f: ArrayFunction,
     points: Floats,
     tolerance: float = TOLERANCE,
     more: float = 0.0,
@@ -215,7 +215,7 @@ def integrate(
     return np.asarray(total), np.asarray(error)
 
 
-def _gauss(f: Callable[[Floats], Floats], low: Floats, high: Floats, nodes: int) -> Floats:
+def _gauss(f: ArrayFunction, low: Floats, high: Floats, nodes: int) -> Floats:
     """One Gauss-Legendre rule on each interval (columns)."""
     budget.check()
     x, w = np.polynomial.legendre.leggauss(nodes)

@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, to_floats
+from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, clip_times
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -49,11 +49,11 @@ class Weibull(Distribution):
 
     @np.errstate(over="ignore")
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(-np.expm1(-((np.maximum(to_floats(x), 0.0) / self.scale) ** self.shape)))
+        return np.asarray(-np.expm1(-((clip_times(x) / self.scale) ** self.shape)))
 
     @np.errstate(over="ignore")
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(np.exp(-((np.maximum(to_floats(x), 0.0) / self.scale) ** self.shape)))
+        return np.asarray(np.exp(-((clip_times(x) / self.scale) ** self.shape)))
 
     def quantile(self, p: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):

@@ -120,7 +120,7 @@ def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
             yield _error(
                 "E0415",
                 message,
-                t.distribution_span or t.span,
+                t.delay_span,
                 "use a different row name for each table",
             )
 

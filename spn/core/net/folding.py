@@ -119,6 +119,11 @@ class Unfoldable:
         """The folded form, if there is one. A modified copy has none."""
         return getattr(self, "_folded", None)
 
+    @property
+    def compact(self) -> Self:
+        """The folded form if there is one, and otherwise this object. Reading it unfolds nothing."""
+        return self.folded or self
+
     def unfold(self) -> Self:
         """Write out all replicas, unless that has been done, and return this same object.
 

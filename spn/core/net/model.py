@@ -150,6 +150,11 @@ class Timed:
     span: Span | None = field(default=None, compare=False, repr=False)
     distribution_span: Span | None = field(default=None, compare=False, repr=False)
 
+    @property
+    def delay_span(self) -> Span | None:
+        """The source of the distribution or, if that is unknown, of the whole transition."""
+        return self.distribution_span or self.span
+
 
 Transition = Immediate | Timed
 
@@ -282,7 +287,7 @@ def describe_size(net: Net) -> str:
 
 def count_nodes(net: Net) -> tuple[int, ...]:
     """Return the numbers of places, transitions and links, without unfolding the net."""
-    net = net.folded or net
+    net = net.compact
     kinds = (net.places, net.transitions, net.links)
     if net.folding is None:
         return tuple(map(len, kinds))

@@ -72,7 +72,7 @@ def build_chain(model: Model, to: str) -> Chain:
                 to,
                 f"the distribution of {t.name}, {t.distribution.describe()}, under memory "
                 f"{t.memory}",
-                t.distribution_span or t.span,
+                t.delay_span,
                 "the model is not a Markov chain",
             )
     if clocked := find_distinct_tokens(model.net):

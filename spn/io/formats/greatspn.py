@@ -585,6 +585,6 @@ def _distribution_text(t: Timed) -> str:
     raise export_error(
         NAME,
         f"the distribution of {t.name}, {t.distribution.describe()}",
-        t.distribution_span or t.span,
+        t.delay_span,
         "export the chain, where it is phase-type",
     )

@@ -116,7 +116,7 @@ def to_guarded_commands(
             raise export_error(
                 to,
                 f"the distribution of {t.name}, {t.distribution.describe()}",
-                t.distribution_span or t.span,
+                t.delay_span,
                 "export the chain, where it is phase-type",
             )
     places = identifiers((p.name for p in net.places), reserved)

@@ -161,7 +161,7 @@ def _describe_change(model: Model) -> str:
     The size is found by doubling and then bisection, which assumes that this resource remains the
     bottleneck once it has become it. Only a folded net is cheap enough to build at all those sizes.
     """
-    folding = (model.net.folded or model.net).folding
+    folding = model.net.compact.folding
     if not folding or folding.high != model.size_parameter:
         return "not examined"
     own_size = get_size(model)

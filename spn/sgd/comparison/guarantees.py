@@ -216,7 +216,7 @@ class _Scope:
         if provers := self.search.provers:
             return all(map(needs_every_worker, provers))
         # In a strongly connected marked graph, each transition waits for every other.
-        net = self.model.net.folded or self.model.net
+        net = self.model.net.compact
         if any(t.servers != 1 for t in timed_transitions(net) if t.name in net.roles.compute):
             return False
         return bool(self.search.circuits and self.search.circuits.is_strongly_connected)
@@ -576,7 +576,7 @@ class _Row:
                 proved = self._get_general(p.name) or self._get_own(p.name)
                 if proved.text == PROVED:
                     sign = "≥ " if claim == "survives" else "≤ "
-                    limit = fold((p.folded or p).conditions[0])
+                    limit = fold(p.compact.conditions[0])
                     return replace(proved, text=typeset(sign, limit))
         return own
 
@@ -584,7 +584,7 @@ class _Row:
 
     def _describe_missing_roles(self, claim: str) -> Finding | None:
         """Return the cell for a claim whose roles the model lacks, and otherwise None."""
-        roles = (self.model.net.folded or self.model.net).roles
+        roles = self.model.net.compact.roles
         missing = roles.list_missing(claim)
         if roles.absent.intersection(missing):
             return Finding(NOT_APPLICABLE)

@@ -22,7 +22,7 @@ from spn.core.training import is_mechanism
 from spn.experiments.compare import first_models, run_comparison
 from spn.experiments.runner import Point
 from spn.experiments.sweep import Grid, Models
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.sgd.comparison.bottlenecks import describe_bound
 from spn.sgd.comparison.ordering import Alternative, add_ordering
 from spn.solvers import Solver
@@ -39,7 +39,7 @@ def compare(
     method: str | Solver = "auto",
     *,
     measure: str | None = None,
-    params: Mapping[str, Setting] | None = None,
+    params: Params | None = None,
     preview: Callable[[ResultTable], None] | None = None,
     **options: Any,
 ) -> ResultTable:

@@ -22,6 +22,7 @@ import numpy as np
 
 from spn.core.errors import DataError, ModelError, SpnError, hide_location, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH, DATA
+from spn.core.files import StrPath
 from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.model import Parameter
@@ -193,7 +194,7 @@ def list_presets() -> list[str]:
     return sorted(file.stem for file in (folder("models") / "clusters").glob("*.toml"))
 
 
-def read_cluster(source: str | os.PathLike[str]) -> Cluster:
+def read_cluster(source: StrPath) -> Cluster:
     """Read the description of a cluster.
 
     Parameters

@@ -13,22 +13,21 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict, field
-from itertools import groupby
+from dataclasses import asdict, field, replace
 from typing import Any
 
 import numpy as np
 
 from spn.core.arrays import Floats, Ints
 from spn.core.expr.dimensions import TIME
-from spn.core.formatting import format_memory, quantity
+from spn.core.formatting import format_memory, format_seconds, quantity
 from spn.core.immutable import immutable
 from spn.core.note import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import Schedule, list_reductions
-from spn.sgd.job.steps import MeasuredStep, count_bytes
-from spn.sgd.mechanism import Trait, find_mechanism
+from spn.sgd.job.steps import MeasuredStep, count_bytes, split_runs
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 # Pauses below this share of a step do not suggest a hidden server, since any Python program spends
@@ -113,10 +112,10 @@ class Recording:
         if self.step_time and self.profiled_time:
             overhead = self.profiled_time - self.step_time
             note = f"{100 * overhead / self.step_time:+z.0f} %; removed for predictions"
-            yield "unprofiled step", self.step_time, quantity(self.step_time, TIME, 3), self.source
-            yield "profiler overhead", overhead, quantity(overhead, TIME, 3), note
+            yield "unprofiled step", self.step_time, format_seconds(self.step_time), self.source
+            yield "profiler overhead", overhead, format_seconds(overhead), note
         if self.pause:
-            text = f"{quantity(self.pause, TIME, 3)} every {self.pause_every:,.0f} steps"
+            text = f"{format_seconds(self.pause)} every {self.pause_every:,.0f} steps"
             yield "pause", self.pause, text, "part of the run time, but not of a step"
         counts = {
             "batch size": self.batch,
@@ -280,7 +279,7 @@ class Profile:
     @property
     def traits(self) -> frozenset[Trait]:
         """The traits of the traced mechanism."""
-        return find_mechanism(self.mechanism).traits
+        return self.bundled_mechanism.traits
 
     @property
     def workers(self) -> int:
@@ -300,7 +299,7 @@ class Profile:
 
     def has_batch(self, batch: float) -> bool:
         """Return whether a pass had this batch, by the framework's settings or the recorder's count."""
-        counted = self.recording.samples / self.settings["accumulation"]
+        counted = self.recording.samples / self.passes
         return batch == self.recording.batch or math.isclose(batch, counted, rel_tol=1e-3)
 
     @property
@@ -311,7 +310,7 @@ class Profile:
     @property
     def blocked_time(self) -> float:
         """Mean seconds per step in which a worker waited for communication."""
-        return float(np.mean([step.duration - step.local for step in self.steps]))
+        return self.average(lambda step: step.duration - step.local)
 
     @property
     def weights(self) -> float | None:
@@ -341,19 +340,19 @@ class Profile:
     @property
     def lacks_no_sync(self) -> bool:
         """Whether the job exchanges its gradients in every pass, although once would do."""
-        can_defer = Trait.BUCKETS in self.traits and self.settings["accumulation"] > 1
+        can_defer = Trait.BUCKETS in self.traits and self.passes > 1
         return bool(can_defer and self.schedule and reduces_every_pass(self.schedule))
 
     @property
     def unexplained_pause(self) -> float:
         """Mean seconds per step in which a worker may have waited for a server without a record."""
-        seconds = float(np.mean([np.diff(step.pauses).sum() for step in self.steps]))
+        seconds = self.average(lambda step: np.diff(step.pauses).sum())
         return seconds if seconds > MIN_UNEXPLAINED * self.step_time else 0.0
 
     @property
     def shows_passes(self) -> bool:
         """Whether the recording shows how many backward passes a step has."""
-        return any(step.gradient_times.size for step in self.steps)
+        return any(step.has_gradients for step in self.steps)
 
     @property
     def shows_mechanism(self) -> bool:
@@ -365,17 +364,35 @@ class Profile:
     @property
     def has_layers(self) -> bool:
         """Whether the recording shows when gradients are ready or sent."""
-        return any(step.gradient_times.size or step.transfers for step in self.steps)
+        return any(step.has_gradients or step.transfers for step in self.steps)
 
     @property
     def runs(self) -> list[list[MeasuredStep]]:
         """The steps of each traced worker."""
-        return [list(run) for _, run in groupby(self.steps, key=lambda step: step.worker)]
+        return split_runs(self.steps)
+
+    @property
+    def passes(self) -> float:
+        """The forward and backward passes in a recorded step."""
+        return self.settings["accumulation"]
+
+    def average(self, measure: Callable[[MeasuredStep], float]) -> float:
+        """Return the mean of a quantity over the steps of all workers."""
+        return float(np.mean([measure(step) for step in self.steps]))
+
+    @property
+    def bundled_mechanism(self) -> Mechanism:
+        """The bundled model that `mechanism` names."""
+        return find_mechanism(self.mechanism)
+
+    def with_notes(self, *notes: Note) -> Profile:
+        """Return a copy that has further notes in front of its own."""
+        return replace(self, notes=(*notes, *self.notes))
 
 
 def select_training(steps: Sequence[MeasuredStep]) -> list[MeasuredStep]:
     """Return the steps that compute gradients, or all if the recording shows none."""
-    return [step for step in steps if step.gradient_times.size] or list(steps)
+    return [step for step in steps if step.has_gradients] or list(steps)
 
 
 def select_typical(steps: Sequence[MeasuredStep]) -> list[MeasuredStep]:

@@ -21,7 +21,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import groupby, pairwise
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -30,7 +30,7 @@ from numpy.typing import ArrayLike, NDArray
 from spn.core.arrays import Flags, Floats
 from spn.core.immutable import immutable
 from spn.sgd.hardware.network import Level, collective_cost, fit_link, weighted_rate
-from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, MeasuredStep, Transfer
+from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, MeasuredStep, Transfer, split_runs
 from spn.traces.records import Collective
 
 REDUCTIONS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER, Collective.REDUCE)
@@ -101,7 +101,7 @@ def is_gradient(transfer: Transfer, step: MeasuredStep) -> bool:
     Reductions in the forward pass carry activations or batch statistics instead (118 MB in
     hta_ddp16_compile). A transfer of unknown kind or size is assumed to carry gradients.
     """
-    in_forward = step.gradient_times.size and transfer.issued < step.backward[0]
+    in_forward = step.has_gradients and transfer.issued < step.backward[0]
     reduces = transfer.pattern in REDUCTIONS or transfer.pattern is Collective.NONE
     return reduces and not in_forward and not 0 <= transfer.size <= MAX_SCALAR_BYTES
 
@@ -152,7 +152,7 @@ def _name_pattern(transfer: Transfer) -> str:
 
 def _find_cycles(steps: Sequence[MeasuredStep]) -> tuple[int, list[tuple[MeasuredStep, ...]]]:
     """Return the period in steps, and all occurrences of the most common cycle."""
-    runs = [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]
+    runs = split_runs(steps)
     signatures = [[t.pattern for t in step.transfers] for step in runs[0]]
     reducing = [bool(list_reductions(step)) for step in runs[0]]
     # A period must repeat to be believed, since one step may reduce a loss for logging. The

@@ -24,6 +24,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import field, replace
+from itertools import groupby
 
 import numpy as np
 from numpy.typing import ArrayLike
@@ -176,6 +177,11 @@ class MeasuredStep:
     def sends(self) -> list[Transfer]:
         """The messages that the worker sent."""
         return [t for t in self.transfers if t.pattern is Collective.SEND]
+
+    @property
+    def has_gradients(self) -> bool:
+        """Whether the recording shows when gradients were computed in this step."""
+        return self.gradient_times.size > 0
 
 
 def count_bytes(transfers: Iterable[Transfer]) -> int:
@@ -334,3 +340,8 @@ def merge_gradients(passes: Iterable[Ints]) -> Ints:
     for sizes in others:
         longest[:0] = (Counter(sizes) - Counter(longest)).elements()
     return np.array(longest, dtype=np.int64)
+
+
+def split_runs(steps: Iterable[MeasuredStep]) -> list[list[MeasuredStep]]:
+    """Split steps that are ordered by worker into those of each worker."""
+    return [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]

@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
+from spn.sgd.errors import make_job_error
+from spn.traces.records import JsonObject
 
 MAX_CONFIG_BYTES = 2**22  # A larger file is a trace.
 LOSS_BYTES = 12  # per logit: its log-probability and two gradients, with 32 bits each
@@ -168,10 +168,10 @@ def read_transformer(path: Path) -> Transformer | None:
             "file. Otherwise leave the file out, and give -p parameters=N -p dtype=bf16 with "
             "activation_memory or peak_memory"
         )
-        raise make_error(DataError, "E0840", message, help=help) from None
+        raise make_job_error(message, help=help) from None
 
 
-def _convert_config(config: Mapping[str, Any], path: str) -> Transformer:
+def _convert_config(config: JsonObject, path: str) -> Transformer:
     def get(*names: str, default: int | None = None) -> int:
         """Return the first of these synonymous keys that is set."""
         value = next((config[name] for name in names if config.get(name)), default)

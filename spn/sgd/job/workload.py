@@ -29,10 +29,10 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints
-from spn.core.errors import DataError, make_error
 from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.sgd.empirical import CONTENTION, SLOW_LINK
+from spn.sgd.errors import make_job_error
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, MeasuredStep, Transfer
@@ -77,12 +77,11 @@ class Workload:
 
     Attributes
     ----------
-    names : list of str
-        Labels for the exported table.
     times : ndarray, shape (samples, operations)
         Seconds in equally likely passes.
     reads, writes : ndarray, shape (operations,)
         Relative sizes of the parameters that each operation needs and the gradients it completes.
+        Empty for a recorded schedule or graph, whose tables state the sizes.
     updates : ndarray, shape (steps,)
         Seconds in the optimizer.
     slowdown : ndarray, shape (kinds,)
@@ -93,10 +92,9 @@ class Workload:
         The recorded collectives, if the workload follows them.
     """
 
-    names: list[str]
     times: Floats
-    reads: Floats
-    writes: Floats
+    reads: Floats = field(default_factory=lambda: np.zeros(0))
+    writes: Floats = field(default_factory=lambda: np.zeros(0))
     updates: Floats
     slowdown: Floats = field(default_factory=lambda: np.ones(1))
     settings: dict[str, float | str] = field(default_factory=dict)
@@ -148,15 +146,13 @@ def build_workload(
         stage_sizes = (layer_sizes,)
         times, updates, slowdown = _sample_passes(job, passes, length, has_barrier)
     column_shares, sizes = _map_to_operations(times.mean(axis=0), stage_sizes, max_layers, bucket)
-    layers = range(1, len(sizes) + 1)
     return Workload(
-        names=[f"forward {i}" for i in layers] + [f"backward {i}" for i in reversed(layers)],
         times=times @ column_shares.T,  # (samples, columns) @ (columns, operations)
         reads=np.append(sizes, 0 * sizes),
         writes=np.append(0 * sizes, sizes[::-1]),
         updates=updates,
         slowdown=slowdown,
-        settings={"layers": len(layers), **_detect_order(job)},
+        settings={"layers": len(sizes), **_detect_order(job)},
     )
 
 
@@ -234,7 +230,7 @@ def _sample_microbatches(
         by_replica[replica].append(np.hstack([table[replica, number] for table in stage_tables]))
     if not by_replica:
         message = "the traces of the pipeline's stages have no step in common"
-        raise make_error(DataError, "E0840", message, help="profile the same steps on all ranks")
+        raise make_job_error(message, help="profile the same steps on all ranks")
     # Replicas wait for each other, so those that are always faster do not matter. Including them
     # would shorten the mean pass of bytedance-AR by 19 %.
     min_work = SIMILAR_REPLICAS * max(np.mean(run) for run in by_replica.values())
@@ -338,6 +334,11 @@ def time_other_collectives(step: MeasuredStep, job: Profile) -> float:
     return min(sum(t.blocked for t in _other_transfers(step, job)), step.duration - step.local)
 
 
+def average_other_collectives(job: Profile) -> float:
+    """Return the mean of `time_other_collectives` over the steps."""
+    return job.average(lambda step: time_other_collectives(step, job))
+
+
 def has_other_traffic(job: Profile) -> bool:
     """Return whether collectives besides the exchange of gradients load the network noticeably."""
     sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
@@ -345,8 +346,7 @@ def has_other_traffic(job: Profile) -> bool:
         # Traffic that is small even for a slow link never matters.
         reference_bytes = max(job.size or 0, job.step_time * SLOW_LINK)
         return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * reference_bytes)
-    blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
-    return bool(blocked > OTHER_TRAFFIC * job.step_time)
+    return average_other_collectives(job) > OTHER_TRAFFIC * job.step_time
 
 
 def _other_transfers(step: MeasuredStep, job: Profile) -> list[Transfer]:
@@ -425,7 +425,7 @@ def _find_gradients(step: MeasuredStep, job: Profile) -> tuple[Floats, Floats]:
     transfers = zip(step.transfers, sizes, strict=True)
     buckets = [(t.issued, size) for t, size in transfers if is_gradient(t, step) and size > 0]
     issued, payloads = np.array(buckets).reshape(-1, 2).T
-    if not step.gradient_times.size:
+    if not step.has_gradients:
         if buckets:
             return issued[None], payloads
         return np.array([[step.optimizer[0]]]), np.ones(1)  # one tensor, ready before the update
@@ -537,7 +537,6 @@ def _build_from_messages(
     writes = np.insert(writes, padding, 0)
     writes[layers] += writes[:layers].sum()
     return Workload(
-        names=[f"operation {k + 1}" for k in range(2 * layers)],
         times=np.insert(sample_steps(times), padding, 0, axis=1),
         reads=reads.astype(float),
         writes=writes.astype(float),
@@ -594,12 +593,8 @@ def follow_schedule(
         wait = expected_wait(times.sum(axis=1), job.workers / len(job.runs))
         overheads = overheads * max(0.0, 1 - wait / overheads.sum())
     table = _tabulate_collectives(job, schedule, size, overheads, after, awaited)
-    count = times.shape[1]
     return Workload(
-        names=[f"operation {k + 1}" for k in range(count)],
         times=sample_steps(times),
-        reads=np.zeros(count),
-        writes=np.zeros(count),
         updates=np.zeros(1),
         slowdown=slowdown,
         settings={
@@ -657,16 +652,12 @@ def follow_graph(job: Profile, graph: OperationGraph) -> Workload:
     one. For tf1_branches/wide, the largest total of 64 draws exceeds the mean by 53 ms, and would
     exceed it by 80 ms with those functions.
     """
-    count = graph.times.shape[1]
     return Workload(
-        names=[f"operation {k + 1}" for k in range(count)],
         times=graph.times / graph.parallelism,
-        reads=np.bincount(graph.reader, graph.reads, count).astype(float),
-        writes=np.bincount(graph.writer, graph.writes, count).astype(float),
         updates=np.array([step.server_update for step in job.steps]),
         settings={
             "layers": len(graph.tensors),
-            "operations": count,
+            "operations": graph.times.shape[1],
             "edges": len(graph.edges),
             "threads": graph.threads,
             "parallelism": max(1.0, round(graph.parallelism, 5)),

@@ -28,8 +28,7 @@ one device, or one tensor-parallel group of devices.
 from __future__ import annotations
 
 import math
-import os
-from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterator, Sequence
 from dataclasses import field, replace
 from functools import cached_property, lru_cache, partial
 from pathlib import Path
@@ -42,13 +41,15 @@ from spn.core.distributions.families import Deterministic, Scaled
 from spn.core.distributions.phases import Phases
 from spn.core.errors import ModelError, make_error, require
 from spn.core.expr.nodes import exact
+from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.measure import Measure
 from spn.core.model import Model, Parameter
 from spn.core.provenance import canonical
 from spn.experiments.runner import Point
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.sgd.empirical import COARSE_LAYERS, CONTENTION, SPREAD
+from spn.sgd.errors import make_parameter_error
 from spn.sgd.hardware.cluster import CURVE_SIZES
 from spn.sgd.job.profile import DEFAULT_BUCKET, OperationGraph, Profile, select_typical
 from spn.sgd.job.variation import count_observed_steps, find_loader, fit_mixture
@@ -74,6 +75,8 @@ from spn.sgd.model.variants import (
     limit_layers,
 )
 
+Tables = dict[str, Table]  # by the name of the exported file
+
 SIMILAR_WORKERS = 1.25  # ratio of step times within which averaging is accurate to about 1 %
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
 
@@ -92,7 +95,7 @@ class Configuration:
     workers: int  # devices
     tensor: int = 1  # devices for which each worker of the model stands
     values: dict[str, Setting]
-    tables: dict[str, Table] = field(default_factory=dict)
+    tables: Tables = field(default_factory=dict)
     recorded_steps: int = 0  # behind the distributions; 0 without a trace
     period: int = 1  # recorded steps between two exchanges
     saved_update: float = 0.0  # seconds by which sharding shortens the optimizer
@@ -160,7 +163,7 @@ class Configuration:
             stream={"workers": self.workers},  # A name must not change the result.
         )
 
-    def export(self, path: str | os.PathLike[str]) -> list[Path]:
+    def export(self, path: StrPath) -> list[Path]:
         """Write an editable model with its tables beside it, and return all files written."""
         description = [f"{self.mechanism}, as configured by spn predict."]
         if self.has_scaling_loss:
@@ -322,7 +325,7 @@ class _Traced:
 
     workload: Workload | None = None
     values: dict[str, Setting] = field(default_factory=dict)
-    tables: dict[str, Table] = field(default_factory=dict)
+    tables: Tables = field(default_factory=dict)
     period: float = 1.0  # recorded steps between two exchanges
     converted: dict[str, Setting] = field(default_factory=dict)  # given times, per recorded cycle
 
@@ -339,7 +342,7 @@ def _describe_job(
     values: dict[str, Setting] = {}
     # A data loader that has caught up was only slow while it warmed up.
     if (loader := find_loader(job)) and not loader.has_caught_up:
-        passes = 1 if "steps_per_cycle" in model.parameters else job.settings["accumulation"]
+        passes = 1 if "steps_per_cycle" in model.parameters else job.passes
         values["loading"] = float(f"{loader.period / passes:.6g}")
     size = job.size or inputs.gradient_bytes
     values["size"] = size
@@ -377,7 +380,7 @@ def _describe_schedule(inputs: Inputs, job: Profile, size: float, update_share: 
     durations = _round(cycle.times.mean(axis=0))
     return _Traced(
         cycle,
-        values={**cycle.settings, "operations": len(cycle.names)},
+        values={**cycle.settings, "operations": cycle.times.shape[1]},
         tables={
             "operations": {"duration": durations},
             "collectives": format_collectives(cycle.collectives),
@@ -400,16 +403,14 @@ def _rescale_cycle(
     recorded = _build_workload(job, 1)
     change = 0.0
     if settings.compute is not None:
-        change += job.settings["accumulation"] * (
-            settings.compute - recorded.times.sum(axis=1).mean()
-        )
+        change += job.passes * (settings.compute - recorded.times.sum(axis=1).mean())
     if settings.update is not None:
         change += settings.update - update_share * float(recorded.updates.mean())
     seconds = cycle.times.sum(axis=1).mean() + change * float(cycle.settings["steps_per_cycle"])
     return {"compute": max(float(seconds), 1e-9), "update": 0.0}
 
 
-def _tabulate_graph(graph: OperationGraph, given_names: Container[str]) -> dict[str, Table]:
+def _tabulate_graph(graph: OperationGraph, given_names: Container[str]) -> Tables:
     """Return the arrays of library/graph.spn, whose indices start at 1."""
     layers: Table = {
         "parameter_bytes": graph.reads.tolist(),
@@ -449,14 +450,14 @@ def _describe_chain(
         has_barrier=period < 2 and Trait.BARRIER in model.traits,  # after every recorded step
         is_reordered=is_reordered(inputs),
     )
-    layers = len(workload.names) // 2  # Each has a forward and a backward operation.
+    layers = workload.times.shape[1] // 2  # Each has a forward and a backward operation.
     if requested_layers not in (None, layers):
         message = f"the recorded layers cannot be merged to {requested_layers}"
         help = f"give -p layers={layers}, or add --detail coarse for layers of equal size"
-        raise make_error(ModelError, "E0212", message, help=help)
+        raise make_parameter_error(message, help=help)
 
     gradients = workload.writes[layers:]
-    tables: dict[str, Table] = {}
+    tables: Tables = {}
     if inputs.coarse:  # Without a table, the model's layers are equal.
         most = COARSE_LAYERS if Trait.COLLECTIVES in model.traits else 1
         layers = min(most, max(1, int(np.count_nonzero(gradients))))
@@ -466,7 +467,7 @@ def _describe_chain(
     values: dict[str, Setting] = {
         **workload.settings,
         # One draw from the workload stands for all passes between two exchanges.
-        "run_length": max(1, period * job.settings["accumulation"]),
+        "run_length": max(1, period * job.passes),
         "layers": layers,
     }
     if bucket is not None and not (inputs.coarse and inputs.settings.layers is not None):
@@ -533,9 +534,9 @@ def _count_steps_per_exchange(inputs: Inputs, job: Profile, mechanism: Mechanism
     """
     steps = 1.0
     if mechanism.traits & {Trait.SHARDED_PARAMETERS, Trait.PIPELINE}:
-        return 1 / job.settings["accumulation"]  # Every pass communicates.
+        return 1 / job.passes  # Every pass communicates.
     if "accumulation" in mechanism.parameters:
-        steps = inputs.get_count("accumulation") / job.settings["accumulation"]
+        steps = inputs.get_count("accumulation") / job.passes
     if Trait.LOCAL_STEPS in mechanism.traits and "period" in mechanism.parameters:
         steps *= inputs.get_count("period", int(mechanism.read_default("period")))
     return steps
@@ -549,7 +550,7 @@ def _describe_step(
     assert inputs.job is not None and workload is not None
     step, apply = _fit_distributions(workload)
     # A model without accumulation computes all passes of a step at once.
-    passes = 1 if "accumulation" in model.parameters else inputs.job.settings["accumulation"]
+    passes = 1 if "accumulation" in model.parameters else inputs.job.passes
     means = {
         "compute": float(f"{passes * workload.times.sum(axis=1).mean():.10g}"),
         "update": float(f"{update_share * workload.updates.mean():.10g}"),
@@ -627,7 +628,7 @@ def _describe_servers(inputs: Inputs) -> dict[str, Setting]:
 
 def _tabulate_slowdowns(
     inputs: Inputs, model: Mechanism, workload: Workload | None, workers: int
-) -> dict[str, Table]:
+) -> Tables:
     """Give the workers the lasting differences in speed of the traced ranks, in proportion.
 
     If 1 of 4 ranks was slow, so are 16 of 64 workers. Similar ranks get their mean, because equal
@@ -649,7 +650,7 @@ def _tabulate_slowdowns(
 
 def _list_omissions(
     inputs: Inputs,
-    values: Mapping[str, Setting],
+    values: Params,
     workload: Workload | None,
     model: Mechanism,
     workers: int,
@@ -665,7 +666,7 @@ def _list_omissions(
         "update": job
         and "apply" not in declared
         and float(str(values["update"])) > NEGLIGIBLE * job.step_time,
-        "size": job and job.size,
+        "size": inputs.traced_size,
         "compression": values.get("compression", 1) != 1,
         "loading": values.get("loading"),
         "bandwidth": values.get("bandwidth"),

@@ -29,7 +29,7 @@ from spn.core.model import Parameter, declare_sample_size
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.io.sources import open_source
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.lang.source.format import format_source
 from spn.sgd.job.workload import Table
 from spn.sgd.mechanism import Mechanism
@@ -45,7 +45,7 @@ def export_model(
     path: Path,
     mechanism: Mechanism,
     parameters: Sequence[Parameter],
-    values: Mapping[str, Setting],
+    values: Params,
     tables: Mapping[str, Table],
     recorded_steps: int,
     description: Sequence[str],

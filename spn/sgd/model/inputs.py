@@ -13,27 +13,29 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import field, replace
 from functools import cached_property
 from typing import Any
 
-from spn.core.errors import DataError, ModelError, make_error, require
+from spn.core.errors import ModelError, require
+from spn.core.files import StrPath
 from spn.core.immutable import immutable
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
+from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import Cluster, assemble_cluster, parse_quantity, read_cluster
 from spn.sgd.hardware.network import Level, read_benchmark
-from spn.sgd.job.profile import Profile, Recording
+from spn.sgd.job.profile import OperationGraph, Profile, Recording
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.settings import NODES, Settings, is_sequence
+from spn.sgd.model.settings import NODES, Settings, Values, is_sequence
 from spn.sgd.model.terms import Terms
 from spn.sgd.reading.read import list_paths, read_profile
 from spn.sgd.reading.servers import attribute_pauses
 from spn.traces.records import Trace
 
-JobSource = str | os.PathLike[str] | Trace | Profile
+JobSource = StrPath | Trace | Profile
 JobSources = JobSource | Iterable[JobSource]
-ClusterSource = Cluster | str | os.PathLike[str]
+ClusterSource = Cluster | StrPath
 
 
 @immutable(kw_only=True, slots=False, eq=False)
@@ -67,13 +69,13 @@ class Inputs:
     exact: frozenset[str] = frozenset()
     timed_workers: int = 1
     derived: frozenset[str] = frozenset()
-    peak_setup: tuple[Mechanism, dict[str, float]] | None = None
+    peak_setup: tuple[Mechanism, Values] | None = None
 
-    def with_params(self, values: Mapping[str, Setting]) -> Inputs:
+    def with_params(self, values: Params) -> Inputs:
         """Return a copy with further given values."""
         return replace(self, settings=self.settings.with_params(values))
 
-    def with_defaults(self, values: Mapping[str, Setting]) -> Inputs:
+    def with_defaults(self, values: Params) -> Inputs:
         """Return a copy with those values that have not been given."""
         return self.with_params({n: v for n, v in values.items() if n not in self.params})
 
@@ -81,13 +83,13 @@ class Inputs:
         """Return a copy with further given terms."""
         return replace(self, given_terms=replace(self.given_terms, **terms))
 
-    def with_only(self, values: Mapping[str, Setting]) -> Inputs:
+    def with_only(self, values: Params) -> Inputs:
         """Return a copy with these values in place of all given ones."""
         settings = Settings(redefined=self.settings.redefined)
         return replace(self, settings=settings.with_params(values))
 
     @property
-    def params(self) -> Mapping[str, Setting]:
+    def params(self) -> Params:
         """The given values, as the models receive them."""
         return self.settings.params
 
@@ -109,8 +111,7 @@ class Inputs:
     @property
     def gradient_bytes(self) -> float:
         """The given or else the traced size of all gradients. If unknown, the least valid size."""
-        traced = self.job.size if self.job else None
-        return self.settings.size or traced or 1.0
+        return self.settings.size or self.traced_size or 1.0
 
     @cached_property
     def terms(self) -> Terms:
@@ -135,9 +136,7 @@ class Inputs:
             terms["sequence"] = recording.tokens / recording.samples
             if given_terms.batch and recording.batch and self.settings.compute is None:
                 # The user counts the same tokens as another number of samples.
-                terms["sequence"] = (
-                    recording.tokens / given_terms.batch / self.job.settings["accumulation"]
-                )
+                terms["sequence"] = recording.tokens / given_terms.batch / self.job.passes
         epoch = recording.facts.get("dataset_size", 0)
         if epoch and given_terms.epochs and not given_terms.tokens:
             terms["samples"] = epoch
@@ -210,11 +209,11 @@ class Inputs:
         """Return how often the timed devices have to double to become `workers` devices."""
         return max(0.0, math.log2(workers / self.timed_workers))
 
-    def count_samples(self, values: Mapping[str, float]) -> float:
+    def count_samples(self, values: Values) -> float:
         """Return the samples per device and step of a net with these parameter values."""
         passes = values.get("accumulation")
         if passes is None or "steps_per_cycle" in values:  # One pass of the net is a recorded step.
-            passes = self.job.settings["accumulation"] if self.job else 1
+            passes = self.job.passes if self.job else 1
         return self.batch * passes / (self.tensor * values.get("stages", 1))
 
     def specialise(self, mechanism: Mechanism, workers: int) -> Inputs:
@@ -234,7 +233,7 @@ class Inputs:
         if global_batch := self.terms.global_batch:
             passes = max(1, round(inputs.count_passes(mechanism, workers, global_batch)))
             # Setting even the traced accumulation would rule out the recorded schedule.
-            if not self.job or passes != self.job.settings["accumulation"]:
+            if not self.job or passes != self.job.passes:
                 values["accumulation"] = passes
             if Trait.PIPELINE in mechanism.traits:
                 values["microbatches"] = passes
@@ -258,7 +257,7 @@ class Inputs:
             return {}  # The table reports that the model is invalid with so many workers.
         if shards == 1 < workers and "per_node" in mechanism.mentions:
             help = "give --cluster, -p per_node=N or -p shards=N"
-            raise make_error(ModelError, "E0212", f"{mechanism} shards within a node", help=help)
+            raise make_parameter_error(f"{mechanism} shards within a node", help=help)
         return {"shards": shards}
 
     def group_devices(self) -> Inputs:
@@ -266,7 +265,7 @@ class Inputs:
 
         The devices of a group in one node send their gradients at the same time, over its link.
         """
-        if (sharing := min(self.tensor, self.per_node)) == 1:
+        if (sharing := self.groups_per_link) == 1:
             return self
         shared: dict[str, Setting] = {}
         if self.settings.per_node:
@@ -282,6 +281,21 @@ class Inputs:
             # A trace does not tell which devices share a machine.
             return self.job.steps[0].on_device
         return bool(network and network.is_local)
+
+    @property
+    def groups_per_link(self) -> int:
+        """The exchanges that share a node's link: one for each device of a tensor-parallel group."""
+        return min(self.tensor, self.per_node)
+
+    @property
+    def traced_size(self) -> float | None:
+        """The bytes of the gradients, if a recording shows them."""
+        return self.job.size if self.job else None
+
+    @property
+    def graph(self) -> OperationGraph | None:
+        """The dependencies between the operations, if a recording shows them."""
+        return self.job.graph if self.job else None
 
 
 def list_sources(sources: Any) -> list[JobSource]:
@@ -366,10 +380,10 @@ def _read_job(traces: list[Any], size: float | None, options: dict[str, Any]) ->
     if profiles and len(traces) > 1:
         message = "a profile describes a whole job, so it cannot be joined with other recordings"
         help = "give the files of all ranks to one call of spn.read_profile"
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
     if (profiles or not traces) and any(value is not None for value in options.values()):
         help = "give them to spn.read_profile" if profiles else ""
-        raise make_error(DataError, "E0840", "options for reading a trace need a trace", help=help)
+        raise make_job_error("options for reading a trace need a trace", help=help)
     if not traces:
         return None
     if profiles:

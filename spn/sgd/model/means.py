@@ -18,7 +18,7 @@ from spn.lang.overrides import FittedText
 from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.configuration import configure
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.settings import MEANS
+from spn.sgd.model.settings import MEANS, Values
 
 # Means that differ by less count as equal. This is a judgement: well above the rounding of an
 # exported model, and well below the error of a prediction.
@@ -48,7 +48,7 @@ def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
     return inputs
 
 
-def find_own_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> dict[str, float]:
+def find_own_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Values:
     """Return the true ``compute`` and ``update``, in seconds, where a model's parameters are off.
 
     This covers what :func:`align_means` cannot rewrite, such as the distributions that a mechanism
@@ -75,9 +75,7 @@ def _find_misaligned(
         # A model exposes a distribution only through a transition, so add one that uses it.
         probe = {"<probe>": f"timed `<probe>` : -> ~ {name}"}
         model = replace(mechanism, added_declarations=probe).load(coarse.params)
-        (timed,) = (
-            t for t in timed_transitions(model.net.folded or model.net) if t.name == "<probe>"
-        )
+        (timed,) = (t for t in timed_transitions(model.net.compact) if t.name == "<probe>")
         mean = timed.distribution.mean()
         (declared_mean,) = (float(p.value) for p in model.parameters if p.name == parameter)
         if math.isfinite(mean) and not math.isclose(mean, declared_mean, rel_tol=MEAN_TOLERANCE):

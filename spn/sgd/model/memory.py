@@ -28,14 +28,15 @@ from enum import StrEnum
 from functools import reduce
 from operator import attrgetter
 
-from spn.core.errors import ModelError, make_error
 from spn.core.formatting import format_memory
 from spn.core.immutable import immutable
 from spn.sgd import empirical
 from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, MEMORY_MARGIN, WIDTH_PER_LAYER
+from spn.sgd.errors import make_parameter_error
 from spn.sgd.job.transformer import Activations
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.settings import Values
 
 # Two peaks that differ by less than this share count as equal. It is a judgement. With none, a few
 # uncounted buffers would make a peak of the update look like one of the backward pass.
@@ -70,7 +71,7 @@ class Memory:
     @property
     def peak(self) -> float:
         """The higher of the two peaks, or 0 if the size of the model is unknown."""
-        return max(sum(self.backward.values()), sum(self.update.values()))
+        return max(self.backward_total, self.update_total)
 
     @property
     def largest_part(self) -> str:
@@ -81,7 +82,7 @@ class Memory:
     @property
     def upper_bound(self) -> float:
         """The peak with the largest possible activations."""
-        return max(self.peak, sum(self.backward.values()) + self.missing)
+        return max(self.peak, self.backward_total + self.missing)
 
     @property
     def is_lower_bound(self) -> bool:
@@ -105,7 +106,7 @@ class Memory:
         Advice and plans have to choose even if the verdict is unknown. The half is a judgement.
         """
         if self.judge(capacity) is MemoryVerdict.UNKNOWN:
-            leaves_half = sum(self.backward.values()) <= capacity / 2
+            leaves_half = self.backward_total <= capacity / 2
             return leaves_half and (1 + MEMORY_MARGIN) * self.peak <= (1 - HEADROOM) * capacity
         return self.judge(capacity) is MemoryVerdict.FITS
 
@@ -121,17 +122,27 @@ class Memory:
         update = self.update | {name: self.update.get(name, 0) + size}
         return replace(self, backward=backward, update=update)
 
+    @property
+    def backward_total(self) -> float:
+        """The bytes that are held in the backward pass."""
+        return sum(self.backward.values())
 
-def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]) -> Memory:
+    @property
+    def update_total(self) -> float:
+        """The bytes that are held in the update."""
+        return sum(self.update.values())
+
+
+def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Values) -> Memory:
     """Return the memory of a model with these parameter values."""
     inputs = inputs.with_defaults(mechanism.presets)
     job = inputs.job
-    has_size = inputs.settings.size or (job and job.size)
+    has_size = inputs.settings.size or inputs.traced_size
     if not has_size or "weights" not in values:
         return Memory()
     values = dict(values)
     if job and "steps_per_cycle" in values:  # This net only follows the recorded collectives.
-        values["accumulation"] = job.settings["accumulation"]
+        values["accumulation"] = job.passes
     if job and job.frozen and "weights" not in inputs.params:
         values["weights"] = values["size"] + job.frozen
     state = _divide_state(inputs, mechanism, values)
@@ -139,7 +150,7 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, f
     if terms.peak_memory is not None:
         memory = largest = _calibrate(inputs, terms.peak_memory, state, values)
         # The margin applies to the activations, so the range never falls below the update.
-        low = max((1 - MEMORY_MARGIN) * memory.peak, sum(memory.update.values()))
+        low = max((1 - MEMORY_MARGIN) * memory.peak, memory.update_total)
     else:
         activations = _find_activations(inputs)
         memory = largest = _add_activations(state, activations, values)
@@ -180,9 +191,7 @@ def _find_activations(inputs: Inputs, *, at_most: bool = False) -> Activations |
     return sample.scale(terms.batch, 0.0 if terms.fused_loss else terms.batch)
 
 
-def _add_activations(
-    state: Memory, activations: Activations | None, values: Mapping[str, float]
-) -> Memory:
+def _add_activations(state: Memory, activations: Activations | None, values: Values) -> Memory:
     """Add the activations of a pass to the backward peak of the fullest device."""
     if activations is None:
         return state
@@ -201,9 +210,7 @@ def _add_activations(
     return replace(state, backward=backward, missing=0.0)
 
 
-def _describe_measured(
-    inputs: Inputs, values: Mapping[str, float]
-) -> tuple[Mechanism, dict[str, float]]:
+def _describe_measured(inputs: Inputs, values: Values) -> tuple[Mechanism, Values]:
     """Return the set-up in which the peak was measured: the traced one, or a single device."""
     job = inputs.job
     traced = {"size": values["size"], "weights": values["weights"], "workers": 1}
@@ -211,7 +218,7 @@ def _describe_measured(
         traced["accumulation"] = inputs.get_count("accumulation")
         return find_mechanism("all-reduce"), traced
     traced |= job.settings | {"workers": job.workers}
-    mechanism = find_mechanism(job.mechanism)
+    mechanism = job.bundled_mechanism
     if Trait.PIPELINE in mechanism.traits:
         traced["stages"] = job.layout.pipeline
         traced["in_flight"] = mechanism.read_default(
@@ -220,7 +227,7 @@ def _describe_measured(
     return mechanism, traced
 
 
-def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, float]) -> Memory:
+def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Values) -> Memory:
     """Complete the `state` of a plan so that the same rules reproduce a measured `peak`.
 
     If the measured run held 30 GB of state in its backward pass and peaked at 50 GB, its
@@ -231,10 +238,10 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
     measured = _divide_state(inputs, mechanism, measured_values)
     # If the state alone exceeds the peak, the job must have avoided some of its parts.
     for name in _AVOIDABLE:
-        if sum(measured.update.values()) > (1 + PEAK_TOLERANCE) * peak and measured.update[name]:
+        if measured.update_total > (1 + PEAK_TOLERANCE) * peak and measured.update[name]:
             measured = _remove_part(measured, name)
             state = _remove_part(state, name)
-    update = sum(measured.update.values())
+    update = measured.update_total
     if inputs.given_terms.peak_memory is not None and update > (1 + PEAK_TOLERANCE) * peak:
         message = (
             "peak_memory is less than the state that it should include: "
@@ -244,7 +251,7 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
             "for a sharded run, give -p peak_workers=N; otherwise give -p master_weights=false or "
             "-p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
         )
-        raise make_error(ModelError, "E0212", message, help=help)
+        raise make_parameter_error(message, help=help)
     batch_ratio = inputs.batch / terms.peak_batch if terms.peak_batch else 1.0
     if terms.activation_memory is not None:
         # With known activations, the rest of the peak is a constant overhead.
@@ -254,9 +261,7 @@ def _calibrate(inputs: Inputs, peak: float, state: Memory, values: Mapping[str, 
         state = state.add_to_both("reserved", max(0.0, peak - explained.peak))
         return _add_activations(state, Activations(terms.activation_memory), values)
     remainder = (
-        batch_ratio
-        * max(0.0, peak - sum(measured.backward.values()))
-        / _count_held_passes(measured_values)
+        batch_ratio * max(0.0, peak - measured.backward_total) / _count_held_passes(measured_values)
     )
     if peak > (1 + PEAK_TOLERANCE) * update:
         return _add_activations(state, Activations(remainder), values)
@@ -294,7 +299,7 @@ def find_optimizer_ratio(inputs: Inputs, size: float) -> float | None:
     return None
 
 
-def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Mapping[str, float]) -> Memory:
+def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Values) -> Memory:
     """Return everything but the activations, divided among the stages and the shards."""
     traits = mechanism.traits
     terms = inputs.terms
@@ -352,7 +357,7 @@ def _size_optimizer(inputs: Inputs, gradients: float) -> tuple[float, float]:
     return ratio * gradients, moment if temporaries is None else temporaries
 
 
-def _frees_parameters(mechanism: Mechanism, values: Mapping[str, float]) -> bool:
+def _frees_parameters(mechanism: Mechanism, values: Values) -> bool:
     """Return whether gathered parameters are freed after use, as in ZeRO-3 but not in ZeRO-2."""
     if "reshard" in values:
         return bool(values["reshard"])
@@ -376,14 +381,14 @@ def _find_layer_shares(inputs: Inputs, weights: float) -> tuple[float, float]:
     return 1 / max(COARSE_LAYERS, layers), 0.0
 
 
-def _find_microbatch(values: Mapping[str, float]) -> float:
+def _find_microbatch(values: Values) -> float:
     """Return the size of a pipeline's micro-batch, relative to the batch of a pass."""
     if "stages" not in values:
         return 1.0
     return values.get("accumulation", 1) / values.get("microbatches", 1)
 
 
-def _count_held_passes(values: Mapping[str, float]) -> float:
+def _count_held_passes(values: Values) -> float:
     """Return the activations on the first stage, relative to a pass through the whole model.
 
     Under 1F1B with 4 stages, the first holds 4 micro-batches for a quarter of the layers each.

@@ -12,7 +12,7 @@ the gain of a piece of advice. No configuration is simulated as a trial twice in
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -21,16 +21,18 @@ import numpy as np
 from spn.core import budget
 from spn.core.arrays import Floats
 from spn.core.errors import ModelError, RunInterruptedError, make_error
+from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.model import Model, Parameter
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.experiments.runner import Context, run
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import find_own_means
+from spn.sgd.model.settings import Values
 from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.simulation.estimators.batch_means import GROUPS
 from spn.simulation.estimators.short_runs import ShortRuns
@@ -89,17 +91,29 @@ class TrainingPlan:
     @property
     def is_contended(self) -> bool:
         """Whether unsynchronised workers use a server's link in both directions."""
-        traits = self.mechanism.traits
-        return Trait.SERVER in traits and Trait.BARRIER not in traits and self.workers > 1
+        return self.mechanism.updates_on_arrival and self.workers > 1
 
-    def with_params(self, values: Mapping[str, Setting]) -> TrainingPlan:
+    def with_params(self, values: Params) -> TrainingPlan:
         """Return a copy with further values."""
-        return replace(self, params=tuple(sorted({**dict(self.params), **values}.items())))
+        return replace(self, params=tuple(sorted({**self.overrides, **values}.items())))
 
     def configure(self, inputs: Inputs, *, editable: bool = False) -> Configuration:
         """Choose the model file and its values."""
-        inputs = replace(inputs.with_params(dict(self.params)), coarse=inputs.coarse or self.coarse)
+        inputs = replace(inputs.with_params(self.overrides), coarse=inputs.coarse or self.coarse)
         return configure(inputs, self.mechanism, self.workers, editable=editable)
+
+    @property
+    def label(self) -> str:
+        """The mechanism and its size, as in "fsdp with 8 workers"."""
+        return f"{self.mechanism} with {count(self.workers, 'worker')}"
+
+    @property
+    def overrides(self) -> dict[str, Setting]:
+        """The plan's own parameter values by name."""
+        return dict(self.params)
+
+
+Results = dict[TrainingPlan, Result]
 
 
 def build_model(inputs: Inputs, plan: TrainingPlan) -> Model:
@@ -107,21 +121,18 @@ def build_model(inputs: Inputs, plan: TrainingPlan) -> Model:
     return plan.configure(inputs).load()
 
 
-def list_parameters(inputs: Inputs, plans: Sequence[TrainingPlan]) -> dict[str, Parameter]:
-    """Return the parameters of the mechanisms' own models. The first plan takes precedence.
+def list_parameters(inputs: Inputs, plan: TrainingPlan) -> dict[str, Parameter]:
+    """Return the parameters of the mechanism's own model.
 
-    The plans are made coarse so that no variant replaces a mechanism. In a recorded schedule, for
+    The plan is made coarse so that no variant replaces the mechanism. In a recorded schedule, for
     example, ``compute`` would be the time of a whole cycle.
     """
-    parameters: dict[str, Parameter] = {}
-    for plan in reversed(plans):
-        parameters |= replace(plan, coarse=True).configure(inputs).read_parameters()
-    return parameters
+    return replace(plan, coarse=True).configure(inputs).read_parameters()
 
 
-def read_values(inputs: Inputs, plan: TrainingPlan) -> dict[str, float]:
+def read_values(inputs: Inputs, plan: TrainingPlan) -> Values:
     """Return the parameter values of a plan's own model, in base units."""
-    return {name: float(p.value) for name, p in list_parameters(inputs, [plan]).items()}
+    return {name: float(p.value) for name, p in list_parameters(inputs, plan).items()}
 
 
 def evaluate(inputs: Inputs, plans: Sequence[TrainingPlan], context: Context) -> ResultTable:
@@ -219,12 +230,12 @@ def list_throughputs(results: Sequence[Result | None]) -> Floats:
     return np.array([result["steps"] if result else math.nan for result in results])
 
 
-def parameter_values(result: Result) -> dict[str, float]:
+def parameter_values(result: Result) -> Values:
     """Return the parameters of the model behind a result, in base units."""
     return dict(result.provenance.parameters) if result.provenance else {}
 
 
-def local_time(values: Mapping[str, float]) -> float:
+def local_time(values: Values) -> float:
     """Return the mean seconds that a worker computes in a step, or NaN if that is unknown.
 
     In a recorded schedule, ``compute`` covers a cycle of several steps. In a pipeline, it covers

@@ -19,8 +19,10 @@ from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
 from spn.core.errors import ModelError, require
 from spn.core.immutable import immutable
 from spn.lang.evaluate import type_problem
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.sgd.hardware.cluster import parse_parameter
+
+Values = dict[str, float]  # by parameter name, as a model has evaluated them, in base units
 
 MEANS = {"step": "compute", "apply": "update"}  # the parameter that is each distribution's mean
 NODES = "nodes"  # as the value of `shards`, one server for each node
@@ -75,10 +77,10 @@ class Settings:
     scaling_loss: float | None = declare("number in 0..1")
     fixed_share: float | None = declare("number in 0..1")
     slowdown: tuple[float, ...] = ()  # if it is a list of numbers
-    params: Mapping[str, Setting] = field(default_factory=dict)
+    params: Params = field(default_factory=dict)
     redefined: frozenset[str] = frozenset()
 
-    def with_params(self, values: Mapping[str, Setting]) -> Settings:
+    def with_params(self, values: Params) -> Settings:
         """Return a copy with further values, or raise ModelError if one is invalid."""
         params = {**self.params, **values}
         parsed: dict[str, Any] = {}

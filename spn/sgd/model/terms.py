@@ -20,10 +20,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from spn.core.errors import ModelError, make_error, require
+from spn.core.errors import require
 from spn.core.immutable import immutable
 from spn.core.result import Result
 from spn.lang.overrides import Setting
+from spn.sgd.errors import make_parameter_error
 from spn.sgd.hardware.cluster import FLOPS_KIND, MFU_KIND, parse_parameter
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, find_mechanism
@@ -193,13 +194,11 @@ def _reject_conflicts(params: Mapping[str, object], declared: set[str]) -> None:
     """Reject two values for one quantity, and a size that was meant as a number of parameters."""
     for (first, second), help in _ALTERNATIVES.items():
         if first in params and second in params and first not in declared:
-            raise make_error(
-                ModelError, "E0212", f"give either {first} or {second}, not both", help=help
-            )
+            raise make_parameter_error(f"give either {first} or {second}, not both", help=help)
     # In "size=7B", B means bytes. "1 B" is allowed as the least size, for a job without transfers.
     if re.fullmatch(r"(?!1 B)\d{1,3}(\.\d+)? ?B", size := str(params.get("size"))):
         help = f"for billions of parameters, give -p parameters={size} -p dtype=bf16"
-        raise make_error(ModelError, "E0212", f"size={size} means only a few bytes", help=help)
+        raise make_parameter_error(f"size={size} means only a few bytes", help=help)
 
 
 def _convert_unequal_batches(params: Mapping[str, object]) -> dict[str, Setting]:
@@ -250,17 +249,15 @@ def check_terms(given: Terms, terms: Terms) -> None:
             help = f"add -p {needed[0]}=VALUE"
             if name == "epochs":
                 help += " for the size of one epoch"
-            raise make_error(ModelError, "E0212", f"{name} needs {' or '.join(needed)}", help=help)
+            raise make_parameter_error(f"{name} needs {' or '.join(needed)}", help=help)
         if name in ("recompute", "flash_attention", "fused_loss") and not terms.shape:
             help = "add the model's config.json to the files"
-            raise make_error(ModelError, "E0212", f"{name} needs the shape of the model", help=help)
+            raise make_parameter_error(f"{name} needs the shape of the model", help=help)
     if given.peak_batch and terms.peak_memory is None:
-        raise make_error(
-            ModelError, "E0212", "peak_batch needs peak_memory", help="add -p peak_memory=SIZE"
-        )
+        raise make_parameter_error("peak_batch needs peak_memory", help="add -p peak_memory=SIZE")
     if terms.counts_tokens and given.batch is None:  # A recorded batch counts samples.
         help = "give the tokens in a sample, as in -p sequence=2048"
-        raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
+        raise make_parameter_error("tokens needs sequence", help=help)
 
 
 def convert_global_batch(terms: Terms) -> float | None:
@@ -279,11 +276,11 @@ def convert_global_batch(terms: Terms) -> float | None:
                 "tokens are implausible"
             )
             help = f"add the unit, as in -p global_batch={size:.0f}tokens or {size:.0f}samples"
-            raise make_error(ModelError, "E0212", message, help=help)
+            raise make_parameter_error(message, help=help)
         return size
     if terms.sequence is None:
         help = "give the tokens in a sample, as in -p sequence=2048"
-        raise make_error(ModelError, "E0212", "a global_batch in tokens needs sequence", help=help)
+        raise make_parameter_error("a global_batch in tokens needs sequence", help=help)
     passes = size / (terms.sequence * terms.batch)
     for factor in (1, 2**20 / 1e6, 2**10 / 1e3):  # as written, with a binary M, with a binary K
         reading = round(passes * factor, 9)

@@ -34,7 +34,7 @@ from spn.lang.bundled import is_from_library
 from spn.lang.syntax import ast
 from spn.sgd.job.profile import OperationGraph, Profile, reduces_every_pass, select_typical
 from spn.sgd.job.schedule import Schedule
-from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, read_bundled
+from spn.sgd.mechanism import Mechanism, Trait, read_bundled
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.settings import Settings
 
@@ -69,7 +69,7 @@ def choose_model(inputs: Inputs, mechanism: Mechanism, workers: int, editable: b
     if job is None or inputs.coarse:
         return mechanism
     if needs_schedule(inputs, mechanism):
-        return _build_schedule_model(mechanism, find_mechanism(job.mechanism))
+        return _build_schedule_model(mechanism, job.bundled_mechanism)
     if not job.graph or Trait.SERVER not in mechanism.traits:
         return mechanism
     # The graph's tensors were grouped when it was read, so it cannot shrink for many workers.
@@ -85,7 +85,7 @@ def needs_schedule(inputs: Inputs, mechanism: Mechanism) -> bool:
     job = inputs.job
     if job is None or job.schedule is None or inputs.coarse:
         return False
-    if not mechanism.has_net_of(find_mechanism(job.mechanism)):
+    if not mechanism.has_net_of(job.bundled_mechanism):
         return False  # Another mechanism has other collectives.
     if "shards" in job.settings:
         return False  # Hybrid sharding uses two groups of workers, and traced.spn has only one.
@@ -116,7 +116,7 @@ def _changes_schedule(
     if can_rebucket or is_traced_bucket(job, inputs.settings):
         unsupported -= {"bucket"}
     # A declaration in the mechanism's file counts too, unless the trace replaces it.
-    declared = mechanism.list_changes(find_mechanism(job.mechanism))
+    declared = mechanism.list_changes(job.bundled_mechanism)
     declared -= {*_ALWAYS_MEASURED, "layers", *job.settings}
     return not unsupported.isdisjoint({*inputs.params, *declared})
 
@@ -188,7 +188,7 @@ def _is_valid(model: Mechanism) -> bool:
 
 def choose_graph(inputs: Inputs) -> OperationGraph | None:
     """Return the recorded graph, with its tensors grouped for the order in which they are pulled."""
-    graph = inputs.job.graph if inputs.job else None
+    graph = inputs.graph
     if graph and graph.by_use and is_reordered(inputs):
         return graph.by_use
     return graph
@@ -214,7 +214,7 @@ def limit_layers(
     if Trait.SERVER not in traits and mechanism.mentions.isdisjoint(_LAYER_NAMES):
         return 1  # Nothing waits for a single layer, as in local SGD.
     # Without a barrier, the workers of a server need many simulated steps to settle.
-    is_slow = Trait.SERVER in traits and Trait.BARRIER not in traits and workers > FEW_WORKERS
+    is_slow = mechanism.updates_on_arrival and workers > FEW_WORKERS
     needs_layers = editable or not inputs.params.keys().isdisjoint({"order", "position", "overlap"})
     if workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE and (needs_layers or not is_slow):
         return MAX_SERVER_LAYERS

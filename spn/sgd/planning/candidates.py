@@ -31,6 +31,7 @@ from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
+from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
 from spn.sgd.prediction.advice import find_bucket_size, list_other_buckets
 from spn.sgd.prediction.basis import Basis
@@ -50,7 +51,7 @@ class Candidate:
     basis: Basis
     cluster: str
     plan: TrainingPlan
-    values: Mapping[str, float]
+    values: Values
     memory: Memory
     length: RunLength
     price: float
@@ -162,7 +163,7 @@ def choose_mechanisms(inputs: Inputs) -> list[Mechanism]:
         has_size = job.size or inputs.settings.size is not None
         if Trait.SYNCHRONOUS not in traits or has_other_traffic(job) or not has_size:
             # Other mechanisms would train differently, or seem faster because they omit traffic.
-            return [find_mechanism(job.mechanism)]
+            return [job.bundled_mechanism]
         names = list(dict.fromkeys([*names, job.mechanism]))
     fixed = inputs.params.keys() & {"stages", "shards"}
     mechanisms = [find_mechanism(name) for name in names]
@@ -200,7 +201,7 @@ def list_candidates(
 
 def _list_defaults(
     inputs: Inputs, mechanisms: Sequence[Mechanism], devices: int
-) -> dict[Mechanism, dict[str, float]]:
+) -> dict[Mechanism, Values]:
     """Return the workload and the network as each mechanism sees them, with an unsharded update."""
     common = read_values(inputs, TrainingPlan(find_mechanism("all-reduce"), devices))
     common["reshard"] = inputs.settings.reshard is not False
@@ -216,8 +217,8 @@ def _list_defaults(
 
 
 def _list_settings(
-    inputs: Inputs, mechanism: Mechanism, workers: int, passes: float, values: Mapping[str, float]
-) -> Iterator[dict[str, float]]:
+    inputs: Inputs, mechanism: Mechanism, workers: int, passes: float, values: Values
+) -> Iterator[Values]:
     """Yield the ways in which a mechanism makes so many `passes` for each worker."""
     inputs = inputs.with_defaults(mechanism.presets)
     traits = mechanism.traits
@@ -237,7 +238,7 @@ def _list_settings(
         return
     if not round(passes, 9).is_integer():
         return
-    base: dict[str, float] = {"accumulation": round(passes)}
+    base: Values = {"accumulation": round(passes)}
     if Trait.SHARDED_PARAMETERS in traits:
         groups = list_groups("shards", workers)
         if inputs.settings.shards is None:  # A part of a node has no faster links than all of it.

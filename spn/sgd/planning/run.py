@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import math
 import os
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import partial
@@ -23,15 +22,17 @@ from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from spn.core.errors import DataError, ModelError, make_error, require
+from spn.core.errors import require
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import count, format_memory
+from spn.core.grouping import group_pairs
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.sgd.caveat import make_caveat
+from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism
@@ -189,12 +190,10 @@ def _read_variants(
     return variants
 
 
-def _read_goal(
-    deadline: Setting | None, budget: Setting | None, params: Mapping[str, Setting]
-) -> Goal:
+def _read_goal(deadline: Setting | None, budget: Setting | None, params: Params) -> Goal:
     def require_input(is_given: bool, what: str, example: str) -> None:
         if not is_given:
-            raise make_error(DataError, "E0840", f"a plan needs {what}", help=f"give {example}")
+            raise make_job_error(f"a plan needs {what}", help=f"give {example}")
 
     has_goal = deadline is not None or budget is not None
     require_input(has_goal, "a goal", "--deadline 3d or --budget 5000")
@@ -220,9 +219,7 @@ def _name_network(cluster: Cluster, rate: object) -> str:
     return " at ".join(filter(None, (cluster.name, speed)))
 
 
-def _distribute(
-    params: Mapping[str, Setting], names: Sequence[str], copies: int
-) -> list[dict[str, Setting]]:
+def _distribute(params: Params, names: Sequence[str], copies: int) -> list[dict[str, Setting]]:
     """Return copies of the parameters that each have one item of lists such as "2.5,4"."""
     lists = {name: split_values(params[name]) for name in names if name in params}
     for name, items in lists.items():
@@ -232,7 +229,7 @@ def _distribute(
 
 
 def _list_profiles(
-    traces: JobSources, params: Mapping[str, Setting]
+    traces: JobSources, params: Params
 ) -> Iterator[tuple[JobSources, dict[str, Setting]]]:
     """Pair the files and the values of each micro-batch size or tensor degree that was timed."""
     sources = list_sources(traces)
@@ -261,22 +258,18 @@ def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, In
     terms = first.terms
     job = first.job
     if terms.batch is None:
-        raise make_error(
-            DataError, "E0840", "a plan needs the samples of a pass", help="give -p batch=N"
-        )
+        raise make_job_error("a plan needs the samples of a pass", help="give -p batch=N")
     is_chosen = terms.global_batch is not None or first.settings.accumulation is not None
     if not is_chosen and job and job.recording.batch:
         # A given batch alone corrects the recorded one. With a time, it describes another pass.
         batch = first.batch if first.settings.compute is None else job.recording.batch
-        size = batch * job.settings["accumulation"] * job.replicas
+        size = batch * job.passes * job.replicas
         return [{name: x.with_terms(global_batch=size) for name, x in p.items()} for p in profiles]
     if terms.steps and terms.global_batch is None:
         message = (
             "steps needs global_batch in a plan, since more workers would only enlarge each step"
         )
-        raise make_error(
-            ModelError, "E0212", message, help="add -p global_batch=N, or give samples"
-        )
+        raise make_parameter_error(message, help="add -p global_batch=N, or give samples")
     return profiles
 
 
@@ -323,7 +316,7 @@ def _list_all_candidates(
         help = (
             "change --workers or -p global_batch, or give -p accumulation=N to let the batch grow"
         )
-        raise make_error(ModelError, "E0212", message, help=help)
+        raise make_parameter_error(message, help=help)
     return candidates
 
 
@@ -401,14 +394,12 @@ def _find_finalists(
     If no plan fits in memory, both lists have only the one that needs the least.
     """
     if search.feasible:
-        groups = defaultdict(list)
-        for candidate in search.feasible:
-            groups[candidate.hardware].append(candidate)
+        groups = group_pairs((c.hardware, c) for c in search.feasible)
         # Of the plans on one hardware, the first of the shortlist overwrites the others.
         preferred = {c.hardware: c for c in reversed(search.shortlist(search.feasible))}
         best = {key: min(group, key=search.rank) for key, group in groups.items()} | preferred
     elif search.failures:
-        raise next(iter(search.failures.values()))
+        raise search.first_failure
     else:
         smallest = min(candidates, key=lambda c: c.memory.peak / c.basis.inputs.capacity)
         best = preferred = {smallest.hardware: smallest}
@@ -416,7 +407,7 @@ def _find_finalists(
     search.evaluate(finalists, search.context.options.get("precision") or PRECISION)
     solved = [c for c in finalists if c in search.results]
     if not (eligible := [c for c in solved if c.hardware in preferred]):
-        raise next(iter(search.failures.values()))
+        raise search.first_failure
     return solved, search.shortlist(eligible)
 
 
@@ -457,7 +448,7 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
     return coordinates | {
         "tensor": inputs.tensor,
         "accumulation": candidate.values["accumulation"],
-        **dict(plan.params),
+        **plan.overrides,
     }
 
 
@@ -513,7 +504,7 @@ def _recommend(
         prediction = replace(prediction, next_measurement=f"{prediction.next_measurement} {advice}")
 
     # The settings that the search chose are results, not assumptions.
-    chosen = rows[best].coordinates.keys() & {"recompute", *dict(best.plan.params)}
+    chosen = rows[best].coordinates.keys() & {"recompute", *best.plan.overrides}
     assumptions = [a for a in prediction.assumptions if a.name not in chosen]
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
@@ -623,7 +614,7 @@ def _estimate_without_interval(candidate: Candidate, result: Result) -> Result:
 def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
     """Yield the warnings that concern the search, beyond those of the prediction."""
     if search.failures:
-        reason = next(iter(search.failures.values())).diagnostics[0].message
+        reason = search.first_failure.diagnostics[0].message
         message = f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
         yield Note(message, NoteKind.MISSING_POINT)
     is_timed = "compute" not in best.basis.inputs.derived
@@ -639,7 +630,7 @@ def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
             "a device is assumed to have 80 GiB: give --cluster or -p memory=SIZE", "W0802"
         )
     if memory.is_lower_bound and memory.peak <= capacity and not memory.has_room(capacity):
-        free = format_memory(capacity - sum(memory.backward.values()))
+        free = format_memory(capacity - memory.backward_total)
         advice = "add the model's config.json, give -p activation_memory=SIZE, or use spn record"
         yield make_caveat(
             f"the plan can run only if activations need under {free}: {advice}", "W0802"

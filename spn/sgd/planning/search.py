@@ -176,3 +176,8 @@ class Search:
         near = [c for c in ranked if self.rank(c).is_near(self.rank(ranked[0]))]
         least = min(c.crowding for c in near)
         return [c for c in near if c.crowding <= least + TOLERANCE]
+
+    @property
+    def first_failure(self) -> SpnError:
+        """The error of the first plan that could not be solved."""
+        return next(iter(self.failures.values()))

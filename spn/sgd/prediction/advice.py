@@ -32,7 +32,8 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import TrainingPlan, parameter_values
+from spn.sgd.model.scenario import Results, TrainingPlan, parameter_values
+from spn.sgd.model.settings import Values
 from spn.sgd.prediction.checks import find_unequal_inputs
 from spn.sgd.prediction.frameworks import find_framework_name
 from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
@@ -70,7 +71,7 @@ class Trial(NamedTuple):
 def try_changes(
     inputs: Inputs,
     prediction: Prediction,
-    results: Mapping[TrainingPlan, Result],
+    results: Results,
     simulate: Simulate,
 ) -> Iterator[Trial]:
     """Simulate repairs and common changes of the prediction's focus, one at a time."""
@@ -237,10 +238,9 @@ def _is_fully_sharded(mechanism: Mechanism, result: Result) -> bool:
 
 
 def _name_drawback(mechanism: Mechanism, result: Result) -> str:
-    traits = mechanism.traits
-    if Trait.LOCAL_STEPS in traits and (period := parameter_values(result).get("period")):
+    if Trait.LOCAL_STEPS in mechanism.traits and (period := parameter_values(result).get("period")):
         return f"averages only every {period:g} steps"
-    if Trait.SERVER in traits and Trait.BARRIER not in traits:
+    if mechanism.updates_on_arrival:
         return "stale gradients"
     return "may change convergence"
 
@@ -266,13 +266,11 @@ def select_changes(trials: Iterable[Trial]) -> tuple[tuple[Change, ...], list[st
     return tuple(changes), unconverged
 
 
-def _list_network_changes(
-    inputs: Inputs, values: Mapping[str, float]
-) -> Iterator[tuple[str, Setting, Change]]:
+def _list_network_changes(inputs: Inputs, values: Values) -> Iterator[tuple[str, Setting, Change]]:
     """Yield changes that shorten the transfers, or hide more of them behind computation."""
     if "bandwidth" in values:
         # The net has one tensor-parallel device's share of the link, but users give the whole rate.
-        doubled = 2 * values["bandwidth"] * min(inputs.tensor, inputs.per_node)
+        doubled = 2 * values["bandwidth"] * inputs.groups_per_link
         text = f"double the bandwidth to {format_quantity(doubled, BANDWIDTH)}"
         yield "bandwidth", doubled, Change(text, 0)
     # A single pipeline holds each parameter once, and so exchanges no gradients.
@@ -291,7 +289,7 @@ def _list_network_changes(
         yield "bucket", bucket, Change(text, 0, setting=f"bucket_cap_mb={bucket / 2**20:g}")
 
 
-def find_bucket_size(values: Mapping[str, float]) -> float:
+def find_bucket_size(values: Values) -> float:
     """Return the positive number of bytes from which the search for a better bucket starts."""
     return min(values["bucket"], values["size"]) or values["size"] / NOMINAL_BUCKETS
 
@@ -306,7 +304,7 @@ def list_other_buckets(current: float) -> list[int]:
 
 
 def _list_doublings(
-    inputs: Inputs, focus: Configuration, values: Mapping[str, float]
+    inputs: Inputs, focus: Configuration, values: Values
 ) -> Iterator[tuple[str, Setting, Change]]:
     """Yield twice the value of each parameter of `_DOUBLED` that may help this job."""
     traits = focus.requested.traits

@@ -22,7 +22,7 @@ from spn.core.model import Parameter
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
-from spn.sgd.job.workload import find_contention, time_other_collectives
+from spn.sgd.job.workload import average_other_collectives, find_contention
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
@@ -36,6 +36,9 @@ from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import Prior
 from spn.sgd.prediction.result import Assumption, format_count, format_quantity, format_time
 from spn.sgd.prediction.sensitivity import describe_range
+
+Origins = dict[str, tuple[Origin, str]]  # by parameter name, with a note
+Entries = dict[str, Assumption]  # by name
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
 # These are listed in this order whenever a model has them.
@@ -104,9 +107,7 @@ def _describe_fit(prior: Prior) -> str:
     return f"{format_quantity(prior.stated, prior.parameter.dimension)} before the measured runs"
 
 
-def _merge_entries(
-    name: str, listed: Mapping[Mechanism, Mapping[str, Assumption]]
-) -> Iterator[Assumption]:
+def _merge_entries(name: str, listed: Mapping[Mechanism, Entries]) -> Iterator[Assumption]:
     """Yield each value of an input once, and name its mechanisms if any other differs."""
     groups: dict[str | None, list[Mechanism]] = {}
     for mechanism, entries in listed.items():
@@ -121,12 +122,12 @@ def _merge_entries(
 
 def _list_values(
     inputs: Inputs, plan: TrainingPlan, fitted: Mapping[str, str], is_sharded: bool
-) -> dict[str, Assumption]:
+) -> Entries:
     """Return the inputs of one plan. `is_sharded` says whether any plan shards its optimizer."""
     job = inputs.job
     mechanism = plan.mechanism
-    configuration = plan.configure(inputs, editable=bool(job and job.graph))
-    parameters = list_parameters(inputs, [plan])
+    configuration = plan.configure(inputs, editable=bool(inputs.graph))
+    parameters = list_parameters(inputs, plan)
     means = find_own_means(inputs, mechanism, plan.workers)
     parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
     inputs = inputs.with_defaults(mechanism.presets).with_params(means)
@@ -158,8 +159,8 @@ def _describe_parameters(
     inputs: Inputs,
     mechanism: Mechanism,
     parameters: Mapping[str, Parameter],
-    origins: Mapping[str, tuple[Origin, str]],
-) -> dict[str, Assumption]:
+    origins: Origins,
+) -> Entries:
     """Return entries for the main parameters, and for any that is in use, has a note or is given."""
     noted = [name for name, (_, note) in origins.items() if note]
     listed = {}
@@ -177,14 +178,14 @@ def _describe_parameters(
     return listed
 
 
-def _has_default_buffer(plan: TrainingPlan, listed: Mapping[str, Assumption]) -> bool:
+def _has_default_buffer(plan: TrainingPlan, listed: Entries) -> bool:
     """Return whether the result depends on the buffer of a switch, whose size nobody stated."""
     uses_tcp = "sharing" in listed and listed["sharing"].value == "tcp"
     is_stated = "switch_buffer" in {*listed, *plan.mechanism.own_declarations}
     return plan.is_contended and uses_tcp and not is_stated
 
 
-def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
+def _restore_node_values(inputs: Inputs, listed: Entries) -> None:
     """Describe a whole node, of which the model holds one device of each tensor-parallel group."""
     if entry := listed.get("per_node"):
         listed["per_node"] = replace(
@@ -193,7 +194,7 @@ def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
     network = inputs.cluster.network
     is_divided = inputs.settings.bandwidth or (network and network.is_capacity)
     if (entry := listed.get("bandwidth")) and is_divided:
-        rate = float(entry.value) * min(inputs.tensor, inputs.per_node)
+        rate = float(entry.value) * inputs.groups_per_link
         listed["bandwidth"] = replace(entry, value=rate, text=format_quantity(rate, BANDWIDTH))
 
 
@@ -234,12 +235,10 @@ def list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
         yield Assumption(name, shape.parameters, text, "estimated", shape.path)
 
 
-def _find_traced_origins(
-    job: Profile, configuration: Configuration
-) -> dict[str, tuple[Origin, str]]:
+def _find_traced_origins(job: Profile, configuration: Configuration) -> Origins:
     """Return the origins and notes of the parameters that come from a recording."""
     detected = {*job.settings, *configuration.values}
-    origins: dict[str, tuple[Origin, str]] = dict.fromkeys(detected, ("measured", ""))
+    origins: Origins = dict.fromkeys(detected, ("measured", ""))
     origins["compute"] = "measured", "per pass, with host gaps"
     if job.size is None and "bucket" in job.settings:
         origins["bucket"] = "estimated", "from the given size"
@@ -248,9 +247,7 @@ def _find_traced_origins(
     return origins
 
 
-def _annotate_partitions(
-    inputs: Inputs, configuration: Configuration, origins: dict[str, tuple[Origin, str]]
-) -> None:
+def _annotate_partitions(inputs: Inputs, configuration: Configuration, origins: Origins) -> None:
     """Note how the model is divided: among servers, into frozen parts, or by tensor parallelism."""
     job = inputs.job
     if job and job.servers and "shard_size" in configuration.values and not inputs.settings.shards:
@@ -264,7 +261,7 @@ def _annotate_partitions(
             origins[name] = origins[name][0], "for one device of each tensor-parallel group"
 
 
-def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tuple[Origin, str]]:
+def _find_origins(inputs: Inputs, configuration: Configuration) -> Origins:
     """Return the origin of each parameter that is not simply a default, and a note.
 
     Later entries replace earlier ones, just as the cluster overrides the trace, and the user both.
@@ -304,9 +301,9 @@ def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tup
     return origins
 
 
-def _describe_cluster(inputs: Inputs) -> dict[str, tuple[Origin, str]]:
+def _describe_cluster(inputs: Inputs) -> Origins:
     cluster = inputs.cluster
-    origins: dict[str, tuple[Origin, str]] = {}
+    origins: Origins = {}
     if cluster.per_node > 1:
         origins["per_node"] = "given" if cluster.name else "measured", ""
     for prefix, level in cluster.levels.items():
@@ -331,7 +328,7 @@ def _is_one_layer(
     return "layers" in parameters and parameters["layers"].value == 1
 
 
-def _remove_overlap(listed: dict[str, Assumption]) -> None:
+def _remove_overlap(listed: Entries) -> None:
     """Say that the settings for overlap cannot act on a single layer."""
     for name in sorted(listed.keys() & {"bucket", "overlap", "prefetch"}):
         entry = listed[name]
@@ -351,12 +348,12 @@ def _describe_mechanism(job: Profile, name: str) -> Assumption:
 
 
 def _restore_traced_values(
-    job: Profile, configuration: Configuration, listed: dict[str, Assumption], is_sharded: bool
+    job: Profile, configuration: Configuration, listed: Entries, is_sharded: bool
 ) -> None:
     """Replace the values that a model holds in place of the traced ones."""
     measured = {name for name, entry in listed.items() if entry.origin == "measured"}
     if "update" in measured and (is_sharded or Trait.SHARDED_OPTIMIZER in job.traits):
-        traced = float(np.mean([step.update + step.server_update for step in job.steps]))
+        traced = job.average(lambda step: step.update + step.server_update)
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
     if configuration.follows_graph:
@@ -406,7 +403,7 @@ def _structural_assumptions(
     if accumulates and job.workers == 1 and Trait.BUCKETS in configuration.requested.traits:
         note = "only the last pass exchanges gradients; a recording of two workers would show it"
         yield Assumption("no_sync()", "true", "true", "assumed", note)
-    other = float(np.mean([time_other_collectives(step, job) for step in job.steps]))
+    other = average_other_collectives(job)
     if other > NEGLIGIBLE * job.step_time and not configuration.follows_schedule:
         yield Assumption(
             "other collectives",
@@ -426,7 +423,7 @@ def _describe_layers(
     inputs: Inputs, job: Profile, configuration: Configuration
 ) -> Iterator[Assumption]:
     """Yield how the traced tensors and operations became the layers of the net."""
-    if job.steps[0].gradient_times.size and not (job.steps[0].gradient_sizes > 0).any():
+    if job.steps[0].has_gradients and not (job.steps[0].gradient_sizes > 0).any():
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )

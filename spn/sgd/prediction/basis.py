@@ -11,17 +11,18 @@ The result is a :class:`Basis`, from which any plan can be predicted.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from spn.core.errors import ModelError, make_error, require
+from spn.core.errors import require
 from spn.core.formatting import count, format_memory
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.experiments.runner import Context
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.sgd.caveat import make_caveat
+from spn.sgd.errors import make_parameter_error
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import align_means
@@ -86,7 +87,7 @@ class Basis:
 def fit_basis(
     inputs: Inputs,
     plans: Sequence[TrainingPlan],
-    params: Mapping[str, Setting],
+    params: Params,
     runs: list[Run],
     warnings: Sequence[Note],
     context: Context,
@@ -100,7 +101,7 @@ def fit_basis(
     require(bool(runs) or not unknown, "measured runs", "given to fit a parameter", "none")
     if "fixed_share" in params and all(run.work == 1 for run in runs):
         message = "fixed_share needs a measured run with another batch"
-        raise make_error(ModelError, "E0212", message, help="add a column batch to --measured")
+        raise make_parameter_error(message, help="add a column batch to --measured")
     warnings = [*warnings, *_warn_impossible_runs(inputs, runs)]
 
     # The steps in a log of several workers include communication. If the size of the gradients is

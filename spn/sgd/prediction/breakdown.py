@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 
@@ -21,7 +21,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Floats
-from spn.core.net.model import count_nodes
+from spn.core.net.model import count_nodes, name_initial_tokens
 from spn.core.note import Note
 from spn.core.result import Result
 from spn.experiments.pool import LocalPool
@@ -35,12 +35,14 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import find_own_means
 from spn.sgd.model.scenario import (
     MAX_TRIAL_FIRINGS,
+    Results,
     TrainingPlan,
     list_throughputs,
     local_time,
     parameter_values,
     try_plans,
 )
+from spn.sgd.model.settings import Values
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
 from spn.sgd.prediction.intervals import list_own_times, summarise_result
 from spn.sgd.prediction.result import Breakdown, Prediction
@@ -70,7 +72,7 @@ MAX_UNFOLDED_NODES = 100_000
 def explain_prediction(
     inputs: Inputs,
     prediction: Prediction,
-    results: Mapping[TrainingPlan, Result],
+    results: Results,
     context: Context,
     *,
     percentiles: bool,
@@ -108,7 +110,7 @@ def explain_prediction(
 
 def break_down(
     inputs: Inputs,
-    cases: Mapping[TrainingPlan, Result],
+    cases: Results,
     simulate: Simulate,
     context: Context,
     *,
@@ -146,7 +148,7 @@ def _make_instant(plan: TrainingPlan) -> TrainingPlan:
 
 
 def _sample_plans(
-    inputs: Inputs, cases: Mapping[TrainingPlan, Result], context: Context, percentiles: bool
+    inputs: Inputs, cases: Results, context: Context, percentiles: bool
 ) -> Iterable[Floats]:
     """Return simulated step times for each plan, or none where percentiles are left out."""
     if percentiles and inputs.job and _has_shared_variation(inputs.job):
@@ -233,7 +235,7 @@ def _split_local_time(job: Profile | None, local: float) -> dict[str, float]:
 
 
 def _name_bottleneck(
-    part: str, plan: TrainingPlan, values: Mapping[str, float], time_without_network: float
+    part: str, plan: TrainingPlan, values: Values, time_without_network: float
 ) -> str:
     """Return the cause behind a part of the step."""
     traits = plan.mechanism.traits
@@ -243,8 +245,10 @@ def _name_bottleneck(
         return part
     # Without a barrier, a server applies one update for each worker. It is taken for the cause if
     # that keeps it busy for most of the time.
-    updates_each = Trait.SERVER in traits and Trait.BARRIER not in traits
-    if updates_each and plan.workers * values["update"] > time_without_network / 2:
+    if (
+        plan.mechanism.updates_on_arrival
+        and plan.workers * values["update"] > time_without_network / 2
+    ):
         return "server update"
     return "pipeline bubble" if Trait.PIPELINE in traits else "stragglers"
 
@@ -286,7 +290,7 @@ def sample_step_times(configuration: Configuration, mean: float, seed: int) -> F
     groups = [i for i, t in enumerate(model.net.transitions) if t.name in counted]
     horizon = mean * max(SAMPLED_STEPS / max(1, len(groups)), MIN_SAMPLED_ROUNDS)
     fired, _, ends = record_activities(model, horizon, seed, MAX_SAMPLE_FIRINGS)
-    tokens = {place.name: place.initial for place in model.net.places}
+    tokens = name_initial_tokens(model.net)
     samples = [np.zeros(0)]
     for index in groups:
         # If n workers are tokens that share a transition, every n-th firing ends a round.

@@ -13,15 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-import numpy as np
-
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
 from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import count_observed_steps, find_loader, has_timed_variation
-from spn.sgd.job.workload import build_workload, has_other_traffic, time_other_collectives
+from spn.sgd.job.workload import average_other_collectives, build_workload, has_other_traffic
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.configuration import Configuration
@@ -155,18 +153,18 @@ def _check_network(
     if cluster.node and ignores_node and not cluster.name:
         message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
         yield make_caveat(message, "W0803")
-    traced = inputs.job.layout.devices if inputs.job else 1
+    traced = job.layout.devices if job else 1
     if inputs.may_be_local() and inputs.settings.bandwidth is None and workers > traced:
         message = (
             "added workers get links as fast as the measured ones; if those were within one "
             "machine, give --cluster, or -p per_node=N and the --bandwidth between machines"
         )
         effect = None
-        if inputs.job and inputs.job.size:
+        if job and job.size:
             # On NVLink, little is exposed. What is at stake is an all-reduce, which sends about
             # twice the gradients, on a usual network.
-            transfer = 2 * inputs.job.size / USUAL_BANDWIDTH
-            effect = max(exposed, transfer / (transfer + inputs.job.step_time))
+            transfer = 2 * job.size / USUAL_BANDWIDTH
+            effect = max(exposed, transfer / (transfer + job.step_time))
         yield make_caveat(message, "W0803", effect)
 
 
@@ -212,8 +210,8 @@ def _check_mechanism(
             f"the job also has large collectives that are not gradients: for {name} they keep their "
             "recorded waiting time and do not load the network"
         )
-        blocked = np.mean([time_other_collectives(step, job) for step in job.steps])
-        yield make_caveat(message, "W0804", float(blocked) / outcome.step_time or None)
+        blocked = average_other_collectives(job)
+        yield make_caveat(message, "W0804", blocked / outcome.step_time or None)
     # Slack, as in SSP, absorbs single slow steps but not a series. The net draws them
     # independently.
     times = list_own_times(job)
@@ -237,7 +235,7 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Note]:
                 "only the early steps wait for the data loader, so this is taken for a warm-up: "
                 f"if it recurs, give -p 'loading={format_time(loader.period)}'"
             )
-        waits = float(np.mean([step.loading for step in job.steps]))
+        waits = job.average(lambda step: step.loading)
         yield make_caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
     shortest, longest = bound_stalls(job, outcome)
     effect = max(longest - outcome.step_time, outcome.step_time - shortest) / outcome.step_time

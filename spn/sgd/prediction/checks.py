@@ -12,17 +12,19 @@ that cannot apply at all, is an error. The checks yield a warning for a value th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from spn.core.errors import DataError, ModelError, make_error, suggest
+from spn.core.errors import ModelError, suggest
 from spn.core.formatting import join_names
+from spn.core.grouping import group_pairs
 from spn.core.model import Override, describe_overrides, override_warnings
 from spn.core.note import Note
 from spn.core.provenance import canonical
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params
 from spn.sgd.caveat import make_caveat
+from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, list_mechanisms, read_bundled
 from spn.sgd.model.compute import advise_step_time
 from spn.sgd.model.configuration import Configuration, configure
@@ -66,11 +68,11 @@ def require_step_time(
         )
         if inputs.terms.shape and name == "compute":
             help = advise_step_time(inputs)
-        raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
+        raise make_job_error("the time of a step is unknown", help=help)
 
 
 def check_parameters(
-    inputs: Inputs, mechanisms: Sequence[Mechanism], params: Mapping[str, Setting]
+    inputs: Inputs, mechanisms: Sequence[Mechanism], params: Params
 ) -> Iterator[Note]:
     """Reject parameters that cannot apply, and warn about those that apply in part."""
     declared = list_declared(mechanisms)
@@ -82,7 +84,7 @@ def check_parameters(
             bundled = map(find_mechanism, list_mechanisms())
             if owners := [m.name for m in bundled if name in m.parameters]:
                 help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
-            raise make_error(ModelError, "E0212", message, help=help)
+            raise make_parameter_error(message, help=help)
         if lacking := [m.name for m in mechanisms if name not in list_declared([m])]:
             yield make_caveat(
                 f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
@@ -90,11 +92,11 @@ def check_parameters(
             )
         if job and not inputs.coarse and name in ("spread", "step"):
             message = f"{name} has no effect on operations taken from a trace"
-            raise make_error(ModelError, "E0212", message, help="add --detail coarse")
+            raise make_parameter_error(message, help="add --detail coarse")
         has_nodes = inputs.per_node > 1 or {"per_node", "colocated"} & set(params)
         if name in ("local_bandwidth", "local_delay") and not has_nodes:
             message = f"{name} has no effect with one worker per node"
-            raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
+            raise make_parameter_error(message, help="add -p per_node=N")
     shape = inputs.terms.shape
     if shape and shape.is_quantised and "parameters" in inputs.derived:
         message = (
@@ -111,7 +113,7 @@ def _check_traced_step(mechanisms: Sequence[Mechanism]) -> Iterator[str]:
     for mechanism in mechanisms:
         if not {"compute", "step"} & mechanism.parameters:
             message = f"{mechanism} has no parameter compute or step, so it cannot use the trace"
-            raise make_error(ModelError, "E0212", message, help='import "library/worker.spn"')
+            raise make_parameter_error(message, help='import "library/worker.spn"')
         if "step" not in (names := mechanism.parameters):
             moments = "the mean and the cv" if "spread" in names else "the mean"
             yield (
@@ -132,11 +134,11 @@ def check_size(
     job = inputs.job
     if job is None or job.size or all(Trait.PIPELINE in m.traits for m in mechanisms):
         return []
-    is_traced = all(map(find_mechanism(job.mechanism).is_equivalent, mechanisms))
+    is_traced = all(map(job.bundled_mechanism.is_equivalent, mechanisms))
     is_changed = not is_traced or (job.workers > 1 and inputs.params)
     if is_changed or set(counts) - {inputs.tensor, job.layout.devices}:
         message = "the trace does not record the size of the gradients"
-        raise make_error(DataError, "E0840", message, help=_SIZE_ADVICE)
+        raise make_job_error(message, help=_SIZE_ADVICE)
     return [
         make_caveat(
             f"gradient sizes are unknown, so the job is only replayed: {_SIZE_ADVICE}", "W0802"
@@ -170,7 +172,7 @@ class _Case(NamedTuple):
 
     mechanism: Mechanism
     workers: int
-    params: Mapping[str, Setting]
+    params: Params
 
 
 def _warn_unused(
@@ -181,7 +183,9 @@ def _warn_unused(
     # The search ends at the first effect, which is most likely with the most workers.
     cases = [_Case(m, workers, inputs.params) for workers in reversed(counts) for m in mechanisms]
     for run in runs:
-        cases.append(_Case(run.plan.mechanism, run.workers, {**dict(run.params), **inputs.params}))
+        cases.append(
+            _Case(run.plan.mechanism, run.workers, {**run.plan.overrides, **inputs.params})
+        )
     names = dict.fromkeys(name for case in cases for name in case.params)
     names.pop("batch", None)  # It also converts steps to samples.
     names.pop("weights", None)  # They also take memory.
@@ -199,10 +203,10 @@ def _warn_unused(
 
     # The standard mechanisms share their parameters, so an effect on one of them is enough. A
     # user's mechanism may disable a parameter by mistake, and is checked on its own.
-    groups: dict[str, list[_Case]] = {}
-    for case in cases:
-        label = "the standard mechanisms" if case.mechanism.is_standard else case.mechanism.name
-        groups.setdefault(label, []).append(case)
+    groups = group_pairs(
+        ("the standard mechanisms" if case.mechanism.is_standard else case.mechanism.name, case)
+        for case in cases
+    )
     overrides = {
         label: [_find_overrides(inputs, group, name) for name in names]
         for label, group in groups.items()
@@ -323,7 +327,7 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator
         return
     for mechanism in mechanisms:
         with suppress(ModelError):  # The table reports an invalid configuration.
-            parameters = list_parameters(inputs, [TrainingPlan(mechanism, inputs.tensor)])
+            parameters = list_parameters(inputs, TrainingPlan(mechanism, inputs.tensor))
             if "per_node" in parameters and (size := parameters["per_node"].value) > 1:
                 yield (
                     f"{mechanism} has {size} workers in a node, but measurements are used for the "

@@ -32,7 +32,7 @@ published runs, and tests/sgd/prediction/test_fitting.py checks it on jobs with 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace
 from itertools import chain, compress
@@ -57,10 +57,11 @@ from spn.sgd.model.scenario import (
     read_values,
     try_plans,
 )
+from spn.sgd.model.settings import Values
 from spn.sgd.prediction.explanations import warn_implausible
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.posterior import Posterior, Scores, Values, convert_scores
+from spn.sgd.prediction.posterior import ListPriors, Posterior, Scores, convert_scores
 from spn.sgd.prediction.priors import MAX_SCORE, Prior
 from spn.sgd.prediction.result import format_time
 
@@ -112,7 +113,7 @@ def compare_variants(
 def fit_runs(
     inputs: Inputs,
     runs: Sequence[Run],
-    list_priors: Callable[[Inputs], list[Prior]],
+    list_priors: ListPriors,
     context: Context,
 ) -> Posterior:
     """Update the priors with the runs. Raise SpnError if the model cannot describe one of them."""
@@ -159,8 +160,8 @@ def fit_runs(
 
 def _warn_unexplained(run: Run, modelled: float) -> Note:
     message = (
-        f"no plausible inputs explain all measured runs, so the intervals are wide: {run.mechanism} "
-        f"with {count(run.workers, 'worker')} took {format_time(run.step_time)} per step, and the "
+        f"no plausible inputs explain all measured runs, so the intervals are wide: {run.plan.label} "
+        f"took {format_time(run.step_time)} per step, and the "
         f"closest model takes {format_time(modelled)}. Check its mechanism and the given values, "
         "or let the runs determine one of them, as in -p compute=fit"
     )
@@ -195,7 +196,7 @@ class _Fit:
         self,
         inputs: Inputs,
         runs: Sequence[Run],
-        list_priors: Callable[[Inputs], list[Prior]],
+        list_priors: ListPriors,
         context: Context,
     ) -> None:
         self.inputs = inputs
@@ -484,7 +485,7 @@ class _Fit:
         run = self.runs[i]
         plan = run.plan.with_params(convert_scores(self.priors_by_run[i], scores))
         if run.work != 1:
-            compute = list_parameters(self.inputs, [plan])["compute"].value
+            compute = list_parameters(self.inputs, plan)["compute"].value
             plan = plan.with_params({"compute": self._compare_passes(scores)[i] * float(compute)})
         return plan
 
@@ -746,6 +747,6 @@ def has_same_values(inputs: Inputs, run: Run) -> bool:
     """Return whether a run has the parameter values of the prediction, however written."""
     if not run.params:
         return True
-    predicted = TrainingPlan(run.plan.mechanism, run.workers)
-    measured = predicted.with_params(dict(run.params))
+    predicted = run.plain_plan
+    measured = predicted.with_params(run.plan.overrides)
     return run.work == 1 and read_values(inputs, predicted) == read_values(inputs, measured)

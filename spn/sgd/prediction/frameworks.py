@@ -9,7 +9,7 @@ used wherever their tables have no entry.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from spn.core.immutable import immutable
 from spn.core.table import Column, Table
@@ -17,6 +17,7 @@ from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import ZERO_STAGES, Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan
+from spn.sgd.model.settings import Values
 
 # docs/reference/prediction.md discusses the difference.
 ZERO3_CAVEAT = make_caveat(
@@ -120,7 +121,7 @@ def find_framework(inputs: Inputs, mechanism: Mechanism) -> str:
 
 def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
     """Return what the job's framework calls a mechanism, if it provides it."""
-    is_tensorflow = inputs.job and inputs.job.graph
+    is_tensorflow = bool(inputs.graph)
     if is_tensorflow or Trait.SERVER in mechanism.traits:
         return ""
     names = _MECHANISMS["PyTorch"] | _MECHANISMS[find_framework(inputs, mechanism)]
@@ -131,7 +132,7 @@ def find_framework_name(inputs: Inputs, mechanism: Mechanism) -> str:
     )
 
 
-def describe_launch(inputs: Inputs, plan: TrainingPlan, values: Mapping[str, float]) -> Launch:
+def describe_launch(inputs: Inputs, plan: TrainingPlan, values: Values) -> Launch:
     """Return the settings of a plan whose net has these parameter `values`."""
     framework = find_framework(inputs, plan.mechanism)
     settings: dict[str, float | str] = {}
@@ -157,7 +158,7 @@ def describe_launch(inputs: Inputs, plan: TrainingPlan, values: Mapping[str, flo
 
 
 def _list_settings(
-    inputs: Inputs, plan: TrainingPlan, values: Mapping[str, float]
+    inputs: Inputs, plan: TrainingPlan, values: Values
 ) -> Iterator[tuple[str, float]]:
     yield "nodes", math.ceil(plan.workers / inputs.per_node)
     yield "processes per node", min(plan.workers, inputs.per_node)
@@ -174,5 +175,5 @@ def _list_settings(
         yield "pipeline stages", values["stages"]
     if values.get("shards", math.inf) < values["workers"]:
         yield "workers per copy", values["shards"]
-    if "bucket" in dict(plan.params):
+    if "bucket" in plan.overrides:
         yield "bucket (MiB)", values["bucket"] / 2**20

@@ -45,6 +45,7 @@ from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, find_efficiency, parameter_values
+from spn.sgd.model.settings import Values
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -77,7 +78,7 @@ class Outcome:
     synchronised: int
     period: int
     is_contended: bool
-    derivatives: dict[str, float]
+    derivatives: Values
 
 
 def summarise_result(inputs: Inputs, plan: TrainingPlan, result: Result) -> Outcome:

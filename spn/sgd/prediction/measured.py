@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.lang.overrides import Setting
@@ -45,7 +46,7 @@ from spn.traces.readers.csv_rows import numbered_rows
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-    RunSource: TypeAlias = str | os.PathLike[str] | Mapping[int, str | float] | DataFrame | Profile
+    RunSource: TypeAlias = StrPath | Mapping[int, str | float] | DataFrame | Profile
     Measured: TypeAlias = RunSource | Sequence[RunSource]
 
 THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
@@ -121,6 +122,11 @@ class Run:
             "value": self.value,
             "is_comparable": self.is_comparable,
         }
+
+    @property
+    def plain_plan(self) -> TrainingPlan:
+        """The plan without the parameter values that are particular to this run."""
+        return TrainingPlan(self.plan.mechanism, self.workers)
 
 
 def read_runs(
@@ -208,13 +214,13 @@ def find_changed_passes(plan: TrainingPlan, inputs: Inputs) -> int | None:
     not show which of the two the user ran. Without a trace, the alternative is a single pass.
     """
     job = inputs.job
-    if (job and job.logged_workers) or "accumulation" in dict(plan.params):
+    if (job and job.logged_workers) or "accumulation" in plan.overrides:
         return None
     if job is None and inputs.terms.global_batch is None:
         return None
-    request = inputs.with_params(dict(plan.params)).specialise(plan.mechanism, plan.workers)
+    request = inputs.with_params(plan.overrides).specialise(plan.mechanism, plan.workers)
     passes = request.get_count("accumulation")
-    usual = job.settings["accumulation"] if job else 1
+    usual = job.passes if job else 1
     return None if passes == usual else passes
 
 
@@ -351,7 +357,7 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
     workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
     row["mechanism"] = job.mechanism
-    requested = inputs.specialise(find_mechanism(job.mechanism), workers).params
+    requested = inputs.specialise(job.bundled_mechanism, workers).params
     for name in ("accumulation", "compression", "period"):
         usual = modelled.settings.get(name, 1) if modelled else 1
         if job.settings.get(name, 1) != requested.get(name, usual):
@@ -371,8 +377,8 @@ def _undo_changes(job: Profile, modelled: Profile, inputs: Inputs) -> Row:
     """
     row: Row = {}
     if changed := [name for name in ("compute", "update", "size") if name in inputs.params]:
-        plan = TrainingPlan(find_mechanism(modelled.mechanism), modelled.layout.devices)
-        traced = list_parameters(inputs.with_only({}), [plan])
+        plan = TrainingPlan(modelled.bundled_mechanism, modelled.layout.devices)
+        traced = list_parameters(inputs.with_only({}), plan)
         row = {
             name: float(traced[name].value) for name in changed if name != "size" or modelled.size
         }
@@ -414,7 +420,7 @@ def _name_column(title: str) -> str:
 
 
 def _read_table(
-    source: str | os.PathLike[str] | DataFrame, parameters: Collection[str], warnings: list[str]
+    source: StrPath | DataFrame, parameters: Collection[str], warnings: list[str]
 ) -> Iterator[tuple[str, Row]]:
     """Yield the rows of a CSV file or a DataFrame, with the usual column names and no empty cells."""
     if isinstance(source, str | os.PathLike):
@@ -506,12 +512,12 @@ def _count_per_step(column: str, plan: TrainingPlan, inputs: Inputs) -> float:
 
 
 def _read_batch(plan: TrainingPlan, default: float) -> float:
-    return parse_quantity(dict(plan.params).get("batch", default), "batch", "number in 1..1e15")
+    return parse_quantity(plan.overrides.get("batch", default), "batch", "number in 1..1e15")
 
 
 def _compare_work(plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the batch of a run relative to the predicted one, unless the net accounts for it."""
-    settings = dict(plan.params)
+    settings = plan.overrides
     if "batch" not in settings or "compute" in settings or "batch" in plan.mechanism.mentions:
         return 1.0
     if inputs.terms.batch is None:
@@ -541,7 +547,7 @@ def _convert_cell(column: str, cell: object) -> object:
 
 
 def _read_rows(
-    path: str | os.PathLike[str],
+    path: StrPath,
 ) -> tuple[list[str], list[tuple[int, list[Any]]], list[str]]:
     """Return the header, the numbered rows, and warnings about the file."""
     warnings: list[str] = []
@@ -583,5 +589,5 @@ def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
     return closest_match(column, names)
 
 
-def _error(path: str | os.PathLike[str], problem: str, help: str = "") -> SpnError:
+def _error(path: StrPath, problem: str, help: str = "") -> SpnError:
     return make_error(DataError, "E0842", f"{os.fspath(path)} {problem}", help=help)

@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from spn.core.errors import DataError, ModelError, make_error, require
+from spn.core.errors import require
 from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import make_caveat
+from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan
@@ -50,7 +51,7 @@ def list_plans(
     params = with_unknowns(inputs, request.values)
     if job is None and measured is None and not (params or any(m.presets for m in mechanisms)):
         help = "give a profiling trace, or describe the job with --measured or -p"
-        raise make_error(DataError, "E0840", "there is nothing to predict from", help=help)
+        raise make_job_error("there is nothing to predict from", help=help)
     warnings = list(check_parameters(inputs, mechanisms, params))
     runs: list[Run] = []
     if measured is not None:
@@ -163,7 +164,7 @@ def keep_global_batch(
             f"passes of {inputs.batch:g}"
         )
         help = "global_batch must be a multiple of batch times the data-parallel workers"
-        raise make_error(ModelError, "E0212", message, help=help)
+        raise make_parameter_error(message, help=help)
     too_few = [n for n in counts if n not in uneven and passes(mechanisms[0], n) > MAX_PASSES]
     possible = [n for n in counts if n not in uneven and n not in too_few]
     if too_few and not (possible and may_skip):
@@ -172,7 +173,7 @@ def keep_global_batch(
             f"{count(too_few[0], 'worker')}"
         )
         help = "use more workers or, if it counts tokens, add the unit, as in global_batch=4Mtokens"
-        raise make_error(ModelError, "E0212", message, help=help)
+        raise make_parameter_error(message, help=help)
     return possible
 
 

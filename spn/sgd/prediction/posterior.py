@@ -15,11 +15,13 @@ from spn.core.immutable import immutable
 from spn.core.note import Note
 from spn.sgd.empirical import SLOW_LINK
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.settings import Values
 from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.priors import Prior
 
-Values = dict[str, float]  # by parameter name, in base units
+ListPriors = Callable[[Inputs], list[Prior]]
+
 Scores = Mapping[Prior, float]
 
 
@@ -72,7 +74,7 @@ class Posterior:
         Whether the runs remain unexplained, or overrule a measured input.
     """
 
-    list_priors: Callable[[Inputs], list[Prior]]
+    list_priors: ListPriors
     scores: Scores = field(default_factory=dict)
     deviations: Scores = field(default_factory=dict)
     extremes: Mapping[Prior, Sequence[Scores]] = field(default_factory=dict)

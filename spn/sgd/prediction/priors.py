@@ -20,17 +20,18 @@ from typing import Literal
 import numpy as np
 from scipy.special import expit, logit
 
-from spn.core.errors import ModelError, make_error
+from spn.core.errors import ModelError
 from spn.core.expr.dimensions import BANDWIDTH, RATE
 from spn.core.immutable import immutable
 from spn.core.model import Parameter
 from spn.sgd import empirical
+from spn.sgd.errors import make_parameter_error
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.job.workload import find_contention
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
-from spn.sgd.model.settings import CORRECTIONS
+from spn.sgd.model.settings import CORRECTIONS, Values
 from spn.sgd.model.variants import DEFAULT_BANDWIDTH
 from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.measured import Run
@@ -156,7 +157,7 @@ def list_priors(
     """Return the uncertain inputs. Only the runs can give a value to those in `unknown`."""
     # One configuration of each mechanism shows its parameters. The smallest is the quickest to load.
     examples = {plan.mechanism: plan for plan in sorted(plans, key=lambda plan: -plan.workers)}
-    examples |= {run.plan.mechanism: TrainingPlan(run.plan.mechanism, run.workers) for run in runs}
+    examples |= {run.plan.mechanism: run.plain_plan for run in runs}
     parameters = _list_shared_parameters(inputs, list(examples.values()))
     parameters |= {name: Parameter(name=name, kind="probability", value=0) for name in CORRECTIONS}
 
@@ -210,10 +211,10 @@ def _list_shared_parameters(inputs: Inputs, plans: Sequence[TrainingPlan]) -> di
     conflicting = set()
     for plan in plans:
         try:
-            parameters = list_parameters(inputs, [plan])
+            parameters = list_parameters(inputs, plan)
         except ModelError:
             continue  # The table reports an invalid configuration.
-        if inputs.job and inputs.job.graph:  # Its `compute` is that of the longest branch.
+        if inputs.graph:  # Its `compute` is that of the longest branch.
             parameters |= plan.configure(inputs).read_parameters()
         for name, parameter in parameters.items():
             first = shared.setdefault(name, parameter)
@@ -248,7 +249,7 @@ def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanis
     """
     level = inputs.cluster.levels.get(p.name.removesuffix("bandwidth"))
     # The net has one device of each tensor-parallel group, but a given rate is that of the node.
-    sharing = min(inputs.tensor, inputs.per_node) if p.name == "bandwidth" else 1
+    sharing = inputs.groups_per_link if p.name == "bandwidth" else 1
     rate = float(p.value) * sharing
     if p.name in inputs.params:
         is_nominal = True
@@ -323,7 +324,7 @@ def _describe_others(
 
 
 def _describe_update(
-    inputs: Inputs, p: Parameter, values: Mapping[str, float], runs: Sequence[Run], is_stated: bool
+    inputs: Inputs, p: Parameter, values: Values, runs: Sequence[Run], is_stated: bool
 ) -> Iterator[Prior]:
     """Yield the prior of what a step takes besides its passes, unless that is known."""
     job = inputs.job
@@ -350,7 +351,7 @@ def _describe_unknown(name: str, p: Parameter | None, step_time: float) -> Prior
     """Return a prior that spans orders of magnitude, given the shortest measured step."""
     if p is None or p.kind == "count" or p.word:
         message = f"{name} cannot be fitted: it is not a continuous parameter of the measured runs"
-        raise make_error(ModelError, "E0212", message)
+        raise make_parameter_error(message)
     # The prior is so wide that a guess only has to have the right order of magnitude.
     if name == "compute":
         guess = 0.8 * step_time

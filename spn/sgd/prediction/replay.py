@@ -19,13 +19,11 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.expr.dimensions import TIME
-from spn.core.formatting import count, number, quantity
+from spn.core.formatting import count, format_seconds, number
 from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.sgd.hardware.cluster import assemble_cluster
 from spn.sgd.job.profile import Profile
-from spn.sgd.mechanism import find_mechanism
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, evaluate, try_plans
@@ -107,7 +105,7 @@ class Replay:
         text += (
             f" The replay uses the traced {number(self.bandwidth / 125e6, 3)} Gbit/s. Before any "
             "overhead of collectives, the given network yields "
-            f"{quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
+            f"{format_seconds(self.on_given_network)} ({100 * error:+z.0f} %)"
         )
         if abs(error) > self.tolerance:
             return f"{text}, so it is not the network of the trace."
@@ -116,8 +114,8 @@ class Replay:
     def _describe_result(self) -> str:
         text = (
             f"Replay of the traced job{'' if self.ok else ' FAILED'} ({self.mechanism}, "
-            f"{count(self.workers, 'worker')}): the model takes {quantity(self.modelled, TIME, 3)} "
-            f"per step, and the real job took {quantity(self.measured, TIME, 3)} "
+            f"{count(self.workers, 'worker')}): the model takes {format_seconds(self.modelled)} "
+            f"per step, and the real job took {format_seconds(self.measured)} "
             f"(error {100 * self.error:+z.1f} %)."
         )
         if self.ok and self.waiting < self.tolerance * self.measured:
@@ -130,7 +128,7 @@ class Replay:
         if self.overhead > self.unexplained / 2 > 0:
             return (
                 f"{text} To make up for this, predictions add "
-                f"{quantity(self.overhead, TIME, 3)} to the collectives on any network."
+                f"{format_seconds(self.overhead)} to the collectives on any network."
             )
         return f"{text} The intervals are widened to allow for this error."
 
@@ -162,11 +160,11 @@ def check_count(
         step_time = replay.modelled + replay.overhead
     else:
         traced, plan = _as_traced(inputs, job)
-        step_time = plan.workers / evaluate(traced, [plan], context).rows[0].measures["steps"].value
+        step_time = _time_step(traced, plan, context)
     # Another batch comes with a time of its own, and describes another job.
     batch = inputs.batch if job.has_batch(inputs.batch) else recording.batch
     is_restated = batch == inputs.batch and inputs.settings.compute is None
-    passes = job.settings["accumulation"]
+    passes = job.passes
     samples = recording.samples or recording.batch * passes
     replicas = job.replicas
     check = Count(
@@ -199,8 +197,8 @@ def check_count(
         return check
     else:
         reason = (
-            f"a step took {quantity(recording.step_time, TIME, 3)}, but "
-            f"{quantity(step_time, TIME, 3)} in the model: fit it with --measured "
+            f"a step took {format_seconds(recording.step_time)}, but "
+            f"{format_seconds(step_time)} in the model: fit it with --measured "
             f"{job.layout.devices}={recording.step_time:.4g}s -p compute=fit"
         )
     return replace(
@@ -220,7 +218,7 @@ def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, TrainingPlan]:
     params = {name: value for name, value in inputs.params.items() if name in missing}
     cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
     traced = replace(inputs.with_only(params), cluster=cluster, given_terms=Terms())
-    return traced, TrainingPlan(find_mechanism(job.mechanism), job.layout.devices)
+    return traced, TrainingPlan(job.bundled_mechanism, job.layout.devices)
 
 
 def configure_traced(inputs: Inputs, job: Profile) -> Configuration:
@@ -259,16 +257,11 @@ def _replay(inputs: Inputs, context: Context) -> Replay | None:
     if "activation" not in {*job.settings, *inputs.params}:
         plan = plan.with_params({"activation": 1})
 
-    def time_step(variant: TrainingPlan) -> float:
-        return (
-            variant.workers / evaluate(inputs, [variant], context).rows[0].measures["steps"].value
-        )
-
-    predicted = time_step(plan)
+    predicted = _time_step(inputs, plan, context)
     modelled = predicted
     if collectives := plan.configure(inputs).tables.get("collectives"):
         plan = plan.with_params({"overhead": (0.0,) * len(collectives["overhead"])})
-        modelled = time_step(plan)
+        modelled = _time_step(inputs, plan, context)
     return Replay(
         mechanism=job.mechanism,
         workers=plan.workers,
@@ -293,3 +286,7 @@ def _try_network(
     inputs = replace(traced.with_params(params), cluster=requested.cluster)
     (result,) = try_plans(inputs, [plan], context)
     return plan.workers / result["steps"] if result else None
+
+
+def _time_step(inputs: Inputs, plan: TrainingPlan, context: Context) -> float:
+    return plan.workers / evaluate(inputs, [plan], context).rows[0].measures["steps"].value

@@ -18,13 +18,14 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from spn.core.errors import DataError, ModelError, make_error, require, suggest
+from spn.core.errors import require, suggest
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.note import Note
 from spn.experiments.runner import Context
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
+from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
@@ -163,7 +164,7 @@ def _is_unknown(value: object) -> bool:
 
 
 def _read_mechanisms(
-    sources: Mechanisms | None, params: Mapping[str, Setting]
+    sources: Mechanisms | None, params: Params
 ) -> tuple[list[Mechanism], dict[str, Setting]]:
     """Return the mechanisms, and the values that all of them have but `params` lacks.
 
@@ -245,7 +246,7 @@ def _require_recorded_batch(inputs: Inputs) -> None:
             "-p compute=TIME, or -p compute=fit with a --measured run of that batch. The memory "
             "estimate does not depend on that time"
         )
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
 
 
 def _match_logged_rate(inputs: Inputs) -> Inputs:
@@ -297,7 +298,7 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
         "give the devices of the logged run as --layout data=N, and the passes that each makes in a "
         "step as -p accumulation=N. If the log leaves out padding, give the mean length as -p sequence=N"
     )
-    raise make_error(DataError, "E0840", message, help=help)
+    raise make_job_error(message, help=help)
 
 
 def _read_sources(
@@ -317,8 +318,8 @@ def _read_sources(
         terms, settings = parse_params(values, request.mechanisms)
         inputs = read(settings=settings)
     if shape:
-        has_size = bool(settings.size or (inputs.job and inputs.job.size))
-        if not (inputs.job and inputs.job.size):
+        has_size = bool(settings.size or inputs.traced_size)
+        if not inputs.traced_size:
             _require_model_size(shape, terms, values)
         derived = _describe_weights(shape, terms, has_size)
         terms, settings = parse_params(derived | values, request.mechanisms)
@@ -344,7 +345,7 @@ def _separate_shape(sources: JobSources) -> tuple[list[JobSource], Transformer |
     return others, shapes[0] if shapes else None
 
 
-def _require_model_size(shape: Transformer, terms: Terms, values: Mapping[str, Setting]) -> None:
+def _require_model_size(shape: Transformer, terms: Terms, values: Params) -> None:
     """Ask for the parameters or the bytes of a model whose configuration does not show them."""
     if not shape.is_understood:
         message = f"the layers or experts of {shape.path} (type {shape.kind!r}) are not understood"
@@ -353,11 +354,11 @@ def _require_model_size(shape: Transformer, terms: Terms, values: Mapping[str, S
                 "give the number of trained parameters, as in -p parameters=7B. For adapters, also "
                 "give the bytes of the whole model as -p weights=SIZE"
             )
-            raise make_error(DataError, "E0840", message, help=help)
+            raise make_job_error(message, help=help)
         has_adapters = terms.parameters and terms.parameters < ADAPTER_SHARE * shape.parameters
         if has_adapters and "weights" not in values:
             help = "so few parameters seem to be adapters: give the bytes of the whole model as -p weights=SIZE"
-            raise make_error(DataError, "E0840", message, help=help)
+            raise make_job_error(message, help=help)
     if shape.is_quantised and "weights" not in values:
         message = f"{shape.path} describes a quantised model, so the size of its weights is unknown"
         help = (
@@ -365,7 +366,7 @@ def _require_model_size(shape: Transformer, terms: Terms, values: Mapping[str, S
             "of its files unless it is dequantised. If you train adapters, as in QLoRA, also give "
             "their number as -p parameters=N"
         )
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
 
 
 def _describe_weights(shape: Transformer, terms: Terms, has_size: bool) -> dict[str, Setting]:
@@ -373,7 +374,7 @@ def _describe_weights(shape: Transformer, terms: Terms, has_size: bool) -> dict[
     dtype = terms.dtype or shape.dtype
     if dtype not in list(Dtype):
         message = f"{shape.path} does not say in which precision the model is trained"
-        raise make_error(DataError, "E0840", message, help="give -p dtype=bf16 or -p dtype=fp32")
+        raise make_job_error(message, help="give -p dtype=bf16 or -p dtype=fp32")
     values: dict[str, Setting] = {"dtype": str(dtype)}
     if not shape.is_understood:
         return values
@@ -429,7 +430,7 @@ def _divide_logged_step(inputs: Inputs, has_layout: bool) -> Inputs:
             "give the workers of the logged run, as in --layout data=8, or the time of one pass "
             "as -p compute=TIME"
         )
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
     if job.recording.batch:  # Its batch is that of a whole step.
         return inputs
     return inputs.with_params({"compute": job.step_time / passes})
@@ -442,7 +443,7 @@ def _mark_exact(inputs: Inputs, exact: object, mechanisms: Sequence[Mechanism]) 
     allowed = {ALL, *list_declared(mechanisms)}
     for name in sorted(names - allowed):
         message = f"{name} cannot be exact, since it is not a parameter"
-        raise make_error(ModelError, "E0212", message, help=suggest(name, sorted(allowed)))
+        raise make_parameter_error(message, help=suggest(name, sorted(allowed)))
     return replace(inputs, exact=names)
 
 
@@ -458,7 +459,7 @@ def _add_peak_setup(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Inputs:
     if not (terms.peak_mechanism or len(mechanisms) == 1):
         message = "the mechanism of the run with peak_memory is unknown"
         help = "give it, as in -p peak_mechanism=fsdp"
-        raise make_error(ModelError, "E0212", message, help=help)
+        raise make_parameter_error(message, help=help)
     mechanism = find_mechanism(terms.peak_mechanism) if terms.peak_mechanism else mechanisms[0]
     at_peak = inputs.with_terms(batch=terms.peak_batch or terms.batch)
     values = read_values(at_peak, TrainingPlan(mechanism, int(terms.peak_workers)))
@@ -475,7 +476,7 @@ def _estimate_missing_time(
         inputs = estimate_compute(inputs)
     if (terms.mfu or terms.peak_flops) and "compute" not in inputs.derived:
         help = "leave them out, since the job was timed" if is_timed else advise_step_time(inputs)
-        raise make_error(ModelError, "E0212", "mfu and peak_flops cannot be used", help=help)
+        raise make_parameter_error("mfu and peak_flops cannot be used", help=help)
     return inputs
 
 
@@ -499,7 +500,7 @@ def list_declared(mechanisms: Iterable[Mechanism]) -> set[str]:
     return {name for m in mechanisms for name in m.parameters}.union(CORRECTIONS)
 
 
-def with_unknowns(inputs: Inputs, requested: Mapping[str, Setting]) -> dict[str, Setting]:
+def with_unknowns(inputs: Inputs, requested: Params) -> dict[str, Setting]:
     """Return the values of the inputs, and "fit" for each parameter that is `requested` so."""
     return {
         **inputs.params,

@@ -443,7 +443,7 @@ class Prediction(ResultTable):
                 (a.name, a.describe(), a.interval, a.origin, a.note) for a in self.assumptions
             )
             yield Table(
-                tuple(map(Column, ("input", "value", "90 % interval", "origin", "note"))), rows
+                tuple(map(Column, ("input", "value", _INTERVAL_COLUMN, "origin", "note"))), rows
             )
             if self.job:
                 steps = count(len(self.job.steps), "step")

@@ -20,12 +20,13 @@ from spn.core.arrays import Floats
 from spn.core.formatting import count
 from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
-from spn.sgd.mechanism import Trait, find_mechanism
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import TrainingPlan
+from spn.sgd.model.settings import Values
 from spn.sgd.prediction.fitting import SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.posterior import CalibratedInputs, Values
+from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links
 from spn.sgd.prediction.result import format_quantity
 
@@ -122,7 +123,7 @@ def _is_traced(calibrated: CalibratedInputs, plan: TrainingPlan) -> bool:
         return False
     if inputs.cluster.network is None or inputs.cluster.network.source != job.link.source:
         return False
-    is_same = plan.mechanism.is_equivalent(find_mechanism(job.mechanism))
+    is_same = plan.mechanism.is_equivalent(job.bundled_mechanism)
     return is_same and plan.workers == job.layout.devices and not plan.params
 
 

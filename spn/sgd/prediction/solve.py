@@ -32,7 +32,14 @@ from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.memory import estimate_memory
-from spn.sgd.model.scenario import TrainingPlan, add_scaling_loss, evaluate, parameter_values
+from spn.sgd.model.scenario import (
+    Results,
+    TrainingPlan,
+    add_scaling_loss,
+    evaluate,
+    parameter_values,
+)
+from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import measure_length, solve_failures
 from spn.sgd.prediction import intervals, verdicts
 from spn.sgd.prediction.assumptions import list_assumptions
@@ -68,7 +75,7 @@ def predict_plans(
     plans: Sequence[TrainingPlan],
     context: Context,
     simulated: ResultTable | None = None,
-) -> tuple[Prediction, dict[TrainingPlan, Result]]:
+) -> tuple[Prediction, Results]:
     """Return the plans with prediction intervals, and the simulations behind them.
 
     The plans of each mechanism are in ascending order of size. The summary, the assumptions and the
@@ -232,7 +239,7 @@ def _find_limiting_recording(basis: Basis, plan: TrainingPlan) -> Profile | None
 def _explain_width(
     basis: Basis,
     rows: Mapping[TrainingPlan, Row],
-    results: Mapping[TrainingPlan, Result],
+    results: Results,
     effects: Mapping[TrainingPlan, Effects],
 ) -> str:
     """Name the largest source of error in the widest interval, or return "" if none is wide."""
@@ -272,12 +279,11 @@ def _explain_width(
         cause = "the device often waits for its host, which may catch up during communication"
         sources.append((intervals.hidden_host_time(job, outcome) / 2, cause, add_run))
     _, cause, remedy = max(sources)
-    setup = f"{plan.mechanism} with {count(plan.workers, 'worker')}"
-    return f"The interval of {setup} is wide mainly because {cause}. {remedy}."
+    return f"The interval of {plan.label} is wide mainly because {cause}. {remedy}."
 
 
 def _measure_run(
-    inputs: Inputs, workers: int, values: Mapping[str, float], step: Mapping[str, Estimate]
+    inputs: Inputs, workers: int, values: Values, step: Mapping[str, Estimate]
 ) -> dict[str, Estimate]:
     """Convert the measures of a `step` to samples, tokens, time and money."""
     terms = inputs.terms
@@ -349,7 +355,7 @@ def _is_unsettled(result: Result, outcome: intervals.Outcome) -> bool:
 
 def _warn_unsettled(plan: TrainingPlan) -> Note:
     message = (
-        f"{plan.mechanism} with {count(plan.workers, 'worker')} had not settled when its short "
+        f"{plan.label} had not settled when its short "
         "simulation ended, so its throughput may be overestimated by a few percent, and the gains of "
         "changes underestimated: add --precision 1% for a long simulation"
     )
@@ -381,7 +387,7 @@ def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
     name, unit = find_rate(row.measures)
     rate = row.measures[name]
     summary = (
-        f"{plan.mechanism} with {count(workers, 'worker')}: {format_amount(rate.value)} {unit} "
+        f"{plan.label}: {format_amount(rate.value)} {unit} "
         f"in total (90 % interval {format_amount(rate.low)} to {format_amount(rate.high)}), "
         f"{format_time(workers / steps.value)} per step."
     )
@@ -391,8 +397,9 @@ def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
         and (iterations := row.measures.get("iterations_per_second"))
     ):
         summary += f" A progress bar would show {format_amount(iterations.value)} it/s."
-    if "memory" in row.measures and row.measures["memory"].value > inputs.capacity:
-        return f"{summary} It {_describe_excess(row.measures['memory'], inputs)}."
+    memory = row.measures.get("memory")
+    if memory is not None and memory.value > inputs.capacity:
+        return f"{summary} It {_describe_excess(memory, inputs)}."
     if "duration" in row.measures:
         summary += f" {describe_run(row.measures)}"
     # Without this, a pipeline would seem faster than data parallelism by the number of its stages.

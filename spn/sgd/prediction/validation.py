@@ -14,18 +14,17 @@ from typing import TYPE_CHECKING
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
-from spn.core.formatting import count
 from spn.core.note import Note, NoteKind
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
+from spn.sgd.model.settings import Values
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.checks import check_size
 from spn.sgd.prediction.fitting import has_same_values, scale_pass
 from spn.sgd.prediction.measured import Run, check_passes, read_runs
 from spn.sgd.prediction.plans import keep_global_batch, resolve_workers
-from spn.sgd.prediction.posterior import Values
 from spn.sgd.prediction.request import list_declared
 from spn.sgd.prediction.result import HeldOutRun, Prediction
 from spn.sgd.prediction.solve import predict_plans
@@ -48,7 +47,7 @@ def read_held_out(
     for run in runs:
         if run in calibration_runs:
             message = (
-                f"the run of {run.mechanism} with {count(run.workers, 'worker')} is used for "
+                f"the run of {run.plan.label} is used for "
                 "calibration, so it cannot also validate the prediction"
             )
             help = "give each run to either --measured or --validate"
@@ -56,7 +55,7 @@ def read_held_out(
         if not run.params:
             resolve_workers(inputs, [run.plan.mechanism], run.workers, ())
             keep_global_batch(inputs, [run.plan.mechanism], [run.workers], is_default=False)
-        if "size" not in {*inputs.params, *dict(run.params)} and not calibration_runs:
+        if "size" not in {*inputs.params, *run.plan.overrides} and not calibration_runs:
             check_size(inputs, [run.plan.mechanism], [run.workers])
     warnings += check_passes(runs, inputs.job, are_explained=True)
     return runs, warnings
@@ -81,7 +80,7 @@ def add_validation(
         if not prediction.complete:
             break
         group.sort(key=lambda run: run.workers)
-        plans = [TrainingPlan(run.plan.mechanism, run.workers) for run in group]
+        plans = [run.plain_plan for run in group]
         try:
             with budget.limit(None):  # turns the deadline into an error here
                 extra, _ = predict_plans(_apply_settings(basis, group[0]), plans, context)
@@ -103,7 +102,7 @@ def add_validation(
             continue
         validation.append(HeldOutRun(run, math.nan, math.nan, math.nan))
         reason = row.error if row and row.error else "its simulation did not finish"
-        setup = f"{run.mechanism} with {count(run.workers, 'worker')}"
+        setup = run.plan.label
         prediction = prediction.with_notes(
             Note(f"failed to predict the held-out run of {setup}: {reason}", NoteKind.MISSING_POINT)
         )
@@ -122,7 +121,7 @@ def _apply_settings(basis: Basis, run: Run) -> Basis:
     """Return the basis for a run that may have settings of its own, such as another bucket size."""
     if run.is_comparable:
         return basis
-    settings = dict(run.params)
+    settings = run.plan.overrides
     moved = basis.move(basis.given.with_params(settings))
     if "bandwidth" not in settings:  # The calibration runs were made on this network.
         moved = replace(moved, posterior=basis.posterior)
@@ -140,7 +139,7 @@ def _apply_settings(basis: Basis, run: Run) -> Basis:
     def scale(values: Values) -> Values:
         return {name: factor * x if name == "compute" else x for name, x in values.items()}
 
-    compute = float(list_parameters(calibrated.inputs, [run.plan])["compute"].value)
+    compute = float(list_parameters(calibrated.inputs, run.plan)["compute"].value)
     compute_range = [factor * x for x in calibrated.ranges.get("compute", ())]
     calibrated = replace(
         calibrated,

@@ -12,7 +12,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import replace
 
-from spn.core.formatting import count, format_memory
+from spn.core.formatting import format_memory
 from spn.core.result import Estimate, Result
 from spn.core.result_table import Row
 from spn.sgd.model.inputs import Inputs
@@ -29,8 +29,8 @@ def add_memory(result: Result, memory: Memory, capacity: float) -> Result:
         return result
     measures = {
         "memory": estimate_peak(memory),
-        "backward_memory": _estimate(sum(memory.backward.values()), memory.missing > 0),
-        "update_memory": _estimate(sum(memory.update.values()), False),
+        "backward_memory": _estimate(memory.backward_total, memory.missing > 0),
+        "update_memory": _estimate(memory.update_total, False),
     }
     details = {**result.details, "memory_verdict": memory.judge(capacity).value}
     details["memory_largest_part"] = memory.largest_part
@@ -100,8 +100,7 @@ def describe_peak(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: 
         size += f" of {format_memory(capacity)}"
     if memory.is_lower_bound:
         size += ", a lower bound without activations"
-    setup = f"{plan.mechanism} with {count(plan.workers, 'worker')}"
-    text = f"{setup}: {size}. {_explain_verdict(inputs, memory, capacity)}"
+    text = f"{plan.label}: {size}. {_explain_verdict(inputs, memory, capacity)}"
     text += f" Largest part: {memory.largest_part}."
     if memory.largest_part == "logits":
         text += " If the loss never holds all logits, as in Liger, give -p fused_loss=true."

@@ -13,20 +13,20 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
+from spn.sgd.errors import make_steps_error
 from spn.sgd.job.steps import NS, MeasuredStep, describe_transfer
 from spn.traces.records import Kind, Layer, Trace
 
 
 def read_graph_steps(trace: Trace) -> list[MeasuredStep]:
     """Return one step for each file, in which the device runs its kernels back to back."""
-    layer = Layer.DEVICE if (trace.layer == Layer.DEVICE).any() else Layer.HOST
+    layer = Layer.DEVICE if trace.on_device().any() else Layer.HOST
     is_work = (trace.layer == layer) & (trace.kind != Kind.COMMUNICATION)
     work = np.where(is_work, trace.duration_ns.clip(0), 0)
     if not np.bincount(trace.part, work, len(trace.parts)).all():
-        message = f"{trace.origin.path} does not record how long its computations take"
+        message = f"{trace.path} does not record how long its computations take"
         help = "give the profiler's trace, or link it to the graph with chakra_trace_link"
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
     steps = []
     for part in range(len(trace.parts)):
         records = np.flatnonzero(trace.part == part)

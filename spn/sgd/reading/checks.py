@@ -16,15 +16,15 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.errors import make_job_error, make_steps_error
 from spn.sgd.job.profile import Profile, select_training, select_typical
 from spn.sgd.job.steps import MeasuredStep, merge_gradients
 from spn.sgd.mechanism import Trait
 from spn.traces.classify import GRADIENT
 from spn.traces.kernels import LAUNCH, find_incomplete_steps
-from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Layer, Trace
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Trace
 
 # Operators of the host that prove the use of a GPU, even if no CUDA activity was recorded.
 _GPU_OPERATORS = "^nccl:|^aten::(cudnn_(?!is_acceptable)|_(flash|efficient|cudnn)_attention_)"
@@ -45,18 +45,18 @@ def check_one_model(trace: Trace, job: Profile) -> None:
         tensors = set(trace.bytes[in_file].tolist())
         if sizes_by_rank.setdefault(int(trace.rank[in_file][0]), tensors) != tensors:
             message = f"{trace.parts[part].path} has other gradients than an earlier trace"
-            raise make_error(DataError, "E0840", message, help="give the traces of a single run")
+            raise make_job_error(message, help="give the traces of a single run")
 
 
 def check_work(trace: Trace, job: Profile) -> None:
     """Reject steps in which a worker does nothing."""
     if empty := sum(step.local <= 0 for step in job.steps):
-        message = f"{empty} of the {len(job.steps)} steps of {trace.origin.path} contain no work"
+        message = f"{empty} of the {len(job.steps)} steps of {trace.path} contain no work"
         help = (
             "the recording may be shorter than a step: record several whole steps, and mark each "
             'with profiler.step() or an NVTX range "step N"'
         )
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
 
 
 def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note]:
@@ -78,7 +78,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
         if has_timeline and k not in timed_files
     ]
     steps = max(map(len, job.runs))
-    passes = job.settings["accumulation"]
+    passes = job.passes
     may_use_gpu = job.uses_gpu if job.recording.facts else job.machine_devices
     if has_timeline and may_use_gpu and not job.steps[0].on_device:
         warnings.append(
@@ -98,7 +98,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
             "with reentrant checkpoints, a shared weight counts once for each use: check the size "
             "of the gradients, and correct it with -p size=BYTES"
         )
-    if trace.matching("^aten::_?embedding(_bag)?_sparse_backward").any():
+    if trace.has_match("^aten::_?embedding(_bag)?_sparse_backward"):
         warnings.append(
             "some gradients are sparse, but the trace records only their dense size: set the "
             "bytes that a step sends with -p size=BYTES"
@@ -113,7 +113,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
         )
     elif not has_times and steps < 3:
         advice = "record ten or more"
-        if trace.origin.format == "Kineto":
+        if trace.is_kineto():
             advice += ", with schedule(wait=1, warmup=2, active=10)"
         warnings.append(
             "fewer than three steps were recorded, so warm-up and variation between steps are "
@@ -127,9 +127,9 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
 
 def lacks_backward(trace: Trace) -> bool:
     """Return whether a trace of PyTorch shows nothing but forward passes."""
-    is_pytorch = trace.origin.format == "Kineto" or trace.matching("^aten::|at::native::").any()
+    is_pytorch = trace.is_kineto() or trace.has_match("^aten::|at::native::")
     # FSDP calls RegisterPostBackwardFunction in the forward pass.
-    has_backward = trace.matching("(?i)(?<!RegisterPost)backward|optimizer|grad").any()
+    has_backward = trace.has_match("(?i)(?<!RegisterPost)backward|optimizer|grad")
     return bool(is_pytorch and not has_backward)
 
 
@@ -152,8 +152,8 @@ def _check_regularity(steps: Sequence[MeasuredStep], passes: float) -> Iterator[
 
 def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
     """Yield warnings about exchanges and overlap that a larger job has, but the trace cannot show."""
-    passes = job.settings["accumulation"]
-    if passes > 1 and trace.matching(r"^Optimizer\.step#(LBFGS|\w*SAM)").any():
+    passes = job.passes
+    if passes > 1 and trace.has_match(r"^Optimizer\.step#(LBFGS|\w*SAM)"):
         yield (
             f"the optimizer evaluates its closure {passes} times, which is modelled as accumulation "
             "with one exchange, although DistributedDataParallel would exchange each time"
@@ -169,25 +169,25 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
 
 def check_kernels(trace: Trace, step_of: Ints, steps: int) -> None:
     """Reject a trace of a GPU job in which even the best steps lack kernels."""
-    if (trace.layer == Layer.DEVICE).any():
-        is_lacking = find_incomplete_steps(trace, step_of, steps).any()
+    if trace.on_device().any():
+        is_lacking = bool(find_incomplete_steps(trace, step_of, steps).any())
     else:
-        is_lacking = trace.matching(f"{LAUNCH}|{_GPU_OPERATORS}").any()
+        is_lacking = trace.has_match(f"{LAUNCH}|{_GPU_OPERATORS}")
     if is_lacking:
-        message = f"no step of {trace.origin.path} has all its GPU kernels"
+        message = f"no step of {trace.path} has all its GPU kernels"
         help = (
             "if the file was cut off, copy it again; otherwise record CUDA activity too, "
             "profile fewer steps, and synchronise the device before the profiler stops"
         )
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
 
 
 def _check_optimizer(job: Profile) -> Iterator[str]:
     """Yield warnings if a step does not have exactly one update, after all its passes."""
-    has_gradients = job.steps[0].gradient_times.size > 0
-    if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
+    lacks_update = job.steps[0].has_gradients and not any(s.update for s in job.steps)
+    if lacks_update and not job.steps[0].transfers:
         yield NO_OPTIMIZER
-    elif has_gradients and job.schedule and not any(s.update for s in job.steps):
+    elif lacks_update and job.schedule:
         yield (
             "no step runs the optimizer, so its time and any sharding are unknown: record later "
             "steps, or give -p update=TIME, and --layout shard=N if it is sharded"

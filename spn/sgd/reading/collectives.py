@@ -61,7 +61,7 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
     if mechanism in ZERO_STAGES.values() and not is_hybrid:
         job = replace(job, layout=replace(job.layout, data=1, shard=group_size))
     if reduces_every_pass(schedule):
-        reduced_bytes /= job.settings["accumulation"]
+        reduced_bytes /= job.passes
     settings = dict(job.settings)
     size = reduced_bytes or job.size
     # The gradients of a tensor-parallel layer may be recorded with the shape of the whole.

@@ -159,7 +159,7 @@ def _merge_operations(
     measured = [_time_blocks(trace, is_work & (trace.part == p), block, len(order)) for p in parts]
     times = np.array([seconds for seconds, _ in measured])
     precedes = np.array([[_precedes(a, b) for b in order] for a in order])
-    busy = union(trace.start_ns[is_work], (trace.start_ns + trace.duration_ns)[is_work]).length()
+    busy = union(trace.start_ns[is_work], trace.end_ns[is_work]).length()
     outside_operations = max(
         0.0, float(np.mean([step.local for step in steps])) - busy * NS / len(parts)
     )

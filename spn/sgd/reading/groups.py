@@ -24,6 +24,7 @@ import numpy as np
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.immutable import immutable
+from spn.sgd.errors import make_job_error
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
 from spn.sgd.job.steps import POINT_TO_POINT, MeasuredStep, Transfer
@@ -108,7 +109,7 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
             f"the traces must be of one job, got world sizes {worlds[0] or 1} and {worlds[-1]}"
         )
         help = "give the ranks of a single run, and the folder of each other run as --measured"
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
     process_groups = _list_process_groups(recorded[0].get("pg_config"))
     degrees = _read_degrees(trace, process_groups)
     positions = {r: p for part in trace.parts for r, p in part.about.get("positions", {}).items()}
@@ -123,7 +124,7 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
     layout_devices = Layout(**degrees).devices
     world = worlds[-1] or max(layout_devices, len(positions) or _count_ranks(trace))
     # Only PyTorch records the world size itself. An environment or a list of ranks can mislead.
-    if "data" in stated and not (worlds[-1] and trace.origin.format == "Kineto"):
+    if "data" in stated and not (worlds[-1] and trace.is_kineto()):
         world = layout_devices
     return Groups(
         world=world if world > 1 or worlds[-1] or stated else None,
@@ -174,13 +175,13 @@ def _count_positions(positions: Mapping[int, Mapping[str, int]]) -> dict[str, in
 
 def _count_ranks(trace: Trace) -> int:
     """Estimate the world size of a trace that does not record it."""
-    if negotiating := trace.parts[0].about.get("ranks_seen"):  # in a Horovod timeline
+    if negotiating := trace.about.get("ranks_seen"):  # in a Horovod timeline
         return int(max(negotiating)) + 1
-    ranks = np.unique(trace.rank[trace.rank >= 0])
+    ranks = trace.list_ranks()
     # Without a 0, several numbers are labels of workers rather than a sample of the ranks.
     count = len(ranks) if len(ranks) > 1 and ranks[0] else int(ranks.max(initial=0)) + 1
     devices: list[int] = [part.about.get("workers", 1) for part in trace.parts]
-    if trace.matching("CollectiveReduce").any():
+    if trace.has_match("CollectiveReduce"):
         return 1  # TensorFlow's collectives span several hosts, of which a file shows one.
     if trace.origin.format.startswith("TensorFlow") and max(devices) > 1:
         devices = [sum(devices)]  # a file for each host
@@ -228,7 +229,7 @@ def _is_large_reduction(transfer: Transfer) -> bool:
 
 
 def _is_in_forward_pass(transfer: Transfer, step: MeasuredStep) -> bool:
-    if step.gradient_times.size:
+    if step.has_gradients:
         return bool(transfer.issued < step.backward[0])
     blocks = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)
     return blocks and transfer.issued < SURELY_FORWARD * step.local
@@ -262,7 +263,7 @@ def find_tensor_degree(step: MeasuredStep, collectives: Sequence[Transfer], grou
 def find_subgroup_collectives(step: MeasuredStep, groups: Groups) -> list[Transfer]:
     """Return the collectives that do not grow with the data-parallel group, as those of experts."""
     collectives = [t for t in step.transfers if t.pattern not in POINT_TO_POINT]
-    if len(collectives) < len(step.transfers) and step.gradient_times.size:
+    if len(collectives) < len(step.transfers) and step.has_gradients:
         # A stage exchanges gradients after its last pass (liplus_megatron_tp2pp2dp2).
         return [t for t in collectives if t.finished < step.gradient_times.max()]
     reductions = [t for t in collectives if t.pattern in REDUCTIONS]

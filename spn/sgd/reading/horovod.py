@@ -12,9 +12,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.errors import make_steps_error
 from spn.sgd.hardware.network import Level, collective_cost
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.steps import NS
@@ -27,7 +27,7 @@ from spn.traces.steps import count_warmup
 
 def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | None) -> Profile:
     """Read the times between the reductions of the largest tensor as steps."""
-    end = trace.start_ns + trace.duration_ns
+    end = trace.end_ns
     reductions = np.flatnonzero(trace.named("ALLREDUCE"))
     tensors = trace.thread[reductions]
     largest_tensor = np.bincount(tensors, trace.bytes[reductions].clip(1), minlength=1).argmax()
@@ -41,9 +41,9 @@ def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | N
         skipped += count_warmup(np.diff(step_bounds[skipped:]))
     step_bounds = step_bounds[skipped:]
     if len(step_bounds) < 2 or len(trace.parts) > 1:
-        message = f"{trace.origin.path} does not show the repeated all-reduces of one job"
+        message = f"{trace.path} does not show the repeated all-reduces of one job"
         help = "give one timeline of several steps and ranks, or instead -p compute=300ms -p size=100MB"
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
     if groups.world is None:
         raise ask_for_layout("the timeline does not record how many ranks took part", "data=8")
     # The medians leave out the metrics that are averaged after each epoch.

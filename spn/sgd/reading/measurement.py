@@ -117,7 +117,7 @@ def measure_steps(trace: Trace, marks: Steps, mark: str | None) -> list[Measured
         # rank are different workers only if they communicate.
         is_same_worker = rank >= 0 or not len(activity.communication.transfers)
         worker = index
-        if trace.origin.format == "Kineto" and is_same_worker:
+        if trace.is_kineto() and is_same_worker:
             worker = first_of_rank[rank]
         for window in list_windows(
             activity.timeline, activity.work, activity.landmarks, marks, rows
@@ -135,7 +135,7 @@ def _list_workers(
     A worker is identified by its rank, its file and its node, which is a process or a device. Each
     of these is -1 if it does not distinguish the workers of this trace.
     """
-    is_kineto = trace.origin.format == "Kineto"
+    is_kineto = trace.is_kineto()
     node_of = trace.node()
     step_of = members(trace, marks, mark)
     launched = launch_times(trace)
@@ -173,7 +173,7 @@ def _list_workers(
         if part >= 0 and trace.parts[part].about.get("workers", 1) > 1:
             # One process of JAX or TensorFlow drives several devices in lockstep, as in TraceLens's
             # JAX trace on MI300. A worker is one device, so keep the one with the most kernels.
-            kernels = records & (trace.layer == Layer.DEVICE)
+            kernels = records & trace.on_device()
             busiest = np.bincount(node_of[kernels & is_computing], minlength=1).argmax()
             records &= ~kernels | (node_of == busiest)
         rows = np.flatnonzero(is_usable & is_worker_step)
@@ -210,7 +210,7 @@ def _lacks_update(timeline: Timeline, landmarks: Landmarks) -> bool:
     trace = timeline.trace
     if len(landmarks.updates):
         return False
-    if not (len(landmarks.backward.start) or trace.matching(":_Send$").any()):
+    if not (len(landmarks.backward.start) or trace.has_match(":_Send$")):
         return False  # The update may be there under another name, as when XLA has fused it.
     # A loop without an optimizer can update its parameters by hand, as in `p -= rate * p.grad`.
     after_backward = timeline.host & (timeline.start > landmarks.backward.end.max(initial=NO_TIME))

@@ -19,8 +19,8 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.arrays import Floats, Ints
-from spn.core.errors import DataError, make_error
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.errors import make_job_error, make_steps_error
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.profile import Profile, select_typical
 from spn.sgd.job.schedule import list_reductions
@@ -51,7 +51,7 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
             "give the trace of one rank of each stage, or correct their number with --layout "
             "pipeline=N"
         )
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
     steps = [
         replace(step, stage=sorted(traced).index(stage), forward_times=_time_forward_passes(step))
         for stage, run in zip(stages, job.runs, strict=True)
@@ -204,11 +204,11 @@ def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[
     if warmup is None:
         warmup = count_warmup(np.array([stop - start for start, stop in spans]))
     if len(rounds) <= warmup:
-        message = f"{trace.origin.path} has no step with the passes of all its stages"
+        message = f"{trace.path} has no step with the passes of all its stages"
         help = (
             "record every forward and backward pass with its name, stage, step, start and duration"
         )
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
     # The step that waited least for other replicas shows the cost of the exchange itself (134 ms in
     # bytedance-ST).
     overhead = min(map(reader.measure_idle_time, rounds))
@@ -225,7 +225,7 @@ class _PassReader:
     def __init__(self, trace: Trace) -> None:
         self.trace = trace
         self.start = trace.start_ns
-        self.end = trace.start_ns + trace.duration_ns
+        self.end = trace.end_ns
         self.forward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)forward|fwd")
         self.backward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)backward|bwd")
         # Clipping needs the norm of all gradients, so it mostly waits for the other stages. It

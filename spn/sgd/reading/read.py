@@ -24,10 +24,11 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import DataError, make_error
+from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.errors import make_job_error, make_steps_error
 from spn.sgd.job.layout import Layout, parse_degrees
 from spn.sgd.job.profile import Profile, Recording, select_typical
 from spn.sgd.job.steps import NS, POINT_TO_POINT, MeasuredStep, count_as_work, merge_gradients
@@ -85,7 +86,7 @@ from spn.traces.records import (
 from spn.traces.steps import MISSING_TRANSFERS, PERIODIC, Steps, members
 from spn.traces.table_steps import read_table_steps
 
-Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
+Files = StrPath | Sequence[StrPath]
 # Slices of a trained weight get no gradient of their own, and so seem to be frozen. Frozen bytes
 # below this share of the gradients are therefore ignored. The value is a judgement.
 MIN_FROZEN = 0.1
@@ -142,7 +143,7 @@ def read_profile(
     paths = list_paths([source for source in sources if not isinstance(source, Trace)])
     if traces and any(value is not None for value in options.values()):
         message = f"{', '.join(options)} cannot apply to a trace that has been read"
-        raise make_error(DataError, "E0840", message, help="give such options to spn.read_trace")
+        raise make_job_error(message, help="give such options to spn.read_trace")
     origins = [Path(trace.parts[0].path) for trace in traces] + paths
     recording = read_recording(origins) if origins else Recording()
     if traces:
@@ -151,7 +152,7 @@ def read_profile(
         trace, unused = _read_files(paths, options)
     if step_time is not None:
         if trace.is_table():
-            raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
+            raise make_job_error("--step-time needs a profiler trace, not a log")
         recording = replace(recording, step_time=step_time, source="", jump=0.0, notes=())
     analyse = partial(_analyse, trace, unused, recording, mark, warmup, stated)
     job = analyse(size)
@@ -170,13 +171,13 @@ def _read_files(paths: list[Path], options: Mapping[str, Any]) -> tuple[Trace, l
 def _join_traces(traces: list[Trace]) -> tuple[Trace, list[str]]:
     """Combine traces that have been read, and list the logs that a profiler trace replaces."""
     used = [trace for trace in traces if not trace.is_table()] or traces
-    unused = [trace.origin.path for trace in traces if trace.is_table() and used is not traces]
+    unused = [trace.path for trace in traces if trace.is_table() and used is not traces]
     if len(used) == 1:
         return used[0], unused
     if any(len(t.parts) > 1 for t in used) or len({t.origin.path for t in used}) < len(used):
         message = "traces can be joined only if each was read from one file of its own"
         help = "read all files of the job in one call of spn.read_trace"
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
     return combine(used, f"{len(used)} files"), unused
 
 
@@ -195,7 +196,7 @@ def _analyse(
     job = divide_among_devices(job)
     job = replace(job, recording=relate_pauses_to_epochs(job.recording, job.replicas))
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
-    return replace(job, notes=(*map(doubt_recording, warnings), *job.notes))
+    return job.with_notes(*map(doubt_recording, warnings))
 
 
 def list_paths(files: Files) -> list[Path]:
@@ -213,8 +214,8 @@ def _detect_job(
 ) -> Profile:
     """Analyse the records of one job, given the degrees of its layout that the user has `stated`."""
     if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
-        message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
-        raise make_error(DataError, "E0840", message, help="give one file for each rank")
+        message = f"the steps in {trace.path} overlap, as if several ranks had been merged"
+        raise make_job_error(message, help="give one file for each rank")
     check_same_columns(trace)
     groups = read_groups(trace, stated)
     job, groups = _read_steps(trace, groups, mark, warmup, has_times=bool(recording.facts))
@@ -222,7 +223,7 @@ def _detect_job(
     if not job.steps:
         help = "record at least three steps, and call profiler.step() after each"
         help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
-        raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
+        raise make_steps_error(f"{trace.path} has no complete step", help=help)
     warnings = list(job.notes)
     job = _count_gradients(_count_devices(job, trace, groups), trace)
     check_work(trace, job)
@@ -240,7 +241,7 @@ def _detect_job(
     warnings = [*check_recording(trace, job, has_timeline), *warnings, *job.notes]
     return replace(
         job,
-        path=trace.origin.path,
+        path=trace.path,
         notes=tuple(dict.fromkeys(warnings)),
     )
 
@@ -251,7 +252,7 @@ def _count_devices(job: Profile, trace: Trace, groups: Groups) -> Profile:
     devices, replicas = count_process_devices(trace)
     if devices > 1 and not groups.world:  # nn.DataParallel calls NCCL within its one process.
         job = replace(job, steps=[count_as_work(step, step.transfers) for step in job.steps])
-    visible = trace.parts[0].about.get("deviceProperties") or 0
+    visible: int = trace.about.get("deviceProperties") or 0
     return replace(
         job,
         machine_devices=facts.get("machine_devices", visible),
@@ -279,10 +280,7 @@ def _read_steps(
         steps, warnings = convert_table(table, warmup)
         workers = count_logged_workers(trace)
         # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.
-        if (
-            not groups.degrees
-            and (devices := trace.parts[0].about.get("devices_per_worker", 1)) > 1
-        ):
+        if not groups.degrees and (devices := trace.about.get("devices_per_worker", 1)) > 1:
             groups = Groups(world=None, degrees={"tensor": devices, "data": workers})
         if groups.degrees:
             workers = groups.complete().devices
@@ -291,7 +289,7 @@ def _read_steps(
         job = Profile(
             steps=steps,
             logged_workers=logged,
-            logged_rates=trace.parts[0].about.get("rates", {}),
+            logged_rates=trace.about.get("rates", {}),
             source=source,
             notes=tuple(warnings),
         )
@@ -335,18 +333,18 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
     step_of = members(trace, complete, mark)
     check_kernels(trace, step_of, len(complete))
     if backward.any() and step_of[backward].max() < 0:
-        message = f"no step of {trace.origin.path} contains its backward pass"
+        message = f"no step of {trace.path} contains its backward pass"
         help = "call profiler.step() after each step, or name its first operation with --mark"
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
     warnings: list[Note] = []
     # Without marks, steps are guessed from a repeating operation, which may be a layer instead.
     # Optimizer calls for most repetitions confirm that they are steps (own_cluster).
     has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)
     if complete.marked_by.startswith(PERIODIC) and not has_updates:
         if lacks_backward(trace):
-            message = f"{trace.origin.path} has neither step marks nor a backward pass"
+            message = f"{trace.path} has neither step marks nor a backward pass"
             help = "record several whole steps, or name the first operation of a step with --mark"
-            raise make_error(DataError, "E0805", message, help=help)
+            raise make_steps_error(message, help=help)
         warnings.append(
             doubt_recording(
                 f"the trace has no step marks, so its {len(complete)} steps are guessed from "
@@ -419,14 +417,14 @@ def _merge_tensor_groups(
 def _count_gradients(job: Profile, trace: Trace) -> Profile:
     """Add the passes of a step, and the bytes of gradients and of frozen parameters."""
     # The rank of a server computes no gradients, and is dropped.
-    training_workers = {step.worker for step in job.steps if step.gradient_times.size}
+    training_workers = {step.worker for step in job.steps if step.has_gradients}
     steps = [s for s in job.steps if s.worker in training_workers] or job.steps
     size = float(merge_gradients(step.gradient_sizes for step in steps).clip(0).sum())
     passes = len(select_typical(steps)[0].backward)
     settings: dict[str, float] = {"accumulation": passes}
     if passes > 1:
         settings["microbatches"] = passes
-    ratio = trace.parts[0].about.get("frozen_ratio", 0.0)
+    ratio = trace.about.get("frozen_ratio", 0.0)
     frozen = round(ratio * size) if ratio > MIN_FROZEN else 0
     return replace(job, steps=steps, size=size or job.size, frozen=frozen, settings=settings)
 
@@ -441,30 +439,30 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
     has_messages = bool(patterns & set(POINT_TO_POINT))
     has_stages = groups.degrees.get("pipeline", 1) > 1
     if has_stages and not job.shows_passes:
-        message = f"{trace.origin.path} does not show the passes of the pipeline's micro-batches"
+        message = f"{trace.path} does not show the passes of the pipeline's micro-batches"
         help = "record CPU activity with PyTorch's profiler, or give a table of the passes"
-        raise make_error(DataError, "E0840", message, help=help)
-    if has_stages or (has_messages and job.settings["accumulation"] > 1):
+        raise make_job_error(message, help=help)
+    if has_stages or (has_messages and job.passes > 1):
         return detect_pipeline(job, groups)
     if has_messages and (job.shows_passes or patterns <= set(POINT_TO_POINT)):
         return detect_server(job, trace, groups.world or 1, size)
     if patterns:
         # A step that ZeRO skips after an overflow gathers nothing, but its stack names the
         # optimizer (deepspeed-zero1-v100).
-        if trace.matching("deepspeed/runtime/zero/stage").any() and "data" not in groups.degrees:
+        if trace.has_match("deepspeed/runtime/zero/stage") and "data" not in groups.degrees:
             groups = groups.with_defaults(shard=groups.complete().data)
         return detect_collectives(job, groups, size)
     # TensorFlow's all-reduce occurs in the trace, but in none of its steps (xprof-multi-worker).
-    if trace.matching("CollectiveReduce").any():
+    if trace.has_match("CollectiveReduce"):
         message = (
-            f"no step of {trace.origin.path} contains the exchange of gradients, so the recording "
+            f"no step of {trace.path} contains the exchange of gradients, so the recording "
             "ended within a step"
         )
         help = (
             "record at least three whole steps, or describe the job without a trace, as in -p "
             "compute=300ms -p size=100MB"
         )
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
     layout = Layout(tensor=groups.degrees.get("tensor", 1))
     if not job.source and (world := groups.world or 1) > layout.devices:
         warning = (
@@ -473,5 +471,5 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
         )
         job = replace(job, notes=(doubt_recording(warning),))
     # With one rank, FSDP runs no collectives, and only its ranges reveal it (torch_gloo/fsdp2_w1).
-    is_sharded = trace.matching("^FSDP::|^FullyShardedDataParallel").any()
+    is_sharded = trace.has_match("^FSDP::|^FullyShardedDataParallel")
     return replace(job, layout=layout, mechanism="fsdp" if is_sharded else job.mechanism)

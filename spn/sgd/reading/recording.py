@@ -24,10 +24,10 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
-from spn.core.expr.dimensions import TIME
-from spn.core.formatting import count, quantity
+from spn.core.formatting import count, format_seconds
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording, make_caveat
+from spn.sgd.errors import make_steps_error
 from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording, select_typical
 from spn.sgd.job.schedule import find_schedule
 from spn.sgd.job.slow_steps import find_level_change
@@ -98,7 +98,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     if not rows:
         message = f"the recording in {file.parent} has no steps"
         help = "record a longer run, without the script's own profiler"
-        raise make_error(DataError, "E0805", message, help=help)
+        raise make_steps_error(message, help=help)
     is_pause = times > MIN_PAUSE_RATIO * np.quantile(times, 0.95, method="lower")
     usual = times[~is_pause]
     start, jump, doubts = _find_lasting_level(usual, numbers[~is_pause], facts)
@@ -106,7 +106,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     samples, tokens, filling = _count_full_step(counts[~is_pause][start:])
     recording = Recording(
         step_time=float(lasting.mean()) / filling,
-        source=f"mean of {count(len(lasting), 'step')} in {quantity(lasting.sum(), TIME, 3)}",
+        source=f"mean of {count(len(lasting), 'step')} in {format_seconds(lasting.sum())}",
         jump=jump,
         times=usual,
         numbers=numbers[~is_pause],
@@ -198,8 +198,8 @@ def _find_lasting_level(
     else:
         return 0, 0.0, []
     message = (
-        f"steps take {quantity(times[:change].mean(), TIME, 3)} at first and "
-        f"{quantity(after, TIME, 3)} from step {numbers[change]}, and {advice}"
+        f"steps take {format_seconds(times[:change].mean())} at first and "
+        f"{format_seconds(after)} from step {numbers[change]}, and {advice}"
     )
     return start, 0.0, [doubt_recording(message, effect)]
 
@@ -220,7 +220,7 @@ def _explain_jump(job: Profile) -> Recording:
     else:
         choice = "later time is used, since the profiler is unlikely to be the cause"
     message = (
-        f"steps take {quantity(earlier, TIME, 3)} before the profile and {quantity(later, TIME, 3)} "
+        f"steps take {format_seconds(earlier)} before the profile and {format_seconds(later)} "
         f"after it. The {choice}: time the job without spn record, and give that as --step-time"
     )
     return replace(recording, notes=(*recording.notes, doubt_recording(message, recording.jump)))
@@ -228,7 +228,7 @@ def _explain_jump(job: Profile) -> Recording:
 
 def _measure_host_gaps(job: Profile) -> float:
     """Return the mean seconds per step in which the device waited for its host to launch work."""
-    return float(np.mean([step.idle - step.loading for step in job.steps]))
+    return job.average(lambda step: step.idle - step.loading)
 
 
 def select_steps(steps: list[MeasuredStep], recording: Recording) -> list[MeasuredStep]:
@@ -320,7 +320,7 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
     recording = _explain_jump(job)
     if recording.facts and not recording.is_counted:
         recording = _complete_old_recording(job, recording, trace)
-    recording = replace(recording, batch=_find_batch(recording, job.settings["accumulation"]))
+    recording = replace(recording, batch=_find_batch(recording, job.passes))
     job = replace(job, recording=recording, notes=(*recording.notes, *job.notes))
     # For one unsharded worker, the recorder's count is better than the trace's, in which the
     # gradient of an input looks like that of a parameter.
@@ -337,10 +337,10 @@ def apply_recording(job: Profile, trace: Trace) -> Profile:
                 "the recording has no trace, so its step times show neither layers nor "
                 "communication: record a longer run"
             )
-            job = replace(job, notes=(doubt_recording(warning), *job.notes))
+            job = job.with_notes(doubt_recording(warning))
         return job
     if recording.step_time is None:
-        return replace(job, notes=(*_warn_overhead(job, trace), *job.notes))
+        return job.with_notes(*_warn_overhead(job, trace))
     job = replace(job, recording=replace(recording, profiled_time=job.step_time))
     return _remove_overhead(job, recording.step_time)
 
@@ -428,9 +428,9 @@ def _scale_step(step: MeasuredStep, factor: float, wait_factor: float) -> Measur
 def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Note]:
     """Warn if operators are so frequent that PyTorch's profiler probably slowed the job."""
     starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
-    if trace.origin.format != "Kineto" or len(starts) < 2:
+    if not trace.is_kineto() or len(starts) < 2:
         return
-    options = [name for name in ("with_stack", "profile_memory") if trace.parts[0].about.get(name)]
+    options = [name for name in ("with_stack", "profile_memory") if trace.about.get(name)]
     cost = DETAILED_OPERATOR_COST if options else OPERATOR_COST
     effect = min(1.0, cost * len(starts) / max(np.ptp(starts) * NS, NS))
     if job.steps[0].on_device:  # A busy device hides a slow host (nanogpt_hook).

@@ -16,13 +16,14 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from itertools import chain
 
 import numpy as np
 
-from spn.core.errors import DataError, make_error
-from spn.core.expr.dimensions import TIME
-from spn.core.formatting import quantity
+from spn.core.formatting import format_seconds
+from spn.core.grouping import sum_pairs
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.errors import make_job_error
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import Profile
@@ -49,20 +50,20 @@ LEAD_SECTIONS = 5  # parts of the recording, in each of which a staleness bound 
 def detect_server(job: Profile, trace: Trace, world: int, given_size: float | None) -> Profile:
     """Identify the mechanism and the link from the workers' messages."""
     if len({t.pattern for step in job.steps for t in step.transfers}) < 2:
-        message = f"{trace.origin.path} shows messages in one direction only"
+        message = f"{trace.path} shows messages in one direction only"
         help = "record both the worker's receives and its sends, or the worker and the server"
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)
     warnings = []
     # In torch.distributed, the server is one of the ranks.
-    server_ranks = 1 if trace.origin.format == "Kineto" else 0
+    server_ranks = 1 if trace.is_kineto() else 0
     workers = max(world - server_ranks, len(job.runs))
     round_trips = int(np.median([_count_round_trips(step) for step in job.steps]))
     steps = [_drop_empty_messages(step) for step in job.steps]
     job = _add_sizes(replace(job, steps=steps, layout=Layout(data=workers)))
     size = job.size or given_size
     if not size:
-        message = f"the bytes that the worker receives are not recorded in {trace.origin.path}"
-        raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
+        message = f"the bytes that the worker receives are not recorded in {trace.path}"
+        raise make_job_error(message, help="give them, as in -p size=100MB")
     rate = _rate_while_receiving(job, size)
     if any(t.name.startswith("gloo:") for t in job.steps[0].transfers):
         # gloo's receive lasts until the program calls wait(), which can be long after the data has
@@ -134,11 +135,7 @@ def _add_sizes(job: Profile) -> Profile:
 
 def _add_by_server(steps: list[list[Transfer]]) -> dict[str, float]:
     """Return the mean bytes per step of the transfers with each known server."""
-    totals = Counter[str]()
-    for transfers in steps:
-        for transfer in transfers:
-            if transfer.server and transfer.size > 0:
-                totals[transfer.server] += transfer.size
+    totals = sum_pairs((t.server, t.size) for t in chain(*steps) if t.server and t.size > 0)
     return {name: totals[name] / len(steps) for name in sorted(totals)}
 
 
@@ -152,7 +149,7 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
     if not pause:
         return job
     facts = (
-        f"no operation runs for {quantity(pause, TIME, 3)} of each step, and the trace shows "
+        f"no operation runs for {format_seconds(pause)} of each step, and the trace shows "
         "neither an update nor transfers"
     )
     if not has_server:
@@ -160,11 +157,11 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
             f"{facts}. That time counts as computation: if the worker waits for a parameter "
             "server, use spn predict --mechanism async-ps"
         )
-        return replace(job, notes=(doubt_recording(message, pause / job.step_time), *job.notes))
+        return job.with_notes(doubt_recording(message, pause / job.step_time))
     size = job.size or given_size
     if not size:
         message = "the worker waits for a server, but the trace does not record the bytes it sends"
-        raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
+        raise make_job_error(message, help="give them, as in -p size=100MB")
     message = (
         f"{facts}. That time is read as waiting for the server's link: if some is work, give "
         "the true --bandwidth together with -p compute=TIME or the server's -p update=TIME"

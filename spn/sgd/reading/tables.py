@@ -13,10 +13,10 @@ from collections.abc import Sequence
 import numpy as np
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.errors import make_job_error
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.readers.table_roles import GROUP_RATIO
@@ -78,7 +78,7 @@ def _align_ranks(runs: Sequence[Run]) -> tuple[list[tuple[int, int]], list[str]]
 def describe_source(trace: Trace, table: TableSteps) -> str:
     """Say what was read as a step."""
     steps = count(sum(len(run.number) for run in table.runs), "step")
-    return f"{steps} from {trace.parts[0].about.get('matched', format_sum(table.operations))}"
+    return f"{steps} from {trace.about.get('matched', format_sum(table.operations))}"
 
 
 def count_logged_workers(trace: Trace) -> int:
@@ -169,4 +169,4 @@ def check_same_columns(trace: Trace) -> None:
         names = join_names([part.path for part in trace.parts[:3]])
         message = f"{names} do not record the same durations"
         help = "give logs of one format, or tables with the same columns"
-        raise make_error(DataError, "E0840", message, help=help)
+        raise make_job_error(message, help=help)

@@ -114,7 +114,7 @@ class Communication(NamedTuple):
 
 def build_timeline(trace: Trace, records: Flags, servers: Flags, launched: Ints) -> Timeline:
     """Divide a worker's records between its host and its device, and put both on one clock."""
-    device = records & (trace.layer == Layer.DEVICE)
+    device = records & trace.on_device()
     launched = _complete_launches(trace, launched, device)
     start = trace.start_ns
     # In the Nsight report nsys-unet-4gpu-nobroadcast, kernels seem to start before their launch.

@@ -111,6 +111,7 @@ GROUP_FIRINGS = 1024
 MIN_GROUPS = 256  # A group is one observation, and an interval needs many.
 
 Estimates = Mapping[str, Estimate]
+StoppingRule = Callable[[Estimates], bool]  # whether the estimates suffice
 
 
 def no_estimate_error(control: Control, help: str = "") -> Exception:
@@ -172,7 +173,7 @@ class Estimation:
         model: Model,
         options: SimulationOptions,
         control: Control,
-        until: Callable[[Estimates], bool] | None,
+        until: StoppingRule | None,
         engine: EngineChoice,
     ) -> None:
         self.model = model

@@ -23,7 +23,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import ArrayFunction, Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE
 from spn.core.expr.symbols import UnsupportedError
@@ -36,7 +36,7 @@ from spn.simulation.control import Control
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
 from spn.simulation.engines.jobs import JobTracker, needs_clocks
 from spn.simulation.engines.protocol import Engine, StopReason
-from spn.simulation.estimators.base import Estimates, Estimation
+from spn.simulation.estimators.base import Estimation, StoppingRule
 from spn.simulation.estimators.batch_means import (
     BATCHES,
     FIRST_BATCH,
@@ -80,7 +80,7 @@ class TokenStream(Stream):
         number: int,
         batch: int,
         route: JobRoute,
-        summarise: Callable[[Floats], Floats],
+        summarise: ArrayFunction,
     ) -> None:
         super().__init__(simulator, number, batch)
         self.first_batch = batch  # about the jobs of FIRST_BATCH firings, or more
@@ -137,7 +137,7 @@ class TokenBatches(Batches):
         self,
         simulator: Simulator,
         route: JobRoute,
-        summarise: Callable[[Floats], Floats],
+        summarise: ArrayFunction,
     ) -> None:
         batch = FIRST_BATCH
         if any(count != ONE for count in route.arcs[route.first].outputs.values()):
@@ -174,7 +174,7 @@ class TokenDelayEstimation(Estimation):
         model: Model,
         options: SimulationOptions,
         control: Control,
-        until: Callable[[Estimates], bool] | None,
+        until: StoppingRule | None,
         engine: EngineChoice,
     ) -> None:
         super().__init__(model, options, control, until, engine)
@@ -370,7 +370,7 @@ def _total_delays(delays: list[Delay], times: Floats) -> Floats:
 def _follow_jobs(
     simulator: Simulator,
     route: JobRoute,
-    summarise: Callable[[Floats], Floats],
+    summarise: ArrayFunction,
     options: SimulationOptions,
     kept: int,
     repeats: int,

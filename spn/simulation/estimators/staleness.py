@@ -75,7 +75,7 @@ def list_staleness_measures(net: Net, *, with_quantile: bool = True) -> tuple[Me
 
     Raises UnsupportedError if the gradients of the net cannot be followed.
     """
-    discarded = Discarded() if GradientFlow(net.folded or net).may_discard else ZERO
+    discarded = Discarded() if GradientFlow(net.compact).may_discard else ZERO
     measures = (
         Measure(name=STALENESS, body=Staleness(), doc="Mean staleness"),
         Measure(

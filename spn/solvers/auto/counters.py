@@ -95,7 +95,7 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
     # measures.
     if not counters or any(options.get(name) for name in ("horizon", "until", "checkpoint")):
         return solver(model, options)
-    names = [m.name for m in model.measures]
+    names = model.measure_names
 
     def solve_for(measures: list[Measure]) -> Result:
         reduced = _restrict(model, measures, counters)

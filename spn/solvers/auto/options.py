@@ -33,7 +33,7 @@ _PRESCRIPTIVE = (
 def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
     """Reject a selection of measures that is empty or names one that the model does not have."""
     names = options.get("precise_for")
-    measures = [m.name for m in model.measures]
+    measures = model.measure_names
     if isinstance(names, str):
         raise TypeError(f"precise_for must be a list of measure names, got {names!r}")
     if names is not None and (not names or not set(names) <= set(measures)):

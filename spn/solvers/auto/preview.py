@@ -56,7 +56,7 @@ class Preview:
 
     def __init__(self, model: Model, options: Mapping[str, Any], show: Display) -> None:
         self._model = model
-        self._names = [m.name for m in model.measures]
+        self._names = model.measure_names
         self._options = {name: options[name] for name in SHARED_OPTIONS if name in options}
         self._show = show
         self._estimates: dict[str, Estimate] = {}

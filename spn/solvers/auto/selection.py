@@ -579,7 +579,7 @@ def _simulate_remaining(model: Model, options: Options, reason: str, folded: Net
             exact = _merge(exact, result, model)
     if exact is None:
         return _simulate(model, options, f"{reason}: simulated")
-    names = [m.name for m in model.measures]
+    names = model.measure_names
     remaining = [name for name in names if name not in exact.measures]
     if not remaining:
         return exact
@@ -660,7 +660,7 @@ def _solve_beside_gradients(
     Following gradients needs every worker of the net, and rules out all faster methods. The other
     measures should not lose those, least of all to a mean staleness that the roles have added.
     """
-    names = [m.name for m in model.measures]
+    names = model.measure_names
 
     def solve_only(chosen: Sequence[str], part_options: dict[str, Any]) -> Result:
         part, part_options = _select_measures(model, chosen, part_options)
@@ -671,7 +671,7 @@ def _solve_beside_gradients(
         return result
     if method != AUTO:
         obstacle = "it follows single gradients, which only a simulation can do"
-    elif sum(count_nodes(model.net.folded or model.net)) > MAX_STATEMENTS:
+    elif sum(count_nodes(model.net.compact)) > MAX_STATEMENTS:
         obstacle = "the net is too large to follow single gradients; use fewer workers"
     elif followed == [STALENESS] and STALENESS not in (options.get("precise_for") or followed):
         obstacle = (
@@ -711,7 +711,7 @@ def _separate_measures(model: Model, method: str | Solver, error: SpnError) -> l
             continue
         kinds = None
         if is_declined and not suspects:
-            kinds = measure_kinds((m.folded or m).body)
+            kinds = measure_kinds(m.compact.body)
         others.setdefault(kinds, []).append(m.name)
     groups = [*([name] for name in suspects), *others.values()]
     return groups if len(groups) > 1 else []

@@ -168,7 +168,7 @@ def check_transition(t: Timed) -> Iterator[Diagnostic]:
         yield Diagnostic(
             code="E0610",
             message=f"the distribution of {t.name} is {t.distribution.describe()}: not phase-type",
-            span=t.distribution_span or t.span,
+            span=t.delay_span,
             label="no Markov chain",
             help="use an exponential, Erlang, hypo-, hyperexponential, Coxian or phase-type "
             "distribution, or simulate",

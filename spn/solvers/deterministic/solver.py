@@ -137,7 +137,7 @@ def check_transition(t: Timed) -> Iterator[Diagnostic]:
             code="E0670",
             message=f"the delay of {t.name} is {t.distribution.describe()}: a schedule requires "
             "constant or discrete delays",
-            span=t.distribution_span or t.span,
+            span=t.delay_span,
             help="use a constant or an empirical distribution, expand it into phases (--method "
             "phase-type), or simulate",
         )

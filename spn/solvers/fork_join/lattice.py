@@ -132,7 +132,7 @@ def _corners(distribution: Distribution) -> Iterator[Exact]:
     """Yield the atoms and finite endpoints of a distribution."""
     for leaf in leaves(distribution):
         atoms = leaf.distribution.atoms()
-        ends = leaf.distribution.quantile(np.array([0.0, 1.0])).tolist()
+        ends = leaf.distribution.support().tolist()
         inner = (
             [v for v, _ in atoms]
             if atoms is not None

@@ -370,9 +370,7 @@ def _check_transition(t: Transition) -> None:
     if t.transfer is not None and constant(t.transfer.share) is None:
         raise _NotForkJoinError(f"the share of {t.name} depends on the marking", t.span)
     if not 0 <= t.distribution.mean() < math.inf:
-        raise _NotForkJoinError(
-            f"the mean of {t.name} is {t.distribution.mean():g}", t.distribution_span or t.span
-        )
+        raise _NotForkJoinError(f"the mean of {t.name} is {t.distribution.mean():g}", t.delay_span)
 
 
 def inputs(t: Transition) -> dict[str, int]:

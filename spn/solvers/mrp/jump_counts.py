@@ -16,13 +16,12 @@ that endpoints at which the density is infinite do no harm. All terms are positi
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from functools import lru_cache
 
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import ArrayFunction, Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints
@@ -136,7 +135,7 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     return _mix([inside, *outside], [1.0] * 3), lost if lost > 2 * TAIL else 0.0
 
 
-def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Floats, Floats]:
+def _rule(survival: ArrayFunction, edges: list[float]) -> tuple[Floats, Floats]:
     """Return the nodes and weights of a rule for S(y), by adaptive bisection.
 
     Poisson probabilities vary on the scale sqrt(y), which limits the width of a panel.

@@ -58,14 +58,14 @@ class Runner:
         endpoints = [
             (leaf, float(x))
             for leaf in self.smooth()
-            for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
+            for x in leaf.distribution.support()
             if np.isfinite(x)
         ]
         return [self.factor * (float(leaf.shift) + float(leaf.scale) * x) for leaf, x in endpoints]
 
     def support(self) -> Floats:
         """Return the shortest and the longest possible firing time."""
-        return self.factor * np.asarray(self.distribution.quantile(np.array([0.0, 1.0])))
+        return self.factor * np.asarray(self.distribution.support())
 
     def smooth(self) -> list[Leaf]:
         """Return the continuous components."""

@@ -163,7 +163,7 @@ class _ProcessBuilder:
             CODE,
             f"{what} in marking {semantics.marking_text(self.net, tuple(marking.tolist()))}: the "
             "net is not semi-Markov",
-            span=t.distribution_span or t.span,
+            span=t.delay_span,
             label=t.distribution.describe(),
             help="use another method, or simulate",
         )
@@ -217,7 +217,7 @@ class _ProcessBuilder:
                 CODE,
                 f"the clock of {t.name} may expire together with another, with positive "
                 "probability",
-                span=t.distribution_span or t.span,
+                span=t.delay_span,
                 help="use distributions without a value in common, or another method",
             )
             raise error

@@ -170,7 +170,7 @@ def _check_transition(t: Timed) -> Iterator[Diagnostic]:
             code="E0661",
             message=f"the mean of {t.distribution.describe()}, the distribution of {t.name}, is "
             f"{size}",
-            span=t.distribution_span or t.span,
+            span=t.delay_span,
             help="use a distribution with a finite mean"
             if t.distribution.mean()
             else "use an immediate transition",
@@ -204,7 +204,7 @@ def _infinite_mean_error(t: Timed, rate: float) -> SpnError:
         "E0678",
         f"the mean time of {t.name} to complete is infinite: long jobs are preempted repeatedly "
         f"(at {rate:.4g} per unit of work, and the distribution's tail falls no faster)",
-        span=t.distribution_span or t.span,
+        span=t.delay_span,
         help="its throughput in the long run is 0; bound the work, or use memory restart or resume",
     )
 

@@ -143,7 +143,7 @@ def concurrent_clocks_error(
         "E0660",
         f"{several} active at once, in marking {marking}: more than one clock that is neither "
         "exponential nor phase-type",
-        span=first.distribution_span or first.span,
+        span=first.delay_span,
         label=first.distribution.describe(),
         help="use phase-type distributions for all but one of them, or simulate",
     )

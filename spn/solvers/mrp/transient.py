@@ -23,7 +23,7 @@ expires. Between two expiries the process is then an ordinary Markov chain.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from fractions import Fraction
@@ -32,7 +32,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Flags, Floats
+from spn.core.arrays import ArrayFunction, Flags, Floats
 from spn.core.errors import NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import exact
 from spn.core.immutable import immutable
@@ -620,7 +620,7 @@ def dense(moves: Triplets) -> Floats:
     return matrix
 
 
-def _as_operator(matrix: Floats) -> Callable[[Floats], Floats]:
+def _as_operator(matrix: Floats) -> ArrayFunction:
     """Return the function that multiplies rows by a matrix, in sparse form if that is faster."""
     n = len(matrix)
     if n <= DENSE or np.count_nonzero(matrix) * BLAS_SPEEDUP > n**2:

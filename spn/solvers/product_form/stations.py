@@ -142,7 +142,7 @@ def _check_transition(t: Transition) -> Iterator[Diagnostic]:
 def _check_timing(t: Timed) -> Iterator[Diagnostic]:
     mean = t.distribution.mean()
     if not 0 < mean < math.inf:
-        yield _diagnostic(f"the mean of {t.name} is {mean:g}", t.distribution_span or t.span)
+        yield _diagnostic(f"the mean of {t.name} is {mean:g}", t.delay_span)
     if constant(t.scale) is None:
         yield _diagnostic(f"the scale of {t.name} depends on the marking", t.span)
     if t.transfer is not None:
@@ -377,7 +377,7 @@ class _NetworkBuilder:
                 f"{first.name} has {first.servers} servers for {tokens} tokens, and is not "
                 "exponential"
             )
-            self.problems.append(_diagnostic(message, first.distribution_span or first.span))
+            self.problems.append(_diagnostic(message, first.delay_span))
             return
         service_rates = self._service_rates(first, place, tokens)
         if service_rates is not None:

@@ -59,9 +59,7 @@ def _extremes(
             ends[:2] = np.maximum(ends[:2], levels[:2] * ends[-1] / FAR)
             ends = np.append(ends, np.outer(tails, [1, 2]))
         elif all(d.family in BOUNDED for d in terms):
-            ends = float(leaf.scale) * np.interp(
-                levels, [0, 1], leaf.distribution.quantile(np.array([0.0, 1.0]))
-            )
+            ends = float(leaf.scale) * np.interp(levels, [0, 1], leaf.distribution.support())
         # A narrower range would round to a few values, which could tie.
         parts += [
             Uniform(low=low, high=high)
@@ -187,7 +185,7 @@ def avoid_tiny_draws(net: Net) -> Net:
         d = leaf.distribution
         scale = leaf.scale
         shift = leaf.shift
-        low, high = (float(scale) * d.quantile(np.array([0.0, 1.0]))).tolist()
+        low, high = (float(scale) * d.support()).tolist()
         if d.atoms() is None and high - low > 4 * least:
             loss = 2 * least / (high - low)
             scale = scale * exact(1 - loss)

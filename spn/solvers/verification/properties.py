@@ -190,7 +190,7 @@ def _find_support(distribution: Distribution) -> list[float | Fraction]:
     if isinstance(distribution, Uniform | Triangular | Truncated):
         ends = [distribution.low, distribution.high]
     else:  # Sums of ends have rounding errors.
-        ends = [float(f"{x:.15g}") for x in distribution.quantile(np.array([0.0, 1.0]))]
+        ends = [float(f"{x:.15g}") for x in distribution.support()]
     simple = [x if math.isinf(x) else Fraction(x).limit_denominator(10**6) for x in ends]
     return [y if float(y) == x else exact(x) for x, y in zip(ends, simple, strict=True)]
 

@@ -188,7 +188,7 @@ class ProofSearch(Exploration):
         super().__init__(model.net, limits or Limits(states=MAX_STATES))
         self.model = model
         self.names = names
-        self.roles = (model.net.folded or model.net).roles
+        self.roles = model.net.compact.roles
         self.domain: list[Node] = []
         self._is_unfolded = False
         self._heeds_order = True  # False in an inner search, whose verdicts the outer one qualifies
@@ -385,7 +385,7 @@ class ProofSearch(Exploration):
         This happens if a deadline that applies late gradients was given the role ``fault``.
         """
         with suppress(UnsupportedError), budget.suspended():
-            if faults := Gradients(self.net.folded or self.net).list_feeding_faults():
+            if faults := Gradients(self.net.compact).list_feeding_faults():
                 return (f"that a fault ({name_arrays(faults)}) discards the gradients it takes",)
         return ()
 
@@ -443,7 +443,7 @@ class ProofSearch(Exploration):
         """
         if self._is_unfolded:
             return
-        folded = self.net.folded or self.net
+        folded = self.net.compact
         nodes = sum(count_nodes(self.net))
         added = nodes - len(folded.places) - len(folded.transitions) - len(folded.links)
         is_possible = not added or nodes <= MAX_STATEMENTS
@@ -631,7 +631,7 @@ class ProofSearch(Exploration):
     def check_routes(self, properties: Pending) -> Findings:
         """Prove ``max_staleness`` if the routes of the gradients show that all are fresh."""
         with suppress(UnsupportedError):
-            if Gradients(self.net.folded or self.net).is_fresh:
+            if Gradients(self.net.compact).is_fresh:
                 for i, p in properties.items():
                     if _get_count(p) >= 0:
                         yield i, Verdict(holds=True, reason=FRESH, untimed=True)
@@ -800,7 +800,7 @@ class ProofSearch(Exploration):
 
 def _get_count(p: Property) -> int:
     """Return the number in ``survives`` or ``max_staleness``, for a single net."""
-    count = constant((p.folded or p).conditions[0])
+    count = constant(p.compact.conditions[0])
     assert count is not None
     return math.floor(count)
 

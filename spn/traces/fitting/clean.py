@@ -16,6 +16,8 @@ from spn.core.immutable import immutable
 from spn.traces.fitting.independence import Independence
 from spn.traces.steps import WARMUP_RATIO, count_warmup
 
+Censoring = Sequence[bool] | Flags | None  # whether each duration was cut short
+
 SMALL_SAMPLE = 30
 EQUAL = 1e-9  # relative range within which durations count as one constant
 OUTLIER_THRESHOLD = 8.0  # robust standard deviations above the median logarithm
@@ -45,9 +47,7 @@ class Sample:
     warnings: tuple[str, ...]
 
 
-def clean(
-    durations: Sequence[float] | Floats, censored: Sequence[bool] | Flags | None, zeros: str
-) -> Sample:
+def clean(durations: Sequence[float] | Floats, censored: Censoring, zeros: str) -> Sample:
     """Validate durations and separate the zeros.
 
     Raises DataError if there is nothing to fit (E0810), ``zeros`` is invalid (E0811), zeros are
@@ -154,9 +154,7 @@ def validate_durations(durations: Sequence[float] | Floats) -> Floats:
     return x
 
 
-def _validate_censoring(
-    censored: Sequence[bool] | Flags | None, durations: Sequence[float] | Floats
-) -> Flags | None:
+def _validate_censoring(censored: Censoring, durations: Sequence[float] | Floats) -> Flags | None:
     if censored is None:
         return None
     cut = np.asarray(censored)

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Floats
-from spn.core.distributions.base import Distribution
 from spn.traces.fitting.density import log_density
+from spn.traces.fitting.estimate import FitFunction
 
 FOLDS = 5
 MAX_SAMPLE_SIZE = 5000
 
 
 def cross_validate(
-    estimate: Callable[[Floats], Distribution],
+    estimate: FitFunction,
     x: Floats,
     rng: np.random.Generator,
 ) -> float:

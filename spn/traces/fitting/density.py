@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import ArrayFunction, Flags, Floats, Ints
 from spn.core.distributions.base import Distribution, PhaseType
 from spn.core.distributions.beta import Beta
 from spn.core.distributions.erlang import Erlang
@@ -154,7 +153,7 @@ def _add_logarithms(terms: list[Floats]) -> Floats:
     return np.asarray(np.logaddexp.reduce(terms, axis=0))
 
 
-def _evaluate_on_support(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
+def _evaluate_on_support(inside: Flags, y: Floats, f: ArrayFunction) -> Floats:
     values = np.full(len(y), -np.inf)
     values[inside] = f(y[inside])
     return values

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import ArrayFunction, Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.empirical import Empirical
@@ -26,6 +26,8 @@ from spn.core.distributions.weibull import Weibull
 from spn.core.expr.nodes import exact
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import FitError
+
+FitFunction = Callable[[Floats], Distribution]
 
 MAX_SHAPE = 1e12
 MAX_STAGES = 10_000  # higher Erlang orders are not useful as models
@@ -85,7 +87,7 @@ def weibull(x: Floats, weights: Floats | None = None) -> Weibull:
 def hyperexponential(x: Floats) -> HyperExponential:
     """Fit two branches by EM, starting from a moment match. Requires cv > 1."""
     mean = float(x.mean())
-    cv = float(x.std() / x.mean())
+    cv = compute_cv(x)
     if cv <= 1:
         raise FitError(f"the durations vary less than an exponential (cv {cv:.4g})")
     start = balanced(1.0, max(cv, 1.05))
@@ -113,7 +115,7 @@ def empirical(x: Floats) -> Empirical:
 
 
 # family -> (estimator, number of parameters)
-ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {
+ESTIMATORS: dict[str, tuple[FitFunction, int]] = {
     "exp": (exponential, 1),
     "erlang": (erlang, 2),
     "gamma": (gamma, 2),
@@ -121,7 +123,7 @@ ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {
     "weibull": (weibull, 2),
     "hyperexp": (hyperexponential, 3),
 }
-DISCRETE: dict[str, Callable[[Floats], Distribution]] = {
+DISCRETE: dict[str, FitFunction] = {
     "det": deterministic,
     "empirical": empirical,
 }
@@ -210,9 +212,7 @@ def _mixture_likelihood(theta: Floats, x: Floats) -> float:
     return float(np.log(np.maximum(density, 1e-300)).sum())
 
 
-def _squarem(
-    step: Callable[[Floats], Floats], theta: Floats, gain: Callable[[Floats], float]
-) -> Floats:
+def _squarem(step: ArrayFunction, theta: Floats, gain: Callable[[Floats], float]) -> Floats:
     """Iterate with squared extrapolation, using plain steps when ``gain`` would decrease."""
     best = gain(theta)
     for _ in range(EM_CYCLES):
@@ -242,3 +242,8 @@ def _squarem(
         if abs(best - before) <= EM_TOLERANCE * max(1.0, abs(best)):
             break
     return theta
+
+
+def compute_cv(x: Floats) -> float:
+    """Return the coefficient of variation of a sample."""
+    return float(x.std() / x.mean())

@@ -15,6 +15,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.immutable import immutable
 from spn.traces.fitting import bounded, estimate, hyper_erlang, mixtures, shift
+from spn.traces.fitting.estimate import FitFunction
 
 END = 2  # effective number of parameters per endpoint
 # Log-likelihood tolerance for bootstrap refits, far below the sampling variation.
@@ -44,9 +45,7 @@ class Estimator:
     least: int = 0
 
 
-def _plain(
-    name: str, estimate: Callable[[Floats], Distribution], parameters: int, min_samples: int = 0
-) -> Estimator:
+def _plain(name: str, estimate: FitFunction, parameters: int, min_samples: int = 0) -> Estimator:
     return Estimator(
         name=name,
         estimate=lambda x, criterion: estimate(x),

@@ -9,7 +9,6 @@ Quindimil, Metrika 40 (1993) 243).
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from dataclasses import replace
 
 import numpy as np
@@ -25,6 +24,7 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.shifted import Shifted
 from spn.core.immutable import immutable
 from spn.traces.fitting.density import evaluate_cdf, log_survival
+from spn.traces.fitting.estimate import FitFunction
 
 SAMPLES = 200  # bootstrap replicates; the smallest p-value is 1/201
 # At this size, sqrt(n) times the KS distance is close to its limiting distribution.
@@ -107,7 +107,7 @@ def statistics(distribution: Distribution, steps: Steps) -> tuple[float, float]:
 def assess(
     distribution: Distribution,
     durations: Floats,
-    refit: Callable[[Floats], Distribution],
+    refit: FitFunction,
     rng: np.random.Generator,
     samples: int = SAMPLES,
     grid: float = 0.0,

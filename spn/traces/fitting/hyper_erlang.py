@@ -25,6 +25,7 @@ from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, bin_durations, full_sample
 from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend, assign_weights
 from spn.traces.fitting.errors import FitError
+from spn.traces.fitting.estimate import compute_cv
 
 STAGES = 20  # total over all branches
 BRANCHES = 3
@@ -42,7 +43,7 @@ def hyper_erlang(
 ) -> Distribution:
     """Fit a mixture of at least two Erlang distributions. Requires cv^2 >= 1 / stages."""
     mean = float(x.mean())
-    cv = float(x.std() / x.mean())
+    cv = compute_cv(x)
     if cv == 0 or 1 / cv**2 > stages:
         raise FitError(f"it would take more than {stages} stages (cv {cv:.4g})")
     fine = _normalise(bin_durations(x, FINE), mean)

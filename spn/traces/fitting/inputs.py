@@ -84,7 +84,7 @@ def require_durations(trace: Trace) -> None:
     """Raise DataError (E0803) if a trace has neither records nor steps."""
     if len(trace) == 0 and len(trace.mark_number) == 0:
         raise make_error(
-            DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace)
+            DataError, "E0803", f"{trace.path} holds no durations", help=_problems(trace)
         )
 
 
@@ -125,7 +125,7 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
         raise make_error(
             DataError,
             "E0804",
-            f"no step of {trace.origin.path} holds any {name}",
+            f"no step of {trace.path} holds any {name}",
             help=repr(complete_steps),
         )
     return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step"

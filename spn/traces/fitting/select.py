@@ -20,6 +20,7 @@ from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import exact
+from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.traces.fitting.censored import (
@@ -32,6 +33,7 @@ from spn.traces.fitting.censored import (
 )
 from spn.traces.fitting.clean import (
     SMALL_SAMPLE,
+    Censoring,
     Sample,
     clean,
     equal,
@@ -40,7 +42,7 @@ from spn.traces.fitting.clean import (
 )
 from spn.traces.fitting.cross_validation import cross_validate
 from spn.traces.fitting.density import log_density
-from spn.traces.fitting.estimate import DISCRETE
+from spn.traces.fitting.estimate import DISCRETE, compute_cv
 from spn.traces.fitting.families import AUTO, ESTIMATED
 from spn.traces.fitting.goodness_of_fit import (
     SAMPLES,
@@ -131,14 +133,14 @@ def _data(x: Floats) -> _Data:
 # Poorly fitting candidates overflow and underflow harmlessly.
 @np.errstate(divide="ignore", over="ignore", invalid="ignore", under="ignore")
 def fit(  # noqa: PLR0913 (one keyword for each option)
-    durations: Sequence[float] | Floats | Trace | str | os.PathLike[str],
+    durations: Sequence[float] | Floats | Trace | StrPath,
     family: str = "auto",
     criterion: str = "aicc",
     *,
     name: str | None = None,
     method: str = "likelihood",
     zeros: str = "mass",
-    censored: Sequence[bool] | Flags | None = None,
+    censored: Censoring = None,
     every: bool = False,
     seed: int = 0,
     samples: int = SAMPLES,
@@ -248,7 +250,7 @@ def _check_options(options: _FitOptions, family: str) -> None:
 
 
 def _fit_selected(
-    selected: Selection, censored: Sequence[bool] | Flags | None, zeros: str, options: _FitOptions
+    selected: Selection, censored: Censoring, zeros: str, options: _FitOptions
 ) -> Fit:
     """Fit the positive durations, and add the zeros and the warnings about the sample."""
     sample = clean(selected.durations, censored, zeros)
@@ -390,7 +392,7 @@ def _choose_matching(
     remaining = [a for a in candidates if a.distribution is not None]
     skipped: list[str] = []
     while any(math.isfinite(a.cv) for a in remaining):
-        chosen, reason = _select_family(remaining, criterion, float(x.std() / x.mean()))
+        chosen, reason = _select_family(remaining, criterion, compute_cv(x))
         assert chosen.distribution is not None
         if (mismatch := _compare_with_sample(chosen.distribution, x)) is None:
             return (
@@ -595,7 +597,7 @@ def _build_fit(
         parameters=_parameters(chosen.distribution),
         n=len(x),
         mean=float(x.mean()),
-        cv=float(x.std() / x.mean()),
+        cv=compute_cv(x),
         log_likelihood=chosen.log_likelihood,
         aicc=chosen.aicc,
         bic=chosen.bic,
@@ -727,7 +729,7 @@ def _without_density(
     candidates: tuple[Alternative, ...] = (),
 ) -> Fit:
     distribution = NOT_BY_LIKELIHOOD[name](x)
-    cv = float(x.std() / x.mean()) if np.ptp(x) > 0 else 0.0
+    cv = compute_cv(x) if np.ptp(x) > 0 else 0.0
     constant = name == "det" and equal(x, 0.0)
     if name == "det" and not constant:
         warnings = [

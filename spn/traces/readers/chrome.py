@@ -14,7 +14,7 @@ import math
 import re
 from array import array
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, Final
@@ -34,6 +34,7 @@ from spn.traces.records import (
     NO_TIME,
     OVERLAPPING_MARKS,
     Collective,
+    JsonObject,
     Kind,
     Layer,
     Origin,
@@ -59,7 +60,6 @@ MAX_MISSING_FRACTION: Final = 0.5
 ASYNC: Final = "async"  # pseudo-thread for asynchronous events, which may overlap
 NESTING_SLACK_NS: Final = 1000  # ends may disagree by a microsecond of rounding
 
-Event = Mapping[str, Any]
 
 # Actions that determine how an event's arguments are processed.
 _SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE, _LAYER, _STORE = range(10)
@@ -194,7 +194,13 @@ class Events:
                 self._add_with_arguments(event, action, label, thread, start_ns, duration_ns)
 
     def _add_with_arguments(  # noqa: PLR0912 (inlined, since it runs for each event)
-        self, event: Event, action: int, label: int, thread: int, start_ns: int, duration_ns: int
+        self,
+        event: JsonObject,
+        action: int,
+        label: int,
+        thread: int,
+        start_ns: int,
+        duration_ns: int,
     ) -> None:
         arguments = event.get("args")
         if action == _MARK:
@@ -248,7 +254,7 @@ class Events:
                 self.table.communicators[self.entry] = str(arguments["Process Group Name"])
         self.table.add(label, thread, start_ns, duration_ns, size, group, key, self.entry)
 
-    def _add_store(self, arguments: Mapping[str, Any], start_ns: int, end_ns: int) -> None:
+    def _add_store(self, arguments: JsonObject, start_ns: int, end_ns: int) -> None:
         """Note the size of a DTensor's shard, for which its operator is called again within itself."""
         entry, first, last = self.gradient
         if not first <= start_ns < last:
@@ -258,7 +264,7 @@ class Events:
         elif end_ns <= self.stored_ns and (size := _size_input(arguments, 0)) >= 0:
             self.shard_sizes[entry] = size
 
-    def _add_layer(self, name: str, arguments: Mapping[str, Any]) -> None:
+    def _add_layer(self, name: str, arguments: JsonObject) -> None:
         """Note the shapes of an operator's activations and weights."""
         shapes = _shapes(arguments)
         if name in _LAYERS:
@@ -269,7 +275,7 @@ class Events:
         if index < len(shapes) and isinstance(arguments.get("Input type"), list):
             self.weights[self.entry] = shapes[index], _size_input(arguments, index)
 
-    def _node(self, event: Event, arguments: Mapping[str, Any], label: int) -> tuple[int, int]:
+    def _node(self, event: JsonObject, arguments: JsonObject, label: int) -> tuple[int, int]:
         """Label a TensorFlow operation, whose name and inputs are in the arguments."""
         node = arguments.get("name")
         op = str(event.get("name", ""))
@@ -342,7 +348,7 @@ class Events:
         ):
             self.signatures.add("BytePS timeline")
 
-    def _thread(self, event: Event) -> int:
+    def _thread(self, event: JsonObject) -> int:
         pid = event.get("pid")
         tid = event.get("tid")
         thread = self.table.thread("" if pid is None else str(pid), "" if tid is None else str(tid))
@@ -350,7 +356,9 @@ class Events:
             self.rows[pid, tid] = thread
         return thread
 
-    def _report_invalid(self, event: Event, start: float, duration: float, action: int) -> None:
+    def _report_invalid(
+        self, event: JsonObject, start: float, duration: float, action: int
+    ) -> None:
         """Count an event that has no usable time, without creating a record."""
         name = str(event.get("name", ""))
         problem = self.table.problem
@@ -374,7 +382,7 @@ class Events:
             elif isinstance(arguments, dict):
                 self._count_index(arguments)
 
-    def _count_index(self, arguments: Event) -> None:
+    def _count_index(self, arguments: JsonObject) -> None:
         index = arguments.get("Ev Idx", arguments.get("Profiler Event Index"))
         if isinstance(index, int):
             self.numbered += 1
@@ -382,7 +390,7 @@ class Events:
 
     # --- phases other than complete events --------------------------------------------------------
 
-    def _add_other(self, event: Event) -> None:
+    def _add_other(self, event: JsonObject) -> None:
         phase = event.get("ph")
         if not isinstance(phase, str):
             self.table.problem("entry without a phase", str(event)[:60])
@@ -395,7 +403,7 @@ class Events:
         elif phase in _ASYNC:
             self._async(event, _ASYNC[phase] > 0)
 
-    def _metadata(self, event: Event) -> None:
+    def _metadata(self, event: JsonObject) -> None:
         arguments = event.get("args")
         name = arguments.get("name") if isinstance(arguments, dict) else None
         if not isinstance(name, str):
@@ -407,7 +415,7 @@ class Events:
         elif event.get("name") == "thread_name":
             self.thread_names[pid, tid] = name
 
-    def _add_endpoint(self, event: Event, begins: bool) -> None:
+    def _add_endpoint(self, event: JsonObject, begins: bool) -> None:
         timestamp = _number(event.get("ts"))
         if not abs(timestamp) < MAX_TIME_US:
             self.table.problem("event without a time or duration", str(event.get("name", "")))
@@ -436,7 +444,7 @@ class Events:
             )
         )
 
-    def _async(self, event: Event, begins: bool) -> None:
+    def _async(self, event: JsonObject, begins: bool) -> None:
         timestamp = _number(event.get("ts"))
         name = str(event.get("name", ""))
         identity = event.get("id", event.get("id2", ""))
@@ -473,7 +481,7 @@ class Events:
         else:
             self.table.problem("end without a begin", name)
 
-    def _flow(self, event: Event, phase: int) -> None:
+    def _flow(self, event: JsonObject, phase: int) -> None:
         category = str(event.get("cat", ""))
         timestamp = _number(event.get("ts"))
         if event.get("name") == "launch" or not abs(timestamp) < MAX_TIME_US:
@@ -495,7 +503,7 @@ class Events:
         elif label <= -2:
             self.marks[start, -2 - label] = end - start
         else:
-            self.table.add(label, thread, start, end - start, size, -1, -1, entry)
+            self.table.add(label, thread, start, end - start, size, entry=entry)
 
     def close(self) -> None:
         """Match each end event to the innermost open begin on its thread, by name if given."""
@@ -539,13 +547,13 @@ class Events:
             self.table.problem("begin without an end", texts[row[4]])
 
 
-def _shapes(arguments: Mapping[str, Any]) -> list[str]:
+def _shapes(arguments: JsonObject) -> list[str]:
     shapes = arguments.get("Input Dims")
     # A list of tensors is recorded as a list of shapes.
     return re.findall(r"\[[\d, ]+\]", str(shapes)) if isinstance(shapes, list) else []
 
 
-def _size_input(arguments: Mapping[str, Any], index: int) -> int:
+def _size_input(arguments: JsonObject, index: int) -> int:
     """Return the bytes of one input of an operator, or -1 if they are unknown."""
     lists = {key: arguments.get(key) for key in ("Input Dims", "Input type")}
     return classify.size({k: x[index : index + 1] for k, x in lists.items() if isinstance(x, list)})
@@ -557,7 +565,7 @@ def _clear_activation_gradients(events: Events, columns: Columns) -> None:
     entries = [entry for entry, shape in events.gradient_shapes.items() if shape in shapes]
     inputs = np.isin(columns.entry, entries)
     total = columns.bytes[np.isin(columns.entry, list(events.gradient_shapes))].sum()
-    has_checkpoints = any(name == "CheckpointFunction" for name, *_ in events.table.labels)
+    has_checkpoints = "CheckpointFunction" in events.table.names
     if not has_checkpoints and (cleared := columns.bytes[inputs].sum()) > max(0, total) / 100:
         example = f"{cleared / total:.0%} of all bytes; if they are parameters, set -p size=BYTES"
         events.table.problem(INPUT_GRADIENTS, example)
@@ -566,13 +574,13 @@ def _clear_activation_gradients(events: Events, columns: Columns) -> None:
 
 def _select_backward(table: Table, columns: Columns) -> Flags:
     """Mark the records of the backward pass."""
-    is_backward = [bool(_BACKWARD.search(name)) for name, *_ in table.labels]
+    is_backward = [bool(_BACKWARD.search(name)) for name in table.names]
     return np.array(is_backward, dtype=bool)[columns.label]
 
 
 def _weigh_frozen_parameters(events: Events, columns: Columns) -> float:
     """Estimate the bytes of the weights that get no gradient, relative to those that do."""
-    end = columns.start_ns + columns.duration_ns
+    end = columns.end_ns
     backward = _select_backward(events.table, columns)
     uses = np.flatnonzero(np.isin(columns.entry, list(events.weights)))
     # Autocast nests an operator in itself, and checkpoints repeat it in the backward pass.
@@ -595,12 +603,12 @@ def _weigh_frozen_parameters(events: Events, columns: Columns) -> float:
 
 def _trim_closures(table: Table, columns: Columns) -> Columns:
     """Start each ``optimizer.step(closure)`` after the backward pass and exchange that it contains."""
-    names = [label[0] for label in table.labels]
-    kind, layer = (by_label(table, field)[columns.label] for field in (1, 2))
+    names = table.names
+    kind, layer = (by_label(table, columns, field) for field in (1, 2))
     is_gradient = np.array([name == classify.GRADIENT for name in names], dtype=bool)[columns.label]
     updates = np.flatnonzero((kind == Kind.UPDATE) & (layer != Layer.DEVICE))
     start = columns.start_ns
-    end = columns.start_ns + columns.duration_ns
+    end = columns.end_ns
     first, last = np.searchsorted(start[is_gradient], [start[updates], end[updates]])
     if not len(closures := updates[first < last]):
         return columns
@@ -608,9 +616,7 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
     in_pass |= (
         (kind == Kind.COMMUNICATION)
         & (layer != Layer.DEVICE)
-        & np.isin(
-            by_label(table, 3)[columns.label], (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER)
-        )
+        & np.isin(by_label(table, columns, 3), (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER))
     )
     for i in closures.tolist():
         inside = (in_pass | is_gradient) & (start >= start[i]) & (end < end[i])
@@ -623,7 +629,7 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
     return replace(columns, duration_ns=end - start).select(order)
 
 
-def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> Trace:
+def trace(events: Events, about: JsonObject, path: str, sha256: str) -> Trace:
     """Build a trace from the accumulated events."""
     events.close()
     table = events.table
@@ -633,7 +639,7 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     format_ = _detect_profiler(events, about)
     _rename_threads(events)
     _clear_activation_gradients(events, columns)
-    layer = by_label(table, 2)[columns.label]
+    layer = by_label(table, columns, 2)
     pairs = to_rows(events.launches, 2)
     events.launches = array("q")
     launched, launches = launches_of(columns, layer, pairs[pairs[:, 0] >= 0], table)
@@ -656,7 +662,7 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
         step = step_of(launched, marks)
     elif not events.marks and events.step_numbers:
         marks, step = _marks_from_arguments(to_rows(events.step_numbers, 2), columns, rank)
-    kind = by_label(table, 1)[columns.label]
+    kind = by_label(table, columns, 1)
     kind = _update_kernels(kind, layer, columns, launched)
     _check_integrity(events)
     _check_nesting(table, columns, layer)
@@ -690,7 +696,7 @@ def _check_nesting(table: Table, columns: Columns, layer: Ints) -> None:
         )
 
 
-def _detect_profiler(events: Events, about: Mapping[str, Any]) -> str:
+def _detect_profiler(events: Events, about: JsonObject) -> str:
     if about.get("writer") == TIMELINE:
         return TIMELINE
     if "Kineto" in events.signatures or "deviceProperties" in about or "distributedInfo" in about:
@@ -767,11 +773,11 @@ def describe_collectives(columns: Columns, table: Table, layer: Ints, launches: 
     Generic or SendRecv can be any collective.
     """
     labels = list(table.labels)
-    kind, pattern = (by_label(table, field)[columns.label] for field in (1, 3))
+    kind, pattern = (by_label(table, columns, field) for field in (1, 3))
     ranges = np.flatnonzero((layer != Layer.DEVICE) & (pattern != Collective.NONE))
     kernels = launches[:, 0]
     unsized = launches[(kind[kernels] == Kind.COMMUNICATION) & (columns.bytes[kernels] < 0)]
-    end = columns.start_ns + columns.duration_ns
+    end = columns.end_ns
     for thread in np.unique(columns.thread[unsized[:, 1]]).tolist():
         candidates = ranges[columns.thread[ranges] == thread]
         pairs = unsized[columns.thread[unsized[:, 1]] == thread]
@@ -824,7 +830,7 @@ def _marks_from_arguments(step_numbers: Ints, columns: Columns, rank: Ints) -> t
     start = np.full(len(numbers), 2**62)
     end = np.full(len(numbers), -(2**62))
     np.minimum.at(start, place, columns.start_ns[matched])
-    np.maximum.at(end, place, (columns.start_ns + columns.duration_ns)[matched])
+    np.maximum.at(end, place, columns.end_ns[matched])
     return Marks(number=numbers, start_ns=start, duration_ns=end - start), step
 
 
@@ -869,7 +875,7 @@ def _tensorflow_marks(table: Table, columns: Columns) -> Marks:
 
     A file with a single execution gets the number -1, because its step number is not recorded.
     """
-    sources = [i for i, label in enumerate(table.labels) if label[0] == "_SOURCE"]
+    sources = [i for i, name in enumerate(table.names) if name == "_SOURCE"]
     at = np.flatnonzero(np.isin(columns.label, sources))
     starts = columns.start_ns[at[columns.thread[at] == columns.thread[at[:1]]]]
     if len(starts) < 2:
@@ -877,7 +883,7 @@ def _tensorflow_marks(table: Table, columns: Columns) -> Marks:
     # A merged timeline also spans the time in which the program saved each execution, or ran
     # others without tracing them. An execution therefore ends with its own last record.
     first_records = np.searchsorted(columns.start_ns, starts)
-    ends = np.maximum.reduceat(columns.start_ns + columns.duration_ns, first_records)
+    ends = np.maximum.reduceat(columns.end_ns, first_records)
     numbers = np.arange(len(starts)) if len(starts) > 1 else np.full(len(starts), -1)
     return Marks(number=numbers, start_ns=starts, duration_ns=ends - starts)
 
@@ -886,7 +892,7 @@ def _input_dependencies(events: Events, columns: Columns) -> Ints:
     """Link each named input to the latest earlier record of that name."""
     if not events.inputs:
         return NO_DEPENDENCIES
-    names = [label[0] for label in events.table.labels]
+    names = events.table.names
     latest: dict[str, int] = {}
     pairs = []
     for i, (label, entry) in enumerate(
@@ -903,7 +909,7 @@ def _nanoseconds(microseconds: float) -> int:
     return integer_part * 1000 + round((microseconds - integer_part) * 1000)
 
 
-def _rank(about: Mapping[str, Any]) -> int:
+def _rank(about: JsonObject) -> int:
     info = about.get("distributedInfo")
     rank = info.get("rank") if isinstance(info, dict) else None
     return rank if isinstance(rank, int) and 0 <= rank < 2**31 else -1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from array import array
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from itertools import chain, islice
 
@@ -14,7 +14,8 @@ import numpy as np
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.traces.classify import by_name, find_pattern
-from spn.traces.files import UTF16, Source
+from spn.traces.errors import make_meaning_error
+from spn.traces.files import Options, Source, detect_encoding
 from spn.traces.ranks import Position
 from spn.traces.readers.csv_rows import Report, Row, detect_delimiter, is_number, numbered_rows
 from spn.traces.readers.table_columns import (
@@ -44,7 +45,7 @@ MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 
 def recognises(head: bytes) -> bool:
     """Detect a table by a numeric first row, a known column name, or names above numbers."""
-    text = head.decode("utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace")
+    text = head.decode(detect_encoding(head), errors="replace")
     lines = [
         line
         for line in text.splitlines()[:_SNIFF_LINES]
@@ -65,7 +66,7 @@ def recognises(head: bytes) -> bool:
     )
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read one record per row.
 
     Raises DataError for ambiguous columns (E0806) and non-numeric cells (E0807).
@@ -77,7 +78,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
 
 
 def _open_table(
-    source: Source, options: Mapping[str, str], report: Report
+    source: Source, options: Options, report: Report
 ) -> tuple[list[Column], Iterator[Row]]:
     rows = numbered_rows(source, report)
     first = next(rows, None)
@@ -87,21 +88,17 @@ def _open_table(
     return (header, rows) if header else (parse_header(["duration"]), chain([first], rows))
 
 
-def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[Column] | None:
+def _header(row: Sequence[str], path: str, options: Options) -> list[Column] | None:
     """Parse the first row as a header, or return None if it is a single duration."""
     if not any(is_number(c) for c in row):
         return parse_header(row)
     if len(row) > 1:
-        raise make_error(
-            DataError,
-            "E0806",
+        raise make_meaning_error(
             f"{path} has {len(row)} columns and no header",
             help="add a header line that names them",
         )
     if "unit" not in options:
-        raise make_error(
-            DataError,
-            "E0806",
+        raise make_meaning_error(
             f"{path} is one column without a header: in which unit?",
             help='give its unit, as in --unit s or --unit ms, or unit = "ms" in fit(…)',
         )
@@ -220,7 +217,7 @@ def _label(table: Table, name: str, on_device: bool = False) -> int:
 
 
 def read_flagged(
-    source: Source, column: str, operation: str, options: Mapping[str, str]
+    source: Source, column: str, operation: str, options: Options
 ) -> list[tuple[float, bool]]:
     """Read the seconds and a 0/1 column of the valid rows of an operation, including zeros.
 
@@ -297,7 +294,7 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     start = np.full(len(pairs), 2**62)
     end = np.full(len(pairs), NO_TIME)
     np.minimum.at(start, step, columns.start_ns)
-    np.maximum.at(end, step, columns.start_ns + columns.duration_ns)
+    np.maximum.at(end, step, columns.end_ns)
     numbered = pairs[:, 1] >= 0
     has_start = start > NO_TIME
     place = np.where(numbered, np.cumsum(numbered) - 1, -1)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice
 
 from spn.core.errors import DataError, make_error
+from spn.traces.errors import make_content_error
 from spn.traces.files import Source
 from spn.traces.labels import rank_counter
 
@@ -139,12 +140,8 @@ def _split_lines(source: Source, report: Report) -> Iterator[Row]:
 
 def _split_quoted(line: str, delimiter: str, path: str) -> list[str]:
     if line.count('"') % 2:
-        raise make_error(
-            DataError, "E0802", f"{path} has a quoted cell that runs over several lines"
-        )
+        raise make_content_error(f"{path} has a quoted cell that runs over several lines")
     try:
         return next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
     except csv.Error as error:
-        raise make_error(
-            DataError, "E0802", f"{path} has a line that is not valid CSV: {error}"
-        ) from None
+        raise make_content_error(f"{path} has a line that is not valid CSV: {error}") from None

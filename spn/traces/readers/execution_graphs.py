@@ -10,7 +10,7 @@ https://github.com/facebookresearch/param (et_replay).
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,11 +19,12 @@ from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
 from spn.traces import classify
-from spn.traces.files import Source
+from spn.traces.classify import sum_known
+from spn.traces.errors import make_content_error, make_damage_error
+from spn.traces.files import Options, Source
 from spn.traces.readers.protobuf import Schema, decode_text, record_bounds
-from spn.traces.records import NO_TIME, Collective, Kind, Layer, Origin, Trace
+from spn.traces.records import NO_TIME, Collective, JsonObject, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish, to_rows
 
 # NodeType
@@ -90,7 +91,7 @@ class Graph:
     rank: int = -1
     groups: dict[str, dict[str, Any]] = field(default_factory=dict)  # by name, as in pg_config
 
-    def trace(self, source: Source, format_: str, about: Mapping[str, Any]) -> Trace:
+    def trace(self, source: Source, format_: str, about: JsonObject) -> Trace:
         """Build the trace, reporting dependencies on missing nodes as problems."""
         if not self.nodes:
             self.table.problem("trace without any events", source.path)
@@ -137,7 +138,7 @@ class ExecutionConsumer:
             else:
                 self.graph.table.problem("node without an id", str(node)[:60])
 
-    def _node(self, node: Mapping[str, Any]) -> None:
+    def _node(self, node: JsonObject) -> None:
         graph = self.graph
         table = self.graph.table
         node_id = node["id"]
@@ -173,34 +174,32 @@ class ExecutionConsumer:
         for tensor in _tensors(_values(node, "outputs")):
             graph.writer[tensor] = node_id
 
-    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+    def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace, or raise DataError if there is no valid node."""
         if cut:
             self.graph.table.problem(
                 "event cut off at the end of the file", "the writer was stopped"
             )
         if not self.graph.nodes:
-            raise make_error(
-                DataError,
-                "E0802",
+            raise make_content_error(
                 f"{source.path} is JSON, but not a trace: it has no traceEvents (found: nodes)",
             )
         return self.graph.trace(source, "PyTorch Execution Trace", about)
 
 
-def _attributes(node: Mapping[str, Any]) -> dict[str, Any]:
+def _attributes(node: JsonObject) -> dict[str, Any]:
     listed = node.get("attrs")
     if not isinstance(listed, list):
         return {}
     return {str(a.get("name")): a.get("value") for a in listed if isinstance(a, dict)}
 
 
-def _values(node: Mapping[str, Any], name: str) -> Any:
+def _values(node: JsonObject, name: str) -> Any:
     entry = node.get(name)
     return entry.get("values") if isinstance(entry, dict) else entry
 
 
-def _types(node: Mapping[str, Any]) -> Any:
+def _types(node: JsonObject) -> Any:
     entry = node.get("inputs")
     return entry.get("types") if isinstance(entry, dict) else node.get("input_types")
 
@@ -227,7 +226,7 @@ def _tensors(values: Any) -> list[tuple[Any, ...]]:
     return tensors
 
 
-def _execution_kind(name: str, attributes: Mapping[str, Any]) -> tuple[Kind, Layer]:
+def _execution_kind(name: str, attributes: JsonObject) -> tuple[Kind, Layer]:
     if name.startswith(("[", "##")):
         return Kind.OTHER, Layer.HOST
     if name == "record_param_comms" and attributes.get("collective_name") in ("wait", "init"):
@@ -241,7 +240,7 @@ def _execution_kind(name: str, attributes: Mapping[str, Any]) -> tuple[Kind, Lay
     ) else layer
 
 
-def _execution_size(node: Mapping[str, Any], attributes: Mapping[str, Any]) -> int:
+def _execution_size(node: JsonObject, attributes: JsonObject) -> int:
     elements = attributes.get("in_msg_nelems")
     kind = str(attributes.get("dtype", "")).lower()
     width = classify.width(kind)
@@ -254,8 +253,8 @@ def _execution_size(node: Mapping[str, Any], attributes: Mapping[str, Any]) -> i
         if isinstance(values, list) and isinstance(types, list)
         else []
     )
-    known_sizes = [s for s in sizes if s >= 0]
-    return sum(known_sizes) if known_sizes and sum(known_sizes) < _MAX_INTEGER else -1
+    total = sum_known(sizes)
+    return total if total < _MAX_INTEGER else -1
 
 
 def _bytes_of(value: Any) -> int:
@@ -270,8 +269,7 @@ def _bytes_of(value: Any) -> int:
     ):
         return int(value[3]) * int(value[4]) if value[3] >= 0 and value[4] >= 0 else -1
     inner = [_bytes_of(v) for v in value[:1000] if isinstance(v, list)]
-    known_sizes = [size for size in inner if size >= 0]
-    return sum(known_sizes) if known_sizes else -1
+    return sum_known(inner)
 
 
 # --- Chakra ---------------------------------------------------------------------------------------
@@ -358,7 +356,7 @@ class ChakraConsumer:
             else:
                 self.graph.table.problem("node without an id", str(element)[:60])
 
-    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+    def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace, reporting a truncated file as a problem."""
         if cut:
             self.graph.table.problem(
@@ -367,7 +365,7 @@ class ChakraConsumer:
         return self.graph.trace(source, "Chakra", about)
 
 
-def _from_json(element: Mapping[str, Any]) -> Node:
+def _from_json(element: JsonObject) -> Node:
     fields = {key.lower().replace("_", ""): value for key, value in element.items()}
     attributes = {
         key: value
@@ -423,7 +421,7 @@ def recognises(head: bytes) -> bool:
     )
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read a binary Chakra trace up to the first damaged node, which is reported.
 
     Raises DataError (E0802) if no valid node precedes the damage.
@@ -443,12 +441,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             at = end
     except DecodeError as error:
         if not graph.nodes:
-            raise make_error(
-                DataError,
-                "E0802",
-                f"{source.path} is a damaged Chakra trace: {error}",
-                help="write it again",
-            ) from None
+            raise make_damage_error(source.path, "Chakra trace", error, "write it again") from None
         graph.table.problem("event cut off at the end of the file", str(error))
     return graph.trace(source, "Chakra", about)
 

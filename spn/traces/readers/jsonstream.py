@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.traces.errors import make_content_error
 from spn.traces.files import HEAD, Source
 
 CONTEXT_LENGTH = 30  # characters shown on each side of a syntax error
@@ -107,9 +108,7 @@ class Window:
                 message = error.msg
                 position = error.pos
             except RecursionError:
-                raise make_error(
-                    DataError,
-                    "E0802",
+                raise make_content_error(
                     f"{self.source.path} nests its values too deeply to be a trace",
                 ) from None
             else:

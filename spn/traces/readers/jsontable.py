@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Any
 
-from spn.traces.files import Source
+from spn.traces.files import Options, Source
 from spn.traces.labels import Role, parse_label
 from spn.traces.readers.csv_durations import build_trace
 from spn.traces.readers.csv_rows import SAMPLE_ROWS
@@ -29,7 +29,7 @@ def recognises(head: bytes) -> bool:
     return is_list or bool(_FIRST_RECORD.match(head) and has_time and not is_trace)
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read one record per object, or per number of a plain list.
 
     Raises DataError for invalid JSON (E0802), ambiguous columns (E0806) and non-numeric times

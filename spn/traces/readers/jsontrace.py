@@ -6,13 +6,14 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from spn.core.errors import DataError, SpnError, make_error
+from spn.core.errors import SpnError
 from spn.core.garbage import pause_collection
 from spn.traces.classify import TIMELINE
-from spn.traces.files import Source
+from spn.traces.errors import make_content_error
+from spn.traces.files import Options, Source
 from spn.traces.readers import chrome, execution_graphs, stepstats, xplane
 from spn.traces.readers.jsonstream import Document, is_json
-from spn.traces.records import Trace
+from spn.traces.records import JsonObject, Trace
 
 _EPOCH_NS = range(10**18, 4 * 10**18)  # the years 2001 to 2096
 _METADATA_KEYS = (
@@ -36,7 +37,7 @@ class Consumer(Protocol):
     def take(self, elements: Sequence[Any]) -> None:
         """Process the next batch of elements of the streamed array."""
 
-    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+    def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace. ``about`` holds other top-level values, and ``cut`` marks truncation."""
 
 
@@ -66,7 +67,7 @@ class ChromeConsumer:
                         event[key] = (event[key] - base) / 1000
         self.events.take(elements)
 
-    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+    def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace, reporting truncation and nanosecond timestamps as problems."""
         if self.base_ns:
             about = {**about, "baseTimeNanoseconds": self.base_ns}
@@ -98,7 +99,7 @@ def recognises(head: bytes) -> bool:
     return is_json(head) and not re.match(rb"""\s*(\[[^][{"\n]+\]\s*\S|\{'\w+': \d)""", head)
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read any supported JSON trace. Raise DataError (E0802) for other JSON."""
     with pause_collection():
         return _read(source)
@@ -167,4 +168,4 @@ def _not_a_trace_error(source: Source, document: Document, keys: Sequence[str]) 
         message = (
             f"{source.path} is a JSON array, but not of trace events (objects with ph, ts, dur)"
         )
-    return make_error(DataError, "E0802", message)
+    return make_content_error(message)

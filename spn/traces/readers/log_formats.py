@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from spn.core.errors import DataError, make_error
+from spn.traces.errors import make_meaning_error
 from spn.traces.labels import STEP, Label, Role
 from spn.traces.readers.log_fields import MINUS, MULTIPLIER, UNIT, find_timers
 
@@ -169,13 +169,11 @@ def compile_user_pattern(pattern: str) -> re.Pattern[str]:
     try:
         compiled = compile_pattern(pattern)
     except (re.error, OverflowError) as error:
-        raise make_error(
-            DataError, "E0806", f"the pattern is not a regular expression: {error}"
-        ) from None
+        raise make_meaning_error(f"the pattern is not a regular expression: {error}") from None
     if not set() < compiled.groupindex.keys() - {"unit"} <= set(USER_FIELDS):
         names = ", ".join(f"{{{name}}}" for name in USER_FIELDS)
         message = f"the pattern must have fields among {names}"
-        raise make_error(DataError, "E0806", message, help="for example 'took {time}{unit}'")
+        raise make_meaning_error(message, help="for example 'took {time}{unit}'")
     return compiled
 
 

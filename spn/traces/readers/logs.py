@@ -8,14 +8,15 @@ from __future__ import annotations
 import math
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.traces.files import UTF16, Source
+from spn.traces.errors import make_content_error, make_meaning_error
+from spn.traces.files import UTF16, Options, Source, detect_encoding
 from spn.traces.labels import UNITS, WORK_RATE
 from spn.traces.readers.log_formats import (
     TIMESTAMPS,
@@ -100,12 +101,12 @@ def recognises(head: bytes) -> bool:
     """Detect text with at least two lines that have a timer."""
     if b"\0" in head and head[:2] not in UTF16:
         return False
-    text = head.decode("utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace")
+    text = head.decode(detect_encoding(head), errors="replace")
     groups, _, _ = _collect(text.splitlines(), None)
     return any(len(lines) > 1 and timer is not TIMESTAMPS for (timer, *_), lines in groups.items())
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read one "step" record per line of the preferred series.
 
     Raises DataError if no line matches (E0802), no step time can be derived (E0803), or an option
@@ -118,7 +119,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     if not groups:
         what = "has no line that matches the pattern" if pattern else "is of no known format"
         help = f"for a training log, {PATTERN_HELP}"
-        raise make_error(DataError, "E0802", f"{source.path} {what}", help=help)
+        raise make_content_error(f"{source.path} {what}", help=help)
     candidates = [Series(timer, lines) for (timer, *_), lines in groups.items()]
     usable = [s for s in candidates if s.valid.any() and (pattern or s.count_steps() > 1)]
     if not usable:
@@ -133,7 +134,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     chosen = choose_series(usable, source.path, options.get("column"))
     if scale and UNITS.get(chosen.first.fields["unit"].lower()) != scale:
         message = f"the unit {unit} contradicts {chosen}"
-        raise make_error(DataError, "E0806", message, help="omit it")
+        raise make_meaning_error(message, help="omit it")
     table = Table()
     for what, example in chosen.problems.items():
         table.problem(what, example)
@@ -212,7 +213,7 @@ def _build_trace(table: Table, series: Series, origin: Origin) -> Trace:
     for line, seconds, is_valid in zip(series.lines, series.seconds, series.valid, strict=True):
         if is_valid:
             nanoseconds = max(1, round(seconds * 1e9))
-            table.add(label, thread, NO_TIME, nanoseconds, -1, -1, -1, line.position)
+            table.add(label, thread, NO_TIME, nanoseconds, entry=line.position)
         elif seconds == 0:
             table.problem("duration of 0", line.text[:80])
             table.zeros["step"].append(line.position)

@@ -21,12 +21,14 @@ from tempfile import TemporaryDirectory
 from typing import Any
 from urllib.parse import quote
 
-from spn.core.errors import DataError, make_error
 from spn.traces import classify
-from spn.traces.files import SQLITE, Source, digest_of
+from spn.traces.errors import make_content_error, make_damage_error
+from spn.traces.files import SQLITE, Options, Source, digest_of
 from spn.traces.readers.chrome import describe_collectives, launches_of
-from spn.traces.records import OPAQUE_GRAPH, Origin, Trace
+from spn.traces.records import OPAQUE_GRAPH, JsonObject, Origin, Trace
 from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of, to_rows
+
+Row = dict[str, Any]  # of a table in the database, by column
 
 _CALL, _KERNEL, _GRAPH, _COPY, _FILL, _SYNC = (
     f"CUPTI_ACTIVITY_KIND_{name}"
@@ -59,15 +61,13 @@ def recognises(head: bytes) -> bool:
     return head.startswith((SQLITE, _REPORT))
 
 
-def read(source: Source, options: Mapping[str, str]) -> list[Trace]:
+def read(source: Source, options: Options) -> list[Trace]:
     """Read a database or a report, with one trace for each process that uses a GPU.
 
     Raises DataError (E0802) if it is damaged, compressed or unrelated.
     """
     if source.uncompressed_path is None:
-        raise make_error(
-            DataError,
-            "E0802",
+        raise make_content_error(
             f"{source.path} is a packed SQLite database",
             help="unpack it first: it is read in place",
         )
@@ -97,9 +97,7 @@ def _export(report: Path, database: Path) -> Path:
             return database
         reason = f"nsys cannot export it: {' '.join(run.stderr.split())[-200:]}"
     help = f"where it was recorded, run `{shlex.join([*command, str(report)])}` and give the .sqlite file"
-    raise make_error(
-        DataError, "E0802", f"{report} is a report of Nsight Systems, and {reason}", help=help
-    )
+    raise make_content_error(f"{report} is a report of Nsight Systems, and {reason}", help=help)
 
 
 def _read_database(file: Path, path: str) -> tuple[list[_Process], int, int]:
@@ -111,12 +109,7 @@ def _read_database(file: Path, path: str) -> tuple[list[_Process], int, int]:
             present = {name for (name,) in connection.execute(query)}
             return _read_processes(connection, present, path), *_read_launcher(connection, present)
     except sqlite3.Error as error:
-        raise make_error(
-            DataError,
-            "E0802",
-            f"{path} is a damaged SQLite database: {error}",
-            help="export it again",
-        ) from None
+        raise make_damage_error(path, "SQLite database", error, "export it again") from None
 
 
 def _read_launcher(connection: sqlite3.Connection, present: set[str]) -> tuple[int, int]:
@@ -133,7 +126,7 @@ def _read_processes(connection: sqlite3.Connection, present: set[str], path: str
     if not present & _CATEGORIES.keys():
         listed = ", ".join(sorted(present)[:6])
         message = f"{path} is a database, but not of Nsight Systems (its tables: {listed})"
-        raise make_error(DataError, "E0802", message)
+        raise make_content_error(message)
     query = "SELECT id, value FROM StringIds"
     names = dict(connection.execute(query)) if "StringIds" in present else {}
     owners = {_process_id(r) for t in {_KERNEL, _GRAPH} & present for r in _select(connection, t)}
@@ -150,7 +143,7 @@ def _read_processes(connection: sqlite3.Connection, present: set[str], path: str
     return list(processes.values())
 
 
-def _process_id(row: Mapping[str, Any]) -> int:
+def _process_id(row: Row) -> int:
     global_id = row.get("globalTid", row.get("globalPid"))
     return global_id >> 24 & 0xFFFFFF if isinstance(global_id, int) else -1
 
@@ -161,10 +154,10 @@ class _Process:
 
     table: Table = field(default_factory=Table)
     launches: list[tuple[int, int]] = field(default_factory=list)
-    steps: list[tuple[dict[str, Any], re.Match[str], int]] = field(default_factory=list)
+    steps: list[tuple[Row, re.Match[str], int]] = field(default_factory=list)
     events: int = 0
 
-    def add(self, table_name: str, row: dict[str, Any], text: str) -> None:
+    def add(self, table_name: str, row: Row, text: str) -> None:
         start = row.get("start")
         end = row.get("end")
         self.events += 1
@@ -181,7 +174,7 @@ class _Process:
         else:
             self._add_record(table_name, row, text, self.events - 1)
 
-    def _add_record(self, table_name: str, row: Mapping[str, Any], text: str, entry: int) -> None:
+    def _add_record(self, table_name: str, row: Row, text: str, entry: int) -> None:
         key, size = (
             n if isinstance(n := row.get(column), int) and n >= 0 else -1
             for column in ("correlationId", "bytes")
@@ -216,14 +209,14 @@ class _Process:
             phases.add(phase)
         return marks_of(marks)
 
-    def build(self, path: str, digest: str, about: Mapping[str, Any], rank: int) -> Trace:
+    def build(self, path: str, digest: str, about: JsonObject, rank: int) -> Trace:
         table = self.table
         marks = self._find_marks()
         if not table.labels:
             table.problem("trace without any events", path)
         columns = table.columns()
         pairs = to_rows(self.launches, 2)
-        layer = by_label(table, 2)[columns.label]
+        layer = by_label(table, columns, 2)
         launched, dependencies = launches_of(columns, layer, pairs, table)
         describe_collectives(columns, table, layer, dependencies)
         origin = Origin(
@@ -235,14 +228,14 @@ class _Process:
         )
 
 
-def _select(connection: sqlite3.Connection, table: str) -> Iterator[dict[str, Any]]:
+def _select(connection: sqlite3.Connection, table: str) -> Iterator[Row]:
     cursor = connection.execute(f'SELECT * FROM "{table}"')
     columns = [d[0] for d in cursor.description]
     for row in cursor:
         yield dict(zip(columns, row, strict=True))
 
 
-def _event_name(table: str, row: Mapping[str, Any], names: Mapping[int, str]) -> str:
+def _event_name(table: str, row: Row, names: Mapping[int, str]) -> str:
     if table == _COPY:
         return f"Memcpy {_DIRECTIONS.get(row.get('copyKind', 0), '')}".strip()
     if table == _FILL:
@@ -276,7 +269,7 @@ def _label(table: Table, table_name: str, name: str) -> int:
     )
 
 
-def _node_and_thread(table_name: str, row: Mapping[str, Any]) -> tuple[str, str]:
+def _node_and_thread(table_name: str, row: Row) -> tuple[str, str]:
     if table_name in (_KERNEL, _GRAPH, _COPY, _FILL):
         return f"GPU {row.get('deviceId', '')}", f"stream {row.get('streamId', '')}"
     global_id = row.get("globalTid", row.get("globalPid"))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any
 
-from spn.core.errors import DataError, make_error
-from spn.traces.files import PARQUET, Source, digest_of
+from spn.traces.errors import make_content_error, make_damage_error
+from spn.traces.files import PARQUET, Options, Source, digest_of
 from spn.traces.readers.csv_durations import build_trace
 from spn.traces.readers.table_columns import parse_header
 from spn.traces.readers.table_meaning import interpret
@@ -19,7 +19,7 @@ def recognises(head: bytes) -> bool:
     return head.startswith(PARQUET)
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read one record per row.
 
     Raises DataError for a damaged file or missing pyarrow (E0802) and ambiguous columns (E0806).
@@ -28,9 +28,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         import pyarrow
         import pyarrow.parquet
     except ImportError:
-        raise make_error(
-            DataError,
-            "E0802",
+        raise make_content_error(
             f"{source.path} is a Parquet file, for which pyarrow is missing",
             help="pip install 'spn[parquet]'",
         ) from None
@@ -53,12 +51,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         )
         return build_trace(table, layout, rows, source.path, "Parquet", lambda: digest)
     except (pyarrow.ArrowException, OSError) as error:
-        raise make_error(
-            DataError,
-            "E0802",
-            f"{source.path} is a damaged Parquet file: {error}",
-            help="write it again",
-        ) from None
+        raise make_damage_error(source.path, "Parquet file", error, "write it again") from None
 
 
 def _rows(file: Any) -> Iterator[list[str]]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
-from spn.traces.files import Source, list_files, open_sources
+from spn.traces.errors import make_content_error, make_meaning_error
+from spn.traces.files import Options, Source, list_files, open_sources
 from spn.traces.readers import (
     csv_durations,
     execution_graphs,
@@ -30,7 +31,7 @@ class Reader:
 
     name: str
     recognises: Callable[[bytes], bool]
-    read: Callable[[Source, Mapping[str, str]], Trace | list[Trace]]
+    read: Callable[[Source, Options], Trace | list[Trace]]
     options: frozenset[str] = frozenset()
 
 
@@ -131,14 +132,14 @@ def sound(trace: Trace) -> Trace:
         raise make_error(
             DataError,
             "E0809",
-            f"{trace.origin.path} is not sound: {problems[0]}",
+            f"{trace.path} is not sound: {problems[0]}",
             help="omit --strict to read the valid records",
             notes=tuple(str(p) for p in problems[1:]),
         )
     return trace
 
 
-def _read(source: Source, options: Mapping[str, str]) -> list[Trace]:
+def _read(source: Source, options: Options) -> list[Trace]:
     reader = (
         LOG
         if "pattern" in options
@@ -146,23 +147,19 @@ def _read(source: Source, options: Mapping[str, str]) -> list[Trace]:
     )
     if reader is None and b"\0" in source.head[:4096]:
         help = f"supported formats: {', '.join(r.name for r in READERS)}"
-        raise make_error(
-            DataError, "E0802", f"{source.path} is a binary file of an unknown kind", help=help
-        )
+        raise make_content_error(f"{source.path} is a binary file of an unknown kind", help=help)
     reader = reader or LOG  # the first step may follow a long preamble
     _check_options(reader, options, source.path)
     traces = reader.read(source, options)
     return traces if isinstance(traces, list) else [traces]
 
 
-def _check_options(reader: Reader, options: Mapping[str, str], path: str) -> None:
+def _check_options(reader: Reader, options: Options, path: str) -> None:
     for option in options:
         if option not in reader.options:
             listed = ", ".join(sorted(reader.options)) or "none"
             help = suggest_closest(option, reader.options) or f"options: {listed}"
-            raise make_error(
-                DataError,
-                "E0806",
+            raise make_meaning_error(
                 f"{path} is a {reader.name}, which takes no option {option}",
                 help=help,
             )

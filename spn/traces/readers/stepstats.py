@@ -19,11 +19,11 @@ import numpy as np
 from google.protobuf.message import DecodeError
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
 from spn.traces import classify
-from spn.traces.files import Source
+from spn.traces.errors import make_damage_error
+from spn.traces.files import Options, Source
 from spn.traces.readers.protobuf import Schema, decode_text
-from spn.traces.records import Collective, Kind, Layer, Origin, Trace
+from spn.traces.records import Collective, JsonObject, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_MARKS, Columns, Marks, Table, finish, to_rows
 
 _LABEL = re.compile(r"^(?:\[[^\]]*\] )*(?P<name>\S+) = (?P<op>\w+)\((?P<inputs>[^)]*)\)")
@@ -105,9 +105,7 @@ class Run:
             start,
             duration,
             node.size if self.entry in self.sent and node.size < _MAX_INTEGER else -1,
-            -1,
-            -1,
-            self.entry,
+            entry=self.entry,
         )
 
     def _label_kernel(self, node: Node) -> tuple[int, tuple[str, ...]]:
@@ -155,7 +153,7 @@ def recognises(head: bytes) -> bool:
     return bool(match) and bool(re.search(rb"device:|/cpu:|/gpu:|/job:", head[:256]))
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read one step. Raise DataError (E0802) if the StepStats field is damaged."""
     run = Run()
     try:
@@ -165,12 +163,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                     run.add(decode_text(device.device), _from_protobuf(stats))
     except DecodeError as error:
         if run.entry < 0:
-            raise make_error(
-                DataError,
-                "E0802",
-                f"{source.path} is a damaged RunMetadata: {error}",
-                help="record it again",
-            ) from None
+            raise make_damage_error(source.path, "RunMetadata", error, "record it again") from None
         run.table.problem("event cut off at the end of the file", str(error))
     return trace(run, source)
 
@@ -239,7 +232,7 @@ def _mark(columns: Columns) -> Marks:
     if not len(columns.start_ns):
         return NO_MARKS
     start = columns.start_ns.min()
-    end = (columns.start_ns + columns.duration_ns).max()
+    end = columns.end_ns.max()
     return Marks(
         number=np.array([-1]),
         start_ns=np.array([start]),
@@ -249,7 +242,7 @@ def _mark(columns: Columns) -> Marks:
 
 def _dependencies(run: Run, columns: Columns) -> Ints:
     """Link each operation to the local producers or received tensors of its inputs."""
-    names = [label[0] for label in run.table.labels]
+    names = run.table.names
     node_of = [node for node, _ in run.table.threads]
     by_node = {
         (node_of[t], names[label]): i
@@ -326,15 +319,19 @@ class JsonConsumer:
                 if isinstance(node, dict):
                     self.run.add(str(device.get("device", "")), _from_json(node))
 
-    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+    def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace, reporting a truncated file as a problem."""
         if cut:
             self.run.table.problem("event cut off at the end of the file", "the writer was stopped")
         return trace(self.run, source)
 
 
-def _from_json(element: Mapping[str, Any]) -> Node:
+def _from_json(element: JsonObject) -> Node:
     node = {_snake_case(key): value for key, value in element.items()}
+
+    def get_integer(key: str) -> int:
+        return _parse_integer(node.get(key))
+
     size = -1
     outputs = node.get("output")
     if isinstance(outputs, list):
@@ -351,17 +348,17 @@ def _from_json(element: Mapping[str, Any]) -> Node:
     return Node(
         name=str(node.get("node_name", "")),
         label=str(node.get("timeline_label", "")),
-        start_us=_parse_integer(node.get("all_start_micros")),
+        start_us=get_integer("all_start_micros"),
         end_us=max(
-            _parse_integer(node.get("op_end_rel_micros")),
-            _parse_integer(node.get("all_end_rel_micros")),
+            get_integer("op_end_rel_micros"),
+            get_integer("all_end_rel_micros"),
         ),
-        start_ns=_parse_integer(node.get("all_start_nanos")),
+        start_ns=get_integer("all_start_nanos"),
         end_ns=max(
-            _parse_integer(node.get("op_end_rel_nanos")),
-            _parse_integer(node.get("all_end_rel_nanos")),
+            get_integer("op_end_rel_nanos"),
+            get_integer("all_end_rel_nanos"),
         ),
-        thread=_parse_integer(node.get("thread_id")),
+        thread=get_integer("thread_id"),
         size=size,
     )
 

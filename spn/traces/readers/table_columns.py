@@ -13,6 +13,8 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.immutable import immutable
+from spn.traces.errors import make_meaning_error
+from spn.traces.files import Options
 from spn.traces.labels import MULTIPLE_OF_UNIT, UNITS, separate_unit
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, THOUSANDS, is_number
 
@@ -71,7 +73,7 @@ def has_operation_column(header: Sequence[Column]) -> bool:
     return any(c.text.lower() in OPERATION_COLUMNS for c in header)
 
 
-def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
+def scale_of(column: Column, options: Options, path: str) -> int:
     """Return nanoseconds per unit, from the ``unit`` option or the column name.
 
     Raises DataError (E0806) if neither gives a unit, or if they disagree.
@@ -79,15 +81,13 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
     if RATE.search(separate_unit(column.text)):
         message = f"column {column.text!r} of {path} is a rate, not a duration"
         help = "add a column such as duration_s, with the work per step divided by the rate"
-        raise make_error(DataError, "E0806", message, help=help)
+        raise make_meaning_error(message, help=help)
     scale = parse_unit(options["unit"], path) if "unit" in options else column.scale
     if column.scale not in (None, scale):
         message = f"the unit {options['unit']} contradicts the column {column.text!r} of {path}"
-        raise make_error(DataError, "E0806", message, help="omit the unit, or rename the column")
+        raise make_meaning_error(message, help="omit the unit, or rename the column")
     if scale is None:
-        raise make_error(
-            DataError,
-            "E0806",
+        raise make_meaning_error(
             f"column {column.text!r} of {path} names no unit",
             help='give its unit, as in --unit s or --unit ms, or unit = "ms" in fit(…); or name the '
             "column like duration_ms",
@@ -147,9 +147,7 @@ def find_column(header: Sequence[Column], name: str, path: str) -> Column:
         advice = "rename one; "
     elif suggestion:
         advice = f"did you mean {suggestion}? "
-    raise make_error(
-        DataError,
-        "E0806",
+    raise make_meaning_error(
         f"{path} has {'more than one' if matches else 'no'} column {name!r}",
         help=f"{advice}columns: {', '.join(column_names)}",
     )
@@ -158,9 +156,7 @@ def find_column(header: Sequence[Column], name: str, path: str) -> Column:
 def parse_unit(name: str, path: str) -> int:
     """Return the nanoseconds per unit, or raise DataError (E0806)."""
     if name.lower() not in UNITS:
-        raise make_error(
-            DataError,
-            "E0806",
+        raise make_meaning_error(
             f"{name!r} is not a unit of time (for {path})",
             help="ns, us, ms, s, min or h",
         )

@@ -11,8 +11,9 @@ from itertools import chain, islice
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.errors import DataError, make_error
 from spn.core.grouping import group_pairs
+from spn.traces.errors import make_meaning_error
+from spn.traces.files import Options
 from spn.traces.labels import UNITS, parse_label
 from spn.traces.readers.csv_rows import Report, Row
 from spn.traces.readers.table_columns import (
@@ -53,7 +54,7 @@ def interpret(
     header: Sequence[Column],
     rows: Iterator[Row],
     path: str,
-    options: Mapping[str, str],
+    options: Options,
     report: Report,
 ) -> tuple[Layout, Iterator[Row]]:
     """Identify the columns of a table from its first rows, and give each row one duration.
@@ -74,7 +75,7 @@ def interpret(
     if not (minus or layout.bytes) and is_clock(duration, cells):
         if layout.operation and len(set(cells[layout.operation])) > 1:
             message = f"column {duration.text!r} of {path} keeps rising, like a running total"
-            raise make_error(DataError, "E0806", message, help="give each operation's own duration")
+            raise make_meaning_error(message, help="give each operation's own duration")
         example = f"{duration.text}; rows that are several steps apart give their mean"
         report("time that keeps rising, read as a running total", example)
         return replace(layout, start=None), iter(sorted(_take_differences(rows, layout)))
@@ -85,7 +86,7 @@ def interpret(
         if "column" not in options:
             message = f"a row of {path} may not be one duration: {doubt}"
             help = f"give one duration per row, or confirm that with --column {duration.text!r}"
-            raise make_error(DataError, "E0806", message, help=help)
+            raise make_meaning_error(message, help=help)
         report("each row is read as one duration", doubt)
     if len(durations) == 1:
         return layout, rows
@@ -103,11 +104,11 @@ def _check_units(cells: Cells, layout: Layout, path: str) -> None:
     """Reject start times, or a column of units, that may not have the unit of the durations."""
     if layout.start and layout.duration.scale and not layout.start.scale:
         message = f"the unit of column {layout.start.text!r} of {path} is unclear"
-        raise make_error(DataError, "E0806", message, help=f"name it, as in {layout.start.text}_s")
+        raise make_meaning_error(message, help=f"name it, as in {layout.start.text}_s")
     for column, texts in cells.items():
         if "unit" in column.text.lower() and set(map(UNITS.get, texts)) - {None, layout.scale}:
             message = f"column {column.text!r} of {path} contradicts the unit of the durations"
-            raise make_error(DataError, "E0806", message, help="convert all rows to one unit")
+            raise make_meaning_error(message, help="convert all rows to one unit")
 
 
 def _check_rows(cells: Cells, layout: Layout, seconds: Floats, report: Report) -> str:

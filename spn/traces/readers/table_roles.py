@@ -14,7 +14,8 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.arrays import Flags
-from spn.core.errors import DataError, make_error
+from spn.traces.errors import make_meaning_error
+from spn.traces.files import Options
 from spn.traces.labels import WORK_RATE, Role, is_step_time, parse_label, rank_counter, split_words
 from spn.traces.ranks import AXES
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, Report, is_number
@@ -200,9 +201,7 @@ def _are_phases(columns: Sequence[Column]) -> bool:
     return all(matches) and passes in (["backward", "forward"], ["compute"])
 
 
-def find_durations(
-    cells: Cells, path: str, options: Mapping[str, str]
-) -> tuple[list[Column], Column | None]:
+def find_durations(cells: Cells, path: str, options: Options) -> tuple[list[Column], Column | None]:
     """Return the column of durations or those of phases, or else the columns of ends and starts.
 
     Raises DataError (E0806) if several columns, or none, could be meant.
@@ -231,9 +230,7 @@ def find_durations(
         c.text if len(c.text) <= _MAX_SHOWN_LENGTH else f"{c.text[:_MAX_SHOWN_LENGTH]}…"
         for c in spans[:_MAX_SHOWN_COLUMNS]
     )
-    raise make_error(
-        DataError,
-        "E0806",
+    raise make_meaning_error(
         f"which column of {path} holds the durations?",
         help=f'specify --column NAME, or column = "NAME" in fit(…), one of: {choice}',
     )

@@ -19,11 +19,11 @@ import numpy as np
 from google.protobuf.message import DecodeError
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.traces import classify
-from spn.traces.files import Source
+from spn.traces.errors import make_damage_error
+from spn.traces.files import Options, Source
 from spn.traces.intervals import beyond, covers, union
 from spn.traces.readers.chrome import launches_of
 from spn.traces.readers.hlo import COLLECTIVE, list_collectives
@@ -32,6 +32,7 @@ from spn.traces.records import (
     DISPATCH_MARKS,
     NEGATIVE_DURATION,
     ZERO_DURATION,
+    JsonObject,
     Kind,
     Layer,
     Origin,
@@ -187,7 +188,7 @@ class Space:
         launched = columns.start_ns
         dependencies = NO_DEPENDENCIES
         if self.launches:
-            layer = by_label(self.table, 2)[columns.label]
+            layer = by_label(self.table, columns, 2)
             launched, dependencies = launches_of(
                 columns, layer, np.array(self.launches), self.table
             )
@@ -223,10 +224,10 @@ class Space:
         JAX returns from a call before it has run, and only GPUs record the launch of a kernel.
         """
         start = columns.start_ns
-        end = columns.start_ns + columns.duration_ns
+        end = columns.end_ns
         later = np.isin(columns.entry, self.asynchronous) & (start >= marks.start_ns[0])
         untraced = later & (launched == start)
-        mark_ends = marks.start_ns + marks.duration_ns
+        mark_ends = marks.end_ns
         work = union(start[untraced], end[untraced])
         late = beyond(work, union(marks.start_ns, mark_ends))
         # Work outside complete steps is something else, such as an evaluation.
@@ -290,7 +291,7 @@ def recognises(head: bytes) -> bool:
     )
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
+def read(source: Source, options: Options) -> Trace:
     """Read all planes up to the first damaged one.
 
     Raises DataError (E0802) if no event precedes the damaged plane.
@@ -306,12 +307,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                 space.table.problem("warning reported by the profiler", decode_text(text))
     except DecodeError as error:
         if space.entry < 0:
-            raise make_error(
-                DataError,
-                "E0802",
-                f"{source.path} is a damaged XSpace: {error}",
-                help="record it again",
-            ) from None
+            raise make_damage_error(source.path, "XSpace", error, "record it again") from None
         space.table.problem("event cut off at the end of the file", str(error))
     return space.build(source, "TensorFlow XSpace")
 
@@ -372,7 +368,7 @@ class JsonConsumer:
         self.names: dict[tuple[str, str | None], str] = {}  # of processes and threads
 
     @staticmethod
-    def recognises(about: Mapping[str, Any], first: Sequence[Any]) -> bool:
+    def recognises(about: JsonObject, first: Sequence[Any]) -> bool:
         """Detect the writer's metadata, and a host or device as the first process."""
         is_process = re.search(r"/(host|device):", str(first[:1]))
         return "highres-ticks" in str(about.get("metadata")) and bool(is_process)
@@ -402,7 +398,7 @@ class JsonConsumer:
                     Line(plane, line, thread), name, round(start), _round(duration), stats
                 )
 
-    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+    def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace, reporting a truncated file as a problem."""
         if cut:
             self.space.table.problem(

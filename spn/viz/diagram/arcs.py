@@ -8,6 +8,7 @@ from itertools import chain
 from typing import Final, Literal, NamedTuple
 
 from spn.core.expr.nodes import BinaryOp
+from spn.core.grouping import index_items
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Block, Connection, Index, Key, Reference, Wiring
@@ -42,7 +43,7 @@ class Arcs:
         self.wording = wording
         self.overview = wording.overview
         self.outline = wording.outline
-        self.number = {group: n for n, group in enumerate(self.overview.groups)}
+        self.number = index_items(self.overview.groups)
         self.notes = defaultdict[NodeGroup, list[tuple[str, Wiring]]](list)
         self._undrawn = list(self.outline.connections)
         resets = list(self._list_resets())  # first, because a region can replace a flush arc
@@ -241,7 +242,7 @@ class Arcs:
                     continue
                 stretches.append(stretch)
                 if self.overview.plate and not self.overview.is_in_plate(group):
-                    remarks.insert(0, f"all {self.wording.format(self.overview.plate.expression)}")
+                    remarks.insert(0, self._describe_all(self.overview.plate).text)
                 emptied = [*stretch, *self._take_flushed(wiring, stretch[-1])]
                 region = tuple(self.number[other] for other in emptied)
                 label = " ".join(["resets", *remarks])

@@ -19,6 +19,7 @@ from typing import Final
 
 import graphviz
 
+from spn.core.grouping import index_items
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.flow import Flow
 from spn.viz.diagram.fold import assign_columns
@@ -95,7 +96,7 @@ def frame_title(frame: Frame) -> list[str]:
 def number_frames(diagram: Diagram) -> dict[Frames, int]:
     """Return a number for the path of every frame, with each frame before those inside it."""
     paths = (node.frames[: k + 1] for node in diagram.nodes for k in range(len(node.frames)))
-    return {path: n for n, path in enumerate(dict.fromkeys(paths))}
+    return index_items(dict.fromkeys(paths))
 
 
 def measure_text(lines: Sequence[str], font_size: float) -> tuple[int, int]:
@@ -137,7 +138,7 @@ def choose_text_colour(node: Node) -> str:
 def measure_shape(node: Node, *, is_arranged: bool = False) -> tuple[float, float]:
     """Return the width and height of a node. A box contains its name and caption."""
     height = OVERVIEW_HEIGHT if is_arranged else HEIGHT
-    if node.look is Look.PLACE:
+    if node.is_place:
         return height, height
     if node.is_turned and not node.is_box:
         return measure_shape(replace(node, is_turned=False))[::-1]
@@ -190,9 +191,7 @@ class _GraphBuilder:
         """Add the nodes directly inside a frame, then its nested frames."""
         for n, node in enumerate(self.diagram.nodes):
             if node.frames == frames:
-                attributes = (
-                    self._place(node) if node.look is Look.PLACE else self._transition(node)
-                )
+                attributes = self._place(node) if node.is_place else self._transition(node)
                 graph.node(self._id(n), **attributes)
         for inner, n in self.number.items():
             if inner[:-1] == frames:
@@ -278,8 +277,7 @@ class _GraphBuilder:
     def _add_arc(self, graph: graphviz.Digraph, line: Line, n: int) -> None:
         """Add an arc, reversed if it points left so that Graphviz preserves the column order."""
         tail, head = (
-            self._id(end) + ("" if self.diagram.nodes[end].look is Look.PLACE else ":t")
-            for end in line.ends
+            self._id(end) + ("" if self.diagram.nodes[end].is_place else ":t") for end in line.ends
         )
         arrow = "none" if self.blank else _ARROWS.get(line.kind)
         attributes = {"arrowhead": arrow}

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from spn.core.errors import AnalysisError, ModelError, closest_match, make_error, require
-from spn.core.files import write
+from spn.core.files import StrPath, write
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
@@ -144,7 +144,7 @@ class Drawing:
 
         return to_picture(self.scene, form, theme_named(self.theme))
 
-    def save(self, path: str | os.PathLike[str], form: str | None = None) -> None:
+    def save(self, path: StrPath, form: str | None = None) -> None:
         """Write a file, by default in the format that its suffix names."""
         write(self.render(choose_format(path, form)), path)
 
@@ -201,7 +201,7 @@ def _lay_out(diagram: Diagram) -> Scene:
 @strict_keywords
 def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     subject: ModelSource | Net | States,
-    path: str | os.PathLike[str] | None = None,
+    path: StrPath | None = None,
     *,
     form: str | None = None,
     theme: str = "light",
@@ -393,7 +393,7 @@ def _describe_states(subject: object) -> StateGraph:
 
 
 def choose_format(
-    path: str | os.PathLike[str], form: str | None = None, formats: tuple[str, ...] = FORMATS
+    path: StrPath, form: str | None = None, formats: tuple[str, ...] = FORMATS
 ) -> Format:
     """Validate and return ``form``, or the format implied by the file suffix."""
     suffix = Path(path).suffix.removeprefix(".").lower()

@@ -18,20 +18,13 @@ from scipy.spatial import KDTree
 
 from spn.core.arrays import Floats
 from spn.core.figure import Figure
+from spn.core.grouping import group_pairs
 from spn.core.model import Model
 from spn.core.net.model import Arc, Net, Place, Transition
 from spn.viz.diagram.dot import ARC_SIZE, NAME_SIZE, NOTE_SIZE, measure_shape, measure_text
-from spn.viz.diagram.labels import UNITLESS, transition_lines, wrap_text
+from spn.viz.diagram.labels import UNITLESS, Lines, transition_lines, wrap_text
 from spn.viz.diagram.layout import MARGIN, Box, Layout, centre_box, enclose, to_spline
-from spn.viz.diagram.model import (
-    LINE_LENGTH,
-    MAX_LINES,
-    Diagram,
-    Look,
-    Node,
-    Notation,
-    describe_net,
-)
+from spn.viz.diagram.model import LINE_LENGTH, MAX_LINES, Diagram, Node, Notation, describe_net
 from spn.viz.diagram.pinned import PARALLEL, find_border
 from spn.viz.diagram.placement import find_overlaps, place_labels
 from spn.viz.diagram.scene import Scene, build_scene
@@ -90,13 +83,10 @@ def describe_imported(model: Model, notation: Notation | None, *, positions: boo
 
 def _group_by_figure(parts: Iterable[T]) -> dict[int, list[T]]:
     """Collect the nodes or arcs that were unfolded from each element of the file."""
-    groups = defaultdict(list)
-    for part in parts:
-        groups[part.span.start if part.span else -1].append(part)
-    return groups
+    return group_pairs((part.span.start if part.span else -1, part) for part in parts)
 
 
-def _wrap(*texts: str) -> tuple[str, ...]:
+def _wrap(*texts: str) -> Lines:
     lines = [line for text in texts if text for line in wrap_text(text, LINE_LENGTH)]
     return (*lines[: MAX_LINES - 1], "…") if len(lines) > MAX_LINES else tuple(lines)
 
@@ -107,7 +97,7 @@ def _add_colours(node: Node, group: Sequence[Place | Transition], figure: Figure
         return node
     members = (tuple(x.name for x in group),)
     node = replace(node, full=figure.label, label=figure.label, doc="")
-    if node.look is Look.PLACE:
+    if node.is_place:
         return replace(node, places=members, notes=_wrap(figure.note, *node.notes))
     first, *others = (
         tuple(transition_lines(t, UNITLESS, {})) for t in group if not isinstance(t, Place)
@@ -203,7 +193,7 @@ def _lay_out(diagram: Diagram, scale: float) -> Layout:
             # Some tools store the ends of an arc among its bends.
             while len(path) > 2 and abs(path[1] - path[0]) < MIN_DISTANCE / 2:
                 del path[1]
-            is_round = diagram.nodes[owner].look is Look.PLACE
+            is_round = diagram.nodes[owner].is_place
             if not is_round:  # An arc ends on the part of a bar that is nearest to it.
                 path[0] = _clamp(path[1], shapes[owner].grow(-BAR_INSET))
             path[0] = find_border(path[0], path[1], shapes[owner], is_round)
@@ -234,6 +224,4 @@ def _lay_out(diagram: Diagram, scale: float) -> Layout:
         frames={},
         titles={},
     )
-    return layout.move(
-        lambda point: (point[0] - bounds.left, point[1] - bounds.top), bounds.width, bounds.height
-    )
+    return layout.crop(bounds)

@@ -19,6 +19,8 @@ from spn.core.formatting import is_short, number, quantity
 from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, Link, Memory, Place, Timed, Transfer, Transition
 
+Lines = tuple[str, ...]  # of a label
+
 
 @immutable()
 class Units:
@@ -44,7 +46,7 @@ def wrap_text(text: str, length: int) -> list[str]:
     return [line.replace("\xa0", " ") for line in lines]
 
 
-def place_lines(place: Place) -> tuple[str, ...]:
+def place_lines(place: Place) -> Lines:
     """Return the annotation of a place: its capacity and order, if it has them."""
     lines = () if place.capacity is None else (f"at most {place.capacity}",)
     return lines if place.order is None else (*lines, f"order {place.order}")
@@ -57,7 +59,7 @@ def capacity_text(link: Link, units: Units = WITH_UNITS) -> str:
 
 def transition_lines(
     transition: Transition, units: Units = WITH_UNITS, framed: Mapping[str, Link] | None = None
-) -> tuple[str, ...]:
+) -> Lines:
     """Describe a transition's distribution and non-default attributes, one per line.
 
     Links in ``framed`` are already labelled by a frame, so their names and redundant caps are
@@ -72,7 +74,7 @@ def _expression_text(node: Node) -> str:
     return re.sub(r"\d+\.\d{5,}", lambda match: number(float(match[0]), 3), to_text(node))
 
 
-def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
+def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> Lines:
     """Describe the delay of a timed transition, and then its other timing attributes."""
     lines = [_describe_delay(t, units, framed is not None)]
     if t.speed != ONE and not _is_rate(t):
@@ -86,7 +88,7 @@ def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tu
     return tuple(lines)
 
 
-def _common_lines(t: Transition) -> tuple[str, ...]:
+def _common_lines(t: Transition) -> Lines:
     lines = []
     if t.guard is not None:
         lines.append(f"[{_expression_text(t.guard)}]")
@@ -132,9 +134,7 @@ def _scale_suffix(t: Timed) -> str:
     return f" × {text}" if isinstance(t.scale, Number) else f" × ({text})"
 
 
-def _transfer_lines(
-    transfer: Transfer, units: Units, framed: Mapping[str, Link]
-) -> tuple[str, ...]:
+def _transfer_lines(transfer: Transfer, units: Units, framed: Mapping[str, Link]) -> Lines:
     lines = []
     if transfer.share != ONE:
         lines.append(f"share {_expression_text(transfer.share)}")

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.figure import Point
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
@@ -31,7 +32,9 @@ from spn.viz.diagram.dot import (
     to_dot,
 )
 from spn.viz.diagram.graphviz import render
-from spn.viz.diagram.model import Diagram, Look, Node
+from spn.viz.diagram.model import Diagram, Node
+
+Points = tuple[Point, ...]
 
 SEARCHED_SIZES: Final = range(12, 50)  # nodes
 SEARCHED_ROOTS: Final = 8
@@ -43,8 +46,6 @@ MARGIN: Final = 8.0
 ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a transition
 # Places, transitions and arcs. A larger layout takes minutes and is unreadable.
 MAX_ELEMENTS: Final = 10_000
-
-Point = tuple[float, float]
 
 
 class Box(NamedTuple):
@@ -110,14 +111,14 @@ class Layout:
 
     width: float
     height: float
-    centres: tuple[Point, ...]
-    curves: tuple[tuple[Point, ...], ...]
+    centres: Points
+    curves: tuple[Points, ...]
     labels: Mapping[int, Point]
     frames: Mapping[Frames, Box]
     titles: Mapping[Frames, Point]
     extents: tuple[Box, ...] = ()
     widths: tuple[float, ...] = ()
-    texts: tuple[Point, ...] = ()
+    texts: Points = ()
     regions: Mapping[tuple[int, ...], Box] = field(default_factory=dict)
 
     def move(self, shift: Callable[[Point], Point], width: float, height: float) -> Layout:
@@ -137,6 +138,12 @@ class Layout:
             widths=self.widths,
             texts=tuple(map(shift, self.texts)),
             regions={key: shift_box(box) for key, box in self.regions.items()},
+        )
+
+    def crop(self, bounds: Box) -> Layout:
+        """Return the layout with the origin and the size of `bounds`."""
+        return self.move(
+            lambda at: (at[0] - bounds.left, at[1] - bounds.top), bounds.width, bounds.height
         )
 
 
@@ -172,7 +179,7 @@ class Positions:
         width, height = (72 * float(self.objects[name][side]) for side in ("width", "height"))
         return centre_box(width, height).move(*self.at(name))
 
-    def curve(self, n: int) -> tuple[Point, ...]:
+    def curve(self, n: int) -> Points:
         """Return the control points of an arc, in the direction of its arrow."""
         points = tuple(map(self._to_point, self.edges[n]["pos"].split()))
         return points[::-1] if self.edges[n].get("dir") == "back" else points
@@ -304,7 +311,7 @@ def _lay_out(diagram: Diagram) -> Layout | None:
 
 def _spread_arc_ends(
     diagram: Diagram, curves: Sequence[Sequence[Point]], centres: Sequence[Point]
-) -> tuple[tuple[Point, ...], ...]:
+) -> tuple[Points, ...]:
     """Spread the arcs along each side of a transition, which Graphviz joins at a single point."""
     lines = diagram.lines
     steps = [1 if line.kind is ArcKind.OUTPUT else -1 for line in lines]
@@ -341,7 +348,7 @@ def _direction(points: Sequence[Point]) -> float:
 
 def _centre(node: Node, at: Point) -> Point:
     """Return the centre of a node's shape, given that of the shape with its labels."""
-    if node.look is Look.PLACE:
+    if node.is_place:
         return at
     above = 0 if node.is_box else measure_text([node.label], NAME_SIZE)[1] + GAP
     below = GAP + measure_text(node.notes, NOTE_SIZE)[1] if node.notes else 0

@@ -77,7 +77,7 @@ def _node(node: Node) -> str:
     if node.tokens:
         marks.append("●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens))
     text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.caption, *node.notes]))
-    return f'(("{text}"))' if node.look is Look.PLACE else f'["{text}"]'
+    return f'(("{text}"))' if node.is_place else f'["{text}"]'
 
 
 def _arc(line: Line) -> str:

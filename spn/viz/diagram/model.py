@@ -16,10 +16,12 @@ from typing import Final, Literal, TypeVar
 
 from spn.core.expr.nodes import ONE
 from spn.core.expr.text import to_text
+from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Link, Net, Timed, Transition
 from spn.viz.diagram.labels import (
     WITH_UNITS,
+    Lines,
     Units,
     capacity_text,
     place_lines,
@@ -104,15 +106,15 @@ class Node:
     places: tuple[tuple[str, ...], ...] = ()
     transitions: tuple[tuple[str, ...], ...] = ()
     is_box: bool = False
-    caption: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()
+    caption: Lines = ()
+    notes: Lines = ()
     frames: tuple[Frame, ...] = ()
     details: str = ""
     tokens: int = 0
     marking: str = ""
     doc: str = ""
     is_added: bool = False
-    added_notes: tuple[str, ...] = ()
+    added_notes: Lines = ()
     heat: float | None = None
     is_turned: bool = False  # whether a bar is horizontal
 
@@ -135,6 +137,11 @@ class Node:
     def is_closed(self) -> bool:
         """Whether it is a box of several declarations."""
         return len(self.places) + len(self.transitions) > 1
+
+    @property
+    def is_place(self) -> bool:
+        """Whether the node is drawn as a place."""
+        return self.look is Look.PLACE
 
 
 @immutable()
@@ -277,7 +284,7 @@ def describe_net(
                 doc=p.doc,
             )
         )
-    number = {p.name: n for n, p in enumerate(net.places)}
+    number = index_items(p.name for p in net.places)
     lines = []
     for t in net.transitions:
         notes = list(transition_lines(t, units, links))

@@ -112,7 +112,7 @@ def with_route(diagram: Diagram, model: Model) -> Diagram:
     """Highlight the way of the gradients, instead of what the file adds to its imports."""
     if obstacle := explain_missing_staleness(model.net):
         raise make_error(AnalysisError, "E0433", obstacle)
-    flow = GradientFlow(model.net.folded or model.net)
+    flow = GradientFlow(model.net.compact)
     carriers = get_arrays(flow.carriers)
     members = [get_arrays(node.members) for node in diagram.nodes]
     arcs = {

@@ -15,18 +15,10 @@ from typing import Final
 
 import graphviz
 
+from spn.core.figure import Point
 from spn.viz.diagram.dot import NAME_SIZE, NOTE_SIZE, frame_title, measure_shape, measure_text
 from spn.viz.diagram.grid import Grid, Pair, choose_port, get_pair
-from spn.viz.diagram.layout import (
-    MARGIN,
-    Box,
-    Layout,
-    Point,
-    centre_box,
-    enclose,
-    run_graphviz,
-    to_spline,
-)
+from spn.viz.diagram.layout import MARGIN, Box, Layout, centre_box, enclose, run_graphviz, to_spline
 from spn.viz.diagram.model import Diagram, FrameKind, Line, Look, Node
 
 # Distances in points.
@@ -124,9 +116,7 @@ class _Pinning:
             texts=tuple((box.centre[0], box.top) for box in texts),
             regions=regions,
         )
-        return layout.move(
-            lambda at: (at[0] - bounds.left, at[1] - bounds.top), bounds.width, bounds.height
-        )
+        return layout.crop(bounds)
 
     # --- nodes
 
@@ -315,7 +305,7 @@ class _Pinning:
         points = [p + self._find_offset(n) * m for p, m in zip(points, mitres, strict=True)]
         for node, end, inner in ends:
             box = shapes[node]
-            is_round = self.diagram.nodes[node].look is Look.PLACE
+            is_round = self.diagram.nodes[node].is_place
             if line.region and node == line.place:
                 box = regions[line.region]
                 is_round = False
@@ -350,7 +340,7 @@ class _Pinning:
         for n, (node, box) in enumerate(zip(self.diagram.nodes, shapes, strict=True)):
             graph.node(
                 str(n),
-                shape="circle" if node.look is Look.PLACE else "box",
+                shape="circle" if node.is_place else "box",
                 pos=_format_points([box.centre]),
                 width=str(box.width / 72),
                 height=str(box.height / 72),

@@ -33,8 +33,9 @@ from typing import Final, Literal
 import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints
+from spn.core.figure import Point
 from spn.core.immutable import immutable
-from spn.viz.diagram.layout import Box, Point, enclose, split_curve
+from spn.viz.diagram.layout import Box, enclose, split_curve
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
 from spn.viz.diagram.scene import Circle, Polygon, Rectangle, Scene, Shape, ShapeGroup, Spline, Text
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Final
 
+from spn.core.figure import Point
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
@@ -33,9 +34,9 @@ from spn.viz.diagram.dot import (
     place_fill,
 )
 from spn.viz.diagram.labels import wrap_text
-from spn.viz.diagram.layout import MARGIN, Box, Layout, Point, centre_box, interpolate, split_curve
+from spn.viz.diagram.layout import MARGIN, Box, Layout, Points, centre_box, interpolate, split_curve
 from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
-from spn.viz.diagram.model import MOVING, Diagram, Footnote, FrameKind, Legend, Line, Look, Node
+from spn.viz.diagram.model import MOVING, Diagram, Footnote, FrameKind, Legend, Line, Node
 
 HEAD_LENGTH: Final = 7.0  # length of an arrow's head
 HEAD_HALF_WIDTH: Final = 2.6  # half its width
@@ -82,14 +83,14 @@ class Rectangle(Shape):
 class Spline(Shape):
     """A piecewise cubic Bezier curve, given by its control points."""
 
-    points: tuple[Point, ...]
+    points: Points
 
 
 @immutable()
 class Polygon(Shape):
     """A closed polygon, such as an arrowhead."""
 
-    points: tuple[Point, ...]
+    points: Points
 
 
 @immutable()
@@ -305,7 +306,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
     line_width = BOLD_WIDTH if node.is_added else 1.0
     data = {"name": node.name, "x": f"{x:.2f}", "y": f"{y:.2f}"}
     items: list[Shape | ShapeGroup] = []
-    if node.look is Look.PLACE:
+    if node.is_place:
         fill = place_fill(node)
         shape: Shape = Circle(x, y, box.width / 2)
         items.append(ShapeGroup("tokens", tuple(_draw_tokens(node, box))))
@@ -326,7 +327,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
 
 def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
     x, y = box.centre
-    gap = 0 if node.look is Look.PLACE else GAP
+    gap = 0 if node.is_place else GAP
     below = beside or (x, box.bottom + gap)
     if not node.is_box:
         height = LINE_HEIGHT * NAME_SIZE
@@ -382,7 +383,7 @@ def _draw_tokens(node: Node, box: Box) -> Iterator[Shape]:
 
 def _draw_halo(node: Node, box: Box) -> Iterator[Shape]:
     """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
-    if node.look is not Look.PLACE and node.heat is not None:
+    if not node.is_place and node.heat is not None:
         area = box.grow(HALO - 1.5)
         yield Rectangle(*area.corner_and_size, HALO, fill=f"use:{node.heat:.2f}", css="halo")
 
@@ -419,7 +420,7 @@ def _draw_arc(
 
 def draw_heads(
     curve: Sequence[Point], kind: ArcKind = ArcKind.INPUT, scale: float = 1.0, ink: str = "ink"
-) -> tuple[list[Shape], tuple[Point, ...]]:
+) -> tuple[list[Shape], Points]:
     """Return an arc's head shapes and its trimmed curve."""
     if kind is ArcKind.INHIBITOR:
         rest = trim_spline(curve, 2 * INHIBITOR_RADIUS)
@@ -448,7 +449,7 @@ def _draw_head(back: Point, tip: Point, half: float, ink: str) -> Shape:
     )
 
 
-def trim_spline(curve: Sequence[Point], length: float) -> tuple[Point, ...]:
+def trim_spline(curve: Sequence[Point], length: float) -> Points:
     """Shorten a spline by a straight-line distance, keeping a tenth of its last segment."""
     end = curve[-1]
     points = list(curve)

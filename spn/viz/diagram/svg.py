@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from typing import Final
 
-from spn.viz.diagram.layout import Point
+from spn.core.figure import Point
 from spn.viz.diagram.metrics import FAMILY
 from spn.viz.diagram.placement import text_box
 from spn.viz.diagram.scene import (

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from spn.core.figure import Point
 from spn.core.latex import format_text
-from spn.viz.diagram.layout import Point
 from spn.viz.diagram.scene import (
     Circle,
     Polygon,

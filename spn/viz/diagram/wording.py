@@ -16,7 +16,7 @@ from spn.lang.scope import Kind, Report
 from spn.lang.source.outline import Block, Index, Key, Wiring
 from spn.lang.source.write import write
 from spn.lang.syntax import ast
-from spn.viz.diagram.labels import wrap_text
+from spn.viz.diagram.labels import Lines, wrap_text
 from spn.viz.diagram.overview import MAX_NODES, NodeGroup, Overview
 
 SIZE: Final = "N"  # stands for the parameter with the role `size`
@@ -148,7 +148,7 @@ class Wording:
         """Return whether the file adds a statement to a net that it imports."""
         return self._extends and self.outline.is_own(statement)
 
-    def fit_all(self, texts: Iterable[str], length: int) -> tuple[str, ...]:
+    def fit_all(self, texts: Iterable[str], length: int) -> Lines:
         """Wrap several texts, each of them once."""
         return tuple(line for text in dict.fromkeys(texts) for line in self.fit(text, length))
 

@@ -13,16 +13,9 @@ from dataclasses import replace
 from itertools import chain, pairwise
 from typing import Final
 
+from spn.core.figure import Point
 from spn.viz.diagram.dot import GAP
-from spn.viz.diagram.layout import (
-    MARGIN,
-    MAX_WIDTH,
-    Layout,
-    Point,
-    enclose,
-    sample_spline,
-    to_spline,
-)
+from spn.viz.diagram.layout import MARGIN, MAX_WIDTH, Layout, enclose, sample_spline, to_spline
 from spn.viz.diagram.model import Diagram
 
 # Distances in points.
