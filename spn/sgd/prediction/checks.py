@@ -103,7 +103,7 @@ def check_parameters(
             "all parameters are assumed to be trained, which quantised weights cannot be: if you "
             "train adapters, give their number as -p parameters=N"
         )
-        yield make_caveat(message, "W0802", 1)
+        yield make_caveat(message, "W0802")
     if job:
         yield from map(make_caveat, _check_traced_step(mechanisms))
 
