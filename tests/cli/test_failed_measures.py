@@ -27,7 +27,7 @@ WITH_DELAY = NET + "measure delay = E(time from finish to finish)\n"
         ("product-form", "P(#c > 0) at 1", "E0655", {}),
         ("simulate", "throughput(start) at 1", "E0625", {"seed": 1}),
         ("simulate", "E(1 / #b)", "E0702", {"seed": 1}),
-        ("auto", "P(time from pass to finish <= 1)", "E0705", {"seed": 1, "horizon": 50}),
+        ("simulate", "P(time from pass to finish <= 1)", "E0705", {"seed": 1, "warmup": 50}),
     ],
 )
 def test_other_measures_are_unaffected(
