@@ -44,6 +44,8 @@ UNIX_FLAGS = [
     "--param=inline-unit-growth=80",  # also where that makes the module larger
     '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))',  # import code; builds faster
 ]
+# mark_glue_code uses the macro earlier in the file than Cython would define it.
+MSVC_FLAGS = ["/fp:precise", "/DCYTHON_SMALL_CODE="]
 
 
 def needs_zig():
@@ -79,6 +81,16 @@ def mark_glue_code(path):
     path.write_text(text, encoding="utf-8")
 
 
+def generate_c(folder):
+    """Translate the kernels into one C file in a folder, and return its path."""
+    from Cython.Build import cythonize
+
+    source = Extension("spn.kernels._compiled", [combine_sources(folder)])
+    (path,) = cythonize(source, compiler_directives=DIRECTIVES)[0].sources
+    mark_glue_code(Path(path))
+    return path
+
+
 class BuildKernels(build_ext):
     def run(self):
         if not Path(sysconfig.get_path("include"), "Python.h").exists():
@@ -102,13 +114,9 @@ class BuildKernels(build_ext):
         if not self.force and target.exists() and target.stat().st_mtime > newest:
             return
 
-        from Cython.Build import cythonize
-
-        source = Extension(extension.name, [combine_sources(Path(self.build_temp, "kernels"))])
-        extension.sources = cythonize(source, compiler_directives=DIRECTIVES)[0].sources
-        mark_glue_code(Path(extension.sources[0]))
+        extension.sources = [generate_c(Path(self.build_temp, "kernels"))]
         if self.compiler.compiler_type == "msvc":
-            extension.extra_compile_args = ["/fp:precise"]
+            extension.extra_compile_args = [*MSVC_FLAGS]
         else:
             extension.extra_compile_args = [*UNIX_FLAGS]
             extension.libraries = ["m"]
@@ -128,14 +136,15 @@ class BuildWithData(build_py):
             shutil.copytree(name, target)
 
 
-setup(
-    ext_modules=[
-        Extension(
-            "spn.kernels._compiled",
-            sources=[],
-            depends=["setup.py", *((KERNELS / name).as_posix() for name in SOURCES)],
-        )
-    ],
-    cmdclass={"build_ext": BuildKernels, "build_py": BuildWithData},
-    setup_requires=["ziglang>=0.13"] if needs_zig() else [],
-)
+if __name__ == "__main__":  # The scripts in .ci import this file.
+    setup(
+        ext_modules=[
+            Extension(
+                "spn.kernels._compiled",
+                sources=[],
+                depends=["setup.py", *((KERNELS / name).as_posix() for name in SOURCES)],
+            )
+        ],
+        cmdclass={"build_ext": BuildKernels, "build_py": BuildWithData},
+        setup_requires=["ziglang>=0.13"] if needs_zig() else [],
+    )

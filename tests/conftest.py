@@ -28,6 +28,15 @@ settings.load_profile("fast")
 providers.is_local_module_file = lambda path: False
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--sample", type=int, default=1, metavar="N", help="run only every N-th test")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    items[:] = items[:: config.getoption("sample")]
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Prepare this process and those that it starts."""
     # Background jobs ignore SIGINT, and the commands that tests interrupt would inherit that.

@@ -12,7 +12,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from spn.cli.command import Command
-from spn.cli.inputs import OPTION_TYPES
+from spn.cli.inputs import OPTION_TYPES, expand_wildcards
 from spn.core.removed import TRACE_ADVICE
 from spn.core.version import __version__
 
@@ -150,6 +150,14 @@ def _constructor(kind: type[Command], argv: Sequence[str]) -> Any:
     """Return a function whose signature, which Typer reads, lists the fields of a command."""
 
     def construct(ctx: typer.Context, **values: Any) -> Command:
+        # Other values may contain a * of their own, as in -p "size=2*batch".
+        for name in ("files", "measured", "validate"):
+            if values.get(name):
+                values[name] = [file for text in values[name] for file in expand_wildcards(text)]
+        if text := values.get("file"):
+            values["file"], *others = expand_wildcards(text)
+            if others:
+                ctx.fail(f"{text} matches several files, but this command takes only one")
         command = kind(**values)
         command.typed = ctx.meta["typed"]
         command.argv = argv

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -29,6 +28,7 @@ from spn.core.display import format_json
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.files import writable, write
 from spn.core.note import Note
+from spn.core.shell import format_command
 from spn.solvers.auto.methods import METHODS
 
 if TYPE_CHECKING:
@@ -76,13 +76,13 @@ PreciseFor = Annotated[
     str | None, option("Measures that must reach the precision (default: all).", "A,B", "--for")
 ]
 MaxSeconds = Annotated[
-    float | None, option("Time limit, such as 30 or '2 min'.", "T", parser=parse_duration)
+    float | None, option('Time limit, such as 30 or "2 min".', "T", parser=parse_duration)
 ]
 Horizon = Annotated[
-    float | None, option("Simulated time per run, such as '10 min'.", "T", parser=parse_duration)
+    float | None, option('Simulated time per run, such as "10 min".', "T", parser=parse_duration)
 ]
 Histogram = Annotated[
-    str | None, option("Distribution of an expression, such as '#queue' or staleness.", "EXPR")
+    str | None, option('Distribution of an expression, such as "#queue" or staleness.', "EXPR")
 ]
 Checkpoint = Annotated[
     str | None, option("Save progress in this file, and resume from it.", "FILE")
@@ -152,7 +152,7 @@ class Command:
     def command_line(self, seed: int | None) -> str:
         """Return the command that reproduces a result with this seed."""
         extra = [] if seed is None or "seed" in self.typed else ["--seed", str(seed)]
-        return shlex.join(["spn", *self.argv, *extra])
+        return format_command(*self.argv, *extra)
 
 
 @dataclass(kw_only=True)
@@ -163,7 +163,7 @@ class TraceCommand(Command):
     column: Annotated[str | None, option("Column of a table, or timer of a log.", "NAME")] = None
     unit: Annotated[str | None, option("Unit of the durations in a table or log.", "U")] = None
     pattern: Annotated[
-        str | None, option("Format of a log, such as 'step {step} took {time}{unit}'.", "REGEX")
+        str | None, option('Format of a log, such as "step {step} took {time}{unit}".', "REGEX")
     ] = None
     json: Json = False
 

@@ -36,8 +36,8 @@ class Compare(AnalysisCommand):
       spn compare sgd/async_ps.spn sgd/ring.spn --over workers=1..16 -o scaling.svg
       spn compare sgd/ssp.spn sgd/async_ps.spn sgd/k_async.spn --staleness -o staleness.svg
       spn compare sgd/ssp.spn sgd/async_ps.spn --over bound=0..3 -O x=staleness_p99 -o trade.svg
-      spn compare net.spn --over buffer=8,9 --difference --horizon '10 min'
-      spn compare a.spn b.spn --crossing 'bandwidth=1 Gbit/s..100 Gbit/s'
+      spn compare net.spn --over buffer=8,9 --difference --horizon "10 min"
+      spn compare a.spn b.spn --crossing "bandwidth=1 Gbit/s..100 Gbit/s"
     """
 
     files: Annotated[list[str], Argument(metavar="FILE...", help="Model files.")]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import count, number
+from spn.core.shell import format_command
 from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
@@ -82,7 +82,9 @@ class FitDurations(TraceCommand):
                 return self._list_contents(trace)
             if len(trace.operations) != 1:
                 message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
-                raise make_error(DataError, "E0804", message, help=f"`spn fit {path}` lists them")
+                raise make_error(
+                    DataError, "E0804", message, help=f"`{format_command('fit', path)}` lists them"
+                )
             (self.name,) = trace.operations
         fit = fit_file(
             path, every=True, **self.values("name", "mark", *FIT_OPTIONS), **self.reader_options()
@@ -137,7 +139,7 @@ class FitDurations(TraceCommand):
                 statistics_table(operations, "operation", "operations by total time:").head(
                     None if self.verbose else MAX_OPERATIONS
                 ),
-                f"`{shlex.join(['spn', *self.argv, '--name', name])}` fits {what}",
+                f"`{format_command(*self.argv, '--name', name)}` fits {what}",
             ]
         )
         return Code.OK

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import difflib
-import os
 import sys
-import tempfile
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +14,7 @@ from spn.cli.command import ModelCommand, ModelFiles, flag
 from spn.cli.inputs import model_files
 from spn.cli.terminal import echo, print_diagnostics, print_error, print_note
 from spn.core.errors import DataError, ModelError, SpnError, make_error
+from spn.core.files import decode_text, detect_encoding, write
 from spn.core.formatting import count
 
 
@@ -66,10 +65,10 @@ class FormatFiles(ModelCommand):
 
     def _format(self, path: Path | None) -> bool:
         """Format a file, or stdin for None, and return whether the text changed."""
-        from spn.io.sources import decode_source
+        from spn.io.sources import decode_source, read_bytes
         from spn.io.writing import format_model, unroll_model
 
-        data = b"" if path else sys.stdin.buffer.read()
+        data = read_bytes(path) if path else sys.stdin.buffer.read()
         subject = path or decode_source(data, "<stdin>")
         if self.unroll:
             sys.stdout.write(unroll_model(subject, params=self.overrides(subject))[1])
@@ -80,7 +79,7 @@ class FormatFiles(ModelCommand):
             with suppress(SpnError):  # A library need not be a model on its own.
                 self.load(path)  # for the warnings about its fits, which the literals will lack
         after = format_model(subject, freeze=self.freeze)[1]
-        before = (path.read_bytes() if path else data).decode()
+        before = decode_text(data)
         name = str(path or "stdin")
         if not self.check and (self.stdout or not path):
             sys.stdout.write(after)
@@ -90,18 +89,8 @@ class FormatFiles(ModelCommand):
             )
             echo("\n".join(diff) or f"{name}: line breaks would become \\n")
         elif before != after and path:
-            _replace_file(path.resolve(), after)
+            encoding = detect_encoding(data)
+            line_break = "\r\n" if "\r\n" in data.decode(encoding) else "\n"
+            write(after.replace("\n", line_break).encode(), path)
             echo(f"formatted {path}")
         return before != after
-
-
-def _replace_file(path: Path, text: str) -> None:
-    """Replace a file atomically, keeping its permissions."""
-    handle, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
-    try:
-        with os.fdopen(handle, "wb") as stream:
-            stream.write(text.encode())
-        os.chmod(temporary, path.stat().st_mode & 0o7777)
-        os.replace(temporary, path)
-    finally:
-        Path(temporary).unlink(missing_ok=True)

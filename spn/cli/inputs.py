@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import re
-import shlex
 from collections.abc import Callable, Iterable
 from fractions import Fraction
 from pathlib import Path
@@ -23,6 +23,7 @@ from spn.core.errors import (
     suggest,
 )
 from spn.core.resources import folder
+from spn.core.shell import join_command
 
 MAX_POINTS = 100_000
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)"
@@ -31,6 +32,16 @@ _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)"
 def usage_error(message: str) -> SpnError:
     """Build the error for options that do not go together."""
     return make_error(AnalysisError, "E0705", message)
+
+
+def expand_wildcards(text: str) -> list[str]:
+    """Return the files that match ``*`` and ``?``, which Windows' shells leave to the program.
+
+    A text without a match is returned as it is, so that it is reported as a missing file.
+    """
+    if os.path.exists(text):
+        return [text]
+    return sorted(glob.glob(text.replace("[", "[[]"))) or [text]
 
 
 def existing_file(text: str) -> Path:
@@ -71,7 +82,7 @@ def model_file(text: str) -> Path:
 def format_path(path: Path) -> str:
     """Name a bundled model as a user does, such as ``sgd/ring.spn``, and any other by its path."""
     bundled = folder("models")
-    return str(path.relative_to(bundled) if path.is_relative_to(bundled) else path)
+    return path.relative_to(bundled).as_posix() if path.is_relative_to(bundled) else str(path)
 
 
 def _missing_file_error(path: Path, *candidates: Iterable[Path]) -> SpnError:
@@ -80,8 +91,7 @@ def _missing_file_error(path: Path, *candidates: Iterable[Path]) -> SpnError:
     for files in candidates:
         by_name = {f.name.removesuffix(".spn"): f for f in sorted(files) if f.is_file()}
         if match := closest_match(path.name.removesuffix(".spn"), by_name):
-            relative = os.path.relpath(by_name[match])
-            help = f"did you mean {by_name[match] if relative.startswith('..') else relative}?"
+            help = f"did you mean {format_path(by_name[match])}?"
             break
     return make_error(DataError, "E0901", f"there is no file {path}", help=help)
 
@@ -162,7 +172,7 @@ def parse_duration(text: str, *, allow_zero: bool = False) -> float:
 
     match = re.fullmatch(rf"{_NUMBER}\s*({'|'.join(TIME_UNITS)})?", str(text).strip())
     if not match or not (allow_zero or Fraction(match[1])):
-        raise BadParameter(f"expected a positive duration such as 90 or '10 min', got {text!r}")
+        raise BadParameter(f'expected a positive duration such as 90 or "10 min", got {text!r}')
     return float(Fraction(match[1]) * TIME_UNITS[match[2] or "s"])
 
 
@@ -248,7 +258,7 @@ def parse_options(texts: Iterable[str] | None) -> dict[str, Any]:
         if name in FLAGS:
             words = [FLAGS[name]] if name == "lossy" else [FLAGS[name], text]
             raise BadParameter(
-                f"{name} has its own flag; write `{shlex.join(words)}`", param_hint="-O"
+                f"{name} has its own flag; write `{join_command(words)}`", param_hint="-O"
             )
         if name not in OPTION_TYPES:
             raise BadParameter(

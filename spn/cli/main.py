@@ -33,6 +33,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         gc.set_threshold(100_000, 50)  # modules and nets are many objects, but hardly any garbage
         # Idle BLAS threads spin for 2^26 cycles by default, which costs 0.1 s per core at start-up.
         os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "16")
+        if sys.platform != "linux":  # See spn.experiments.pool.can_start_workers.
+            os.environ.setdefault("SPN_SPAWN", "1")
     code = _run(sys.argv[1:] if argv is None else list(argv), owns_process=argv is None)
     if argv is None:
         gc.freeze()  # saves a last collection at exit
@@ -97,7 +99,9 @@ def _prepare_streams() -> None:
         if stream is None:
             setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115 (stays open until exit)
         elif mode == "w" and isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors="replace")
+            # Windows would write files and pipes in a code page that lacks λ and ≤.
+            keeps_encoding = stream.isatty() or os.environ.get("PYTHONIOENCODING")
+            stream.reconfigure(encoding=None if keeps_encoding else "utf-8", errors="replace")
 
 
 def _discard_output() -> None:

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 from spn.cli.command import AnalysisCommand, MaxStates, Method, ModelFile, option
 from spn.cli.inputs import parse_names
 from spn.cli.terminal import print_note, status
+from spn.core.shell import format_command
 
 
 @dataclass(kw_only=True)
@@ -37,7 +38,9 @@ class Sensitivity(AnalysisCommand):
         model = self.load(self.file)
         measures = parse_names(self.measure) if self.measure else None
         if model.sweeps:
-            print_note(f"sweeps are evaluated by `spn solve {self.file}`; set values with -p")
+            print_note(
+                f"sweeps are evaluated by `{format_command('solve', self.file)}`; set values with -p"
+            )
         return self.present(
             sensitivity(model, measures, self.method, progress=status.on_points, **options), [model]
         )

@@ -37,7 +37,7 @@ class Simulate(AnalysisCommand):
 
     Examples:
       spn simulate net.spn --seed 1 --precision 0.5% --for steps
-      spn simulate net.spn --horizon '10 s' --path timeline.json
+      spn simulate net.spn --horizon "10 s" --path timeline.json
     """
 
     file: ModelFile

@@ -42,9 +42,9 @@ class Solve(AnalysisCommand):
       --histogram    bins=N|A,B,...
 
     Examples:
-      spn solve sgd/async_ps.spn -p workers=8 -p 'bandwidth=25 Gbit/s'
+      spn solve sgd/async_ps.spn -p workers=8 -p "bandwidth=25 Gbit/s"
       spn solve net.spn --method ctmc -O lump=off -o report.html
-      spn solve net.spn --transient '2 days' --for available -o curve.svg
+      spn solve net.spn --transient "2 days" --for available -o curve.svg
     """
 
     file: ModelFile
@@ -56,7 +56,7 @@ class Solve(AnalysisCommand):
         bool, flag("--verify", "Check by a second method; exit 1 if they differ.")
     ] = False
     cdf: Annotated[
-        str | None, option("Distribution of a time, such as 'time from push to update'.", "TIME")
+        str | None, option('Distribution of a time, such as "time from push to update".', "TIME")
     ] = None
     histogram: Histogram = None
     transient: Annotated[

@@ -26,6 +26,7 @@ from spn.core.errors import Diagnostic, RunInterruptedError, SpnError
 from spn.core.formatting import count, join_names, shorten
 from spn.core.model import Model
 from spn.core.result import Verdict, record_to_json, value_to_json
+from spn.core.shell import format_command
 from spn.core.table import Align, Column, Table
 from spn.experiments.expectations import ExpectationResult, Outcome, check_expectations
 from spn.solvers.auto.selection import MEASURES_SHARE, solve
@@ -175,7 +176,9 @@ class Test(ModelCommand):
             with budget.limit(self.max_seconds), status.stage(str(report.path)):
                 model = self.load(report.path, is_tested=True)
                 if model.sweeps:
-                    print_note(f"sweeps are evaluated by `spn solve {report.path}`, and not tested")
+                    print_note(
+                        f"sweeps are evaluated by `{format_command('solve', report.path)}`, and not tested"
+                    )
                 if unused := _find_replaced(model):
                     print_note(
                         f"every expectation of {report.path} sets its own {join_names(unused)}"

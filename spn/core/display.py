@@ -90,7 +90,7 @@ class Tabular(NotebookDisplay, ABC):
         return ResultOrigin()
 
     def to_pandas(self) -> Any:
-        """Return :meth:`to_records` as a ``pandas.DataFrame``. Requires ``spn[pandas]``."""
+        """Return :meth:`to_records` as a ``pandas.DataFrame``. Requires pandas."""
         return make_data_frame(self.to_records())
 
     def __repr__(self) -> str:
@@ -102,7 +102,7 @@ def make_data_frame(data: object) -> Any:
     try:
         import pandas
     except ImportError:
-        raise ImportError("to_pandas requires pandas: pip install 'spn[pandas]'") from None
+        raise ImportError("to_pandas requires pandas: pip install pandas") from None
     return pandas.DataFrame(data)
 
 

@@ -393,7 +393,7 @@ class ResultTable(Tabular):
         return ResultOrigin(shared, specific, remarks, defaults, self.call)
 
     def to_pandas(self) -> Any:
-        """Return a ``pandas.DataFrame`` with one row per point. Requires ``spn[pandas]``.
+        """Return a ``pandas.DataFrame`` with one row per point. Requires pandas.
 
         The columns are the coordinates and the measures in base units, ``NAME_low`` and
         ``NAME_high`` for each measure with an interval, the verdicts on properties, the guarantees

@@ -3,47 +3,68 @@
 from __future__ import annotations
 
 import multiprocessing
-import os
 import pickle
-import signal
+import re
 import sys
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from importlib import import_module
 from multiprocessing.connection import Connection
-from multiprocessing.process import BaseProcess
 from queue import SimpleQueue
 from typing import Any
 
 from spn.core.errors import LimitExceededError, make_error
-from spn.simulation.executors import POLL_INTERVAL
+from spn.core.processes import WorkerProcess, can_fork, is_spawn_requested
+from spn.simulation.executors import ExecutionBackend
+
+SPAWN_INTERVAL = 0.2  # seconds until the first worker is spawned, and between two workers
 
 
-def can_fork() -> bool:
-    """Return whether workers can be forked, which needs no ``__main__`` guard in user scripts."""
-    return sys.platform == "linux" and not multiprocessing.current_process().daemon
+def can_start_workers() -> bool:
+    """Return whether this process may use a :class:`LocalPool`.
+
+    A spawned worker imports the main script again, which repeats all its work unless it has a
+    ``__main__`` guard. Spawning must therefore be requested.
+    """
+    return (can_fork() or is_spawn_requested()) and not multiprocessing.current_process().daemon
 
 
 class LocalPool(ThreadPoolExecutor):
-    """Forked workers, each driven by a thread.
+    """Worker processes for `size` cores, each driven by a thread.
 
     Unlike with ``ProcessPoolExecutor``, a worker that is killed fails only its own task, and busy
     workers end with the ``with`` block or with their parent.
+
+    Spawning a worker takes longer than many a whole sweep. The caller therefore keeps one of the
+    cores, and runs tasks itself (see ``ExecutionBackend.caller_helps``). Workers are added one by
+    one for as long as tasks are waiting, and take a task only after their imports.
     """
 
     def __init__(self, size: int) -> None:
-        super().__init__(size)
         self._size = size
-        self._closed = False
-        self._fork_lock = threading.Lock()
-        self._processes: list[BaseProcess] = []
+        self._forks = can_fork()
+        if self._forks:
+            super().__init__(size)
+        else:
+            super().__init__(size - 1, initializer=self._spawn_when_needed)
+        self.is_ready = self._forks  # whether there is a worker that has finished its imports
+        self._closed = threading.Event()
+        self._workers_lock = threading.Lock()
+        self._turn_to_spawn = threading.Lock()
+        self._workers: list[WorkerProcess] = []
         self._idle: SimpleQueue[Connection] = SimpleQueue()
+        self._last_task: Future[Any] = Future()
+
+    def make_backend(self) -> ExecutionBackend:
+        """Describe the pool to :func:`spn.simulation.executors.run_units`."""
+        return ExecutionBackend(self, lambda: self._size, caller_helps=not self._forks)
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Schedule a call in a worker process, first forking any missing workers."""
-        while len(self._processes) < self._size:  # Forking late lets workers inherit more imports.
-            self._idle.put(self._fork())
+        # Forking late lets workers inherit more imports.
+        while self._forks and len(self._workers) < self._size:
+            self._idle.put(self._start_worker())
         # The caller goes on to fill the cached properties of the arguments, so another thread could
         # not pickle them safely.
         try:
@@ -52,18 +73,32 @@ class LocalPool(ThreadPoolExecutor):
             failed: Future[Any] = Future()
             failed.set_exception(error)
             return failed
-        return super().submit(self._call, task)
+        self._last_task = super().submit(self._call, task)
+        return self._last_task
 
-    def _fork(self) -> Connection:
-        context = multiprocessing.get_context("fork")
-        with self._fork_lock:
-            ours, theirs = context.Pipe()
-            if not self._closed:
-                process = context.Process(target=_serve, args=(theirs, os.getpid()), daemon=True)
-                process.start()
-                self._processes.append(process)
-            theirs.close()
-        return ours
+    def _start_worker(self) -> Connection:
+        with self._workers_lock:
+            if self._closed.is_set():
+                raise ConnectionError("the pool is closed")
+            worker = WorkerProcess(f"{__name__}:_serve", "fork" if self._forks else "spawn")
+            self._workers.append(worker)
+        return worker.connection
+
+    def _spawn_when_needed(self) -> None:
+        """Keep a new thread from taking tasks until it has a worker that is ready."""
+        with self._turn_to_spawn:
+            while not self._closed.wait(SPAWN_INTERVAL):
+                if not (self._last_task.running() or self._last_task.done()):
+                    break
+        try:
+            connection = self._start_worker()
+            connection.send((_import_modules, [list(sys.modules)], {}))
+            connection.recv()
+        except (EOFError, OSError):  # The caller and the other workers do this one's share.
+            self._closed.wait()
+            return
+        self._idle.put(connection)
+        self.is_ready = True
 
     def _call(self, task: bytes) -> Any:
         connection = self._idle.get()
@@ -71,7 +106,7 @@ class LocalPool(ThreadPoolExecutor):
             connection.send_bytes(task)
             reply = connection.recv()
         except (EOFError, OSError):
-            connection = self._fork()
+            connection = self._start_worker()
             message = "the worker process ended abruptly, possibly for lack of memory"
             raise make_error(LimitExceededError, "E0726", message, help="lower n_jobs") from None
         finally:
@@ -81,22 +116,22 @@ class LocalPool(ThreadPoolExecutor):
         return reply
 
     def __exit__(self, *_: object) -> None:
-        with self._fork_lock:
-            self._closed = True
-        for process in self._processes:
-            process.kill()
-            process.join()
-        self.shutdown(cancel_futures=True)
+        self.shutdown(wait=False, cancel_futures=True)
+        with self._workers_lock:
+            self._closed.set()
+        for worker in self._workers:
+            worker.kill()
+        self.shutdown()
 
 
-def _serve(connection: Connection, parent: int) -> None:
-    def exit_with_parent() -> None:
-        while os.getppid() == parent:
-            time.sleep(POLL_INTERVAL)
-        os._exit(1)
+def _import_modules(names: list[str]) -> None:
+    """Import those of the parent's modules that a task would otherwise import on demand."""
+    for name in names:
+        if re.fullmatch(r"spn\.(?!cli|viz).*|scipy\.[a-z]+", name):
+            import_module(name)
 
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C.
-    threading.Thread(target=exit_with_parent, daemon=True).start()
+
+def _serve(connection: Connection) -> None:
     while True:
         try:
             function, args, kwargs = connection.recv()

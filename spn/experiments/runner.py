@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+import threading
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -37,7 +38,7 @@ from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.core.version import __version__
 from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
-from spn.experiments.pool import LocalPool, can_fork
+from spn.experiments.pool import LocalPool, can_start_workers
 from spn.io.loading import ModelSource, load
 from spn.lang.dependencies import list_effective
 from spn.lang.overrides import Params
@@ -156,8 +157,9 @@ class Context:
     paired : bool
         Simulate all points with common random numbers. Requires the option ``horizon``.
     n_jobs : int, optional
-        Number of cores; by default all. On Linux points run in parallel processes. Elsewhere they
-        run in sequence, each with this many threads.
+        Number of cores; by default all. Points run in parallel processes. Outside Linux, a script
+        needs a ``__main__`` guard and the environment variable ``SPN_SPAWN=1`` for that; otherwise
+        its points run in sequence, each with this many threads.
     executor : concurrent.futures.Executor or distributed.Client, optional
         Solves the points instead. Models are loaded locally, so workers need no files.
     max_seconds : float, optional
@@ -207,7 +209,7 @@ class Context:
         workers = int(min(self.n_jobs or available_cores(), max_workers))
         executor = self.executor
         with budget.limit(self.max_seconds), ExitStack() as stack:
-            if executor is None and workers > 1 and can_fork():
+            if executor is None and workers > 1 and can_start_workers():
                 executor = stack.enter_context(LocalPool(workers))
             yield replace(self, seed=seed, executor=executor, max_seconds=None, solved={})
 
@@ -255,7 +257,8 @@ def run(
             batch.execute()
         except KeyboardInterrupt:
             interrupted = True
-    rows, units = _build_rows(points, batch.outcomes)
+    with batch.store_lock:  # After Ctrl-C, workers may still deliver results.
+        rows, units = _build_rows(points, batch.outcomes)
     if not any(row.result for row in rows):
         if not interrupted and rows[0].error:
             raise rows[0].error
@@ -393,19 +396,25 @@ class _Batch:
         self.context = context
         solver_type = resolve_method(solver, context.options)
         self.is_random = solver_type is None or "seed" in solver_type.option_names()
-        self.backend = None if context.executor is None else make_backend(context.executor)
+        executor = context.executor
+        if isinstance(executor, LocalPool):
+            executor = executor.make_backend()
+        self.backend = None if executor is None else make_backend(executor)
         self.journal = (
             Journal(context.checkpoint, context.seed or 0) if context.checkpoint else None
         )
         self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
+        self.store_lock = threading.Lock()
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS
 
     def execute(self) -> None:
         """Solve all points, then give any unused time to those that exceeded their share."""
         self._dispatch(range(len(self.points))[::-1])
-        late = [i for i, o in self.outcomes.items() if isinstance(o.error, budget.TimeLimitError)]
+        late = [
+            i for i, o in self.outcomes.copy().items() if isinstance(o.error, budget.TimeLimitError)
+        ]
         if late and budget.remaining():
             self._dispatch(sorted(late), share=1.0)
 
@@ -432,7 +441,14 @@ class _Batch:
 
         units = [WorkUnit(_solve_task, (task,)) for _, task in tasks]
         try:
-            run_units(self.backend, units, self, lambda k, o: self._record(tasks[k][0], o), recover)
+            run_units(
+                self.backend,
+                units,
+                self,
+                take=lambda k, outcome: self._record(tasks[k][0], outcome),
+                lose=recover,
+                keep=lambda k, outcome: self._store(tasks[k][0], outcome),
+            )
         except SpnError as error:  # out of time or workers: keep the finished points
             for i in indices:
                 self.outcomes.setdefault(i, _Outcome(error=error))
@@ -464,14 +480,22 @@ class _Batch:
         result = outcome.result
         if isinstance(outcome.error, RunInterruptedError) or (result and result.interrupted):
             raise KeyboardInterrupt
-        if self.journal and result and self._is_final(result):
-            self.journal.append(self.keys[i], outcome.fingerprint, result)
-        elif self.journal and not result and not outcome.error:
-            outcome.result = self.journal.entries[self.keys[i]][1]
-            self.resumed += 1
-        self.outcomes[i] = outcome
+        self._store(i, outcome)
         if self.context.progress:
             self.context.progress(len(self.outcomes), len(self.points))
+
+    def _store(self, i: int, outcome: _Outcome) -> None:
+        """Keep an outcome and add it to the checkpoint, unless that has been done."""
+        if self.outcomes.get(i) is outcome:
+            return
+        result = outcome.result
+        with self.store_lock:
+            if self.journal and result and self._is_final(result):
+                self.journal.append(self.keys[i], outcome.fingerprint, result)
+            elif self.journal and not result and not outcome.error:
+                outcome.result = self.journal.entries[self.keys[i]][1]
+                self.resumed += 1
+            self.outcomes[i] = outcome
 
     def notes(self) -> Iterator[Note]:
         if self.resumed:

@@ -18,7 +18,7 @@ from typing import TextIO
 
 from spn.core import resources
 from spn.core.errors import DataError, ModelError, SpnError, closest_match, make_error
-from spn.core.files import FileVersion, StrPath, read_version
+from spn.core.files import FileVersion, StrPath, decode_text, read_version
 from spn.core.source import Source
 from spn.io.formats import format_of
 
@@ -195,7 +195,7 @@ def _decode(data: bytes, path: Path | str) -> str:
     if data.lstrip()[:1] in (b"{", b"["):  # cannot start a statement
         raise _not_a_model_error(path, "JSON")
     try:
-        return data.decode("utf-8-sig")
+        return decode_text(data)
     except UnicodeDecodeError as e:
         from spn.traces.files import ARCHIVES, GZIP
 

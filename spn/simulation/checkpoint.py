@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import io
 import json
-import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from hashlib import sha256
 from pathlib import Path
@@ -20,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, make_error
-from spn.core.files import StrPath
+from spn.core.files import StrPath, replace_atomically
 from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.model import Model
@@ -71,7 +69,8 @@ class Checkpoint:
     def save(self, record: Record) -> None:
         """Write the record. On failure, keep the previous file and note the error."""
         try:
-            _replace(self.path, _encode(self.of, record))
+            with replace_atomically(self.path) as draft:
+                draft.write_bytes(_encode(self.of, record))
             self.failed = ""
         except OSError as error:
             self.failed = error.strerror or str(error)
@@ -125,22 +124,6 @@ def _read(path: Path) -> bytes | None:
         return None
     except OSError as error:
         raise _access_error(path, "read", error.strerror or str(error)) from None
-
-
-def _replace(path: Path, content: bytes) -> None:
-    """Replace a file atomically and durably."""
-    temporary = path.with_name(path.name + ".part")
-    with open(temporary, "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    os.replace(temporary, path)
-    with suppress(OSError):  # some systems have no way to sync a folder
-        folder = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
 
 
 def _access_error(path: Path, done: str, why: str) -> SpnError:

@@ -11,12 +11,14 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import BrokenExecutor, CancelledError, Executor, Future
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from importlib import import_module
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
 from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.immutable import immutable
+from spn.core.shell import advise_extra
 
 POLL_INTERVAL = 0.25  # seconds
 TRIES = 4  # submissions of a unit whose workers are lost
@@ -44,13 +46,15 @@ class ExecutionBackend:
     """An executor and its state.
 
     ``workers`` returns the current number of workers, or None if unknown. ``notes`` lists the
-    failures that were recovered from.
+    failures that were recovered from. With ``caller_helps``, the thread that waits for units counts
+    as a worker, and runs those that no other worker has taken.
     """
 
     executor: Executor
     workers: Callable[[], int | None]
     notes: list[str] = field(default_factory=list)
     broken: bool = False
+    caller_helps: bool = False
 
     @property
     def size(self) -> int:
@@ -107,12 +111,7 @@ def cluster(address: str) -> Any:
         client_class: Callable[..., Any] = import_module("distributed").Client
     except ImportError:
         message = "running on a cluster requires Dask's distributed, which is not installed"
-        raise make_error(
-            AnalysisError,
-            "E0724",
-            message,
-            help="pip install 'spn[cluster]' (or: pip install distributed)",
-        ) from None
+        raise make_error(AnalysisError, "E0724", message, help=advise_extra("cluster")) from None
     try:
         client = client_class(address, timeout=REACH)
         client.nthreads()
@@ -147,6 +146,7 @@ def run_units(
     watch: Watch,
     take: Callable[[int, Any], WorkUnit | None],
     lose: Callable[[int, SpnError], object] | None = None,
+    keep: Callable[[int, Any], object] | None = None,
 ) -> None:
     """Run work units in any order.
 
@@ -164,6 +164,9 @@ def run_units(
         Receives the index and the result of each unit. Returns a follow-up unit or None.
     lose : callable, optional
         Receives the index and the error of each failed unit. By default the error is raised.
+    keep : callable, optional
+        Receives each result before `take`, from any thread, if the caller helps. The caller may be
+        busy with a unit for hours, and an interruption should not lose the other results.
     """
     completed: SimpleQueue[_Job] = SimpleQueue()
     pending: set[int] = set()
@@ -180,14 +183,24 @@ def run_units(
                 _mark_broken(backend, error)
                 job.future = _run_locally(job.unit)
         pending.add(job.number)
-        job.future.add_done_callback(lambda _: completed.put(job))
+        job.future.add_done_callback(partial(finish, job))
 
+    def finish(job: _Job, future: Future[Any]) -> None:
+        if keep and backend.caller_helps:
+            with suppress(Exception):  # The waiting thread meets the same error, and reports it.
+                keep(job.number, future.result())
+        completed.put(job)
+
+    # Cancelling succeeds if no worker has taken a job, and puts the job into `completed`.
+    reclaimed = (job for job in jobs if job.future and job.future.cancel())
     last_worker_seen = time.monotonic()
     try:
         for job in jobs:
             send(job)
         while pending:
             watch.check()
+            if backend.caller_helps and completed.empty() and (own := next(reclaimed, None)):
+                own.future = _run_locally(own.unit)
             try:
                 job = completed.get(timeout=POLL_INTERVAL)
             except Empty:

@@ -16,8 +16,8 @@ from typing import Any, Protocol
 import numpy as np
 
 from spn.core.arrays import Floats, Ints
-from spn.core.errors import AnalysisError, DataError, make_error
-from spn.core.files import StrPath
+from spn.core.errors import AnalysisError, DataError, SpnError, make_error
+from spn.core.files import StrPath, create_output, import_pyarrow
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
@@ -320,22 +320,6 @@ class _Parquet:
         self.writer.close()
 
 
-def import_pyarrow() -> tuple[Any, Any]:
-    """Import pyarrow and pyarrow.parquet; raise DataError E0916 if they are missing."""
-    try:
-        import pyarrow
-        import pyarrow.parquet
-    except ImportError:
-        help = "install it (pip install 'spn[parquet]'), or write .csv"
-        raise make_error(
-            DataError,
-            "E0916",
-            "a Parquet file requires the package pyarrow, which is not installed",
-            help=help,
-        ) from None
-    return pyarrow, pyarrow.parquet
-
-
 SINKS: dict[str, Callable[[Path, Net, Marking], _Sink]] = {".csv": _Csv, ".parquet": _Parquet}
 
 
@@ -386,8 +370,9 @@ def write_path(
     follower = _Recorder(model, float(horizon), seed, control, engine)
     firings = 0
     stopped = ""
-    try:
-        sink: _Sink = kind(target, model.net, follower.initial)
+    failure = None
+    with create_output(target) as draft:
+        sink = kind(draft, model.net, follower.initial)
         try:
             for chunk in follower.chunks(max_firings):
                 sink.put(chunk)
@@ -397,15 +382,12 @@ def write_path(
             stopped = control.exhausted()
         except KeyboardInterrupt:
             control.interrupt()
+        except SpnError as error:  # The firings so far show how the model came to fail.
+            failure = error
         finally:
             sink.close()
-    except OSError as error:
-        raise make_error(
-            DataError,
-            "E0914",
-            f"cannot write {target}: {error.strerror or error}",
-            help="give another path",
-        ) from None
+    if failure:
+        raise failure
     return Written(
         path=str(target),
         firings=firings,

@@ -11,12 +11,12 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
-from spn.core.files import StrPath
+from spn.core.files import StrPath, import_pyarrow
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import transition_index
 from spn.simulation.engines.protocol import StopReason
-from spn.simulation.history import History, import_pyarrow
+from spn.simulation.history import History
 
 LINE = 2  # of the first row of a CSV file
 
@@ -110,7 +110,7 @@ def _mismatch_error(model: Model, path: Path, what: str) -> SpnError:
 
 def _read_csv(path: Path) -> Iterator[Sequence[Any]]:
     try:
-        with path.open(newline="", encoding="utf-8") as stream:
+        with path.open(newline="", encoding="utf-8-sig") as stream:
             yield from csv.reader(stream)
     except (UnicodeDecodeError, csv.Error):
         return  # the caller validates the rows read so far

@@ -25,9 +25,9 @@ import orjson
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.errors import AnalysisError, DataError, make_error, suggest_closest
+from spn.core.errors import AnalysisError, DataError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import constant, places_of
-from spn.core.files import StrPath
+from spn.core.files import StrPath, create_output
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
@@ -481,13 +481,16 @@ def write_timeline(
     )
     engine.check = control.check
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
-    try:
-        ending, stopped = _write_events(
-            _File(target, about), simulator, engine, horizon, max_firings
-        )
-    except OSError as error:
-        message = f"cannot write {target}: {error.strerror or error}"
-        raise make_error(DataError, "E0914", message, help="give another path") from None
+    failure = None
+    with create_output(target) as draft:
+        try:
+            ending, stopped = _write_events(
+                _File(draft, about), simulator, engine, horizon, max_firings
+            )
+        except SpnError as error:  # The events so far show how the model came to fail.
+            failure = error
+    if failure:
+        raise failure
     notes = [stopped] if stopped else []
     if not steps:
         notes.append(

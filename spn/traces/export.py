@@ -10,7 +10,7 @@ from typing import Any, Final
 import numpy as np
 
 from spn.core.arrays import Ints
-from spn.core.errors import DataError, make_error
+from spn.core.files import create_output, import_pyarrow
 from spn.traces.records import NO_TIME, Collective, Kind, Layer, Trace
 
 COLUMNS: Final = (
@@ -54,15 +54,8 @@ def write_records(trace: Trace, path: str | Path) -> int:
     """
     target = Path(path)
     write = _write_parquet if target.suffix.lower() == ".parquet" else _write_csv
-    try:
-        write(trace, target)
-    except OSError as error:
-        raise make_error(
-            DataError,
-            "E0914",
-            f"cannot write {path}: {error.strerror or error}",
-            help="give another path",
-        ) from None
+    with create_output(target) as draft:
+        write(trace, draft)
     return len(trace)
 
 
@@ -75,24 +68,14 @@ def _write_csv(trace: Trace, target: Path) -> None:
 
 
 def _write_parquet(trace: Trace, target: Path) -> None:
-    try:
-        import pyarrow
-        import pyarrow.parquet
-    except ImportError:
-        help = "pip install 'spn[parquet]', or name a .csv file"
-        raise make_error(
-            DataError,
-            "E0916",
-            "writing Parquet requires pyarrow, which is not installed",
-            help=help,
-        ) from None
+    pyarrow, parquet = import_pyarrow()
     schema = pyarrow.schema(
         [
             (name, pyarrow.int64() if name in _INTEGER_COLUMNS else pyarrow.string())
             for name in COLUMNS
         ]
     )
-    with pyarrow.parquet.ParquetWriter(str(target), schema) as writer:
+    with parquet.ParquetWriter(str(target), schema) as writer:
         for block in _blocks(trace):
             writer.write_table(pyarrow.table([block[name] for name in COLUMNS], schema=schema))
 

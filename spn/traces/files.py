@@ -18,6 +18,7 @@ from typing import IO
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
+from spn.core.files import detect_encoding
 from spn.traces.errors import make_content_error, make_damage_error
 
 Options = Mapping[str, str]  # what the user says about a file, such as its unit
@@ -27,7 +28,6 @@ CHUNK = 1 << 20
 HEAD = 1 << 16  # bytes used for format detection
 MAX_BUFFER_BYTES = 1 << 29  # limit for readers that load a file into memory
 MAX_MEMBERS = 10_000  # files in one archive
-UTF16 = (b"\xff\xfe", b"\xfe\xff")
 SQLITE = b"SQLite format 3\0"
 PARQUET = b"PAR1"
 ARCHIVES = {
@@ -320,8 +320,3 @@ def _reject_unsupported(data: bytes, path: str) -> None:
             f"{path} is {file_type}",
             help="extract it first; only gzip and tar are read directly",
         )
-
-
-def detect_encoding(head: bytes) -> str:
-    """Return the encoding of a text file, according to its byte order mark."""
-    return "utf-16" if head[:2] in UTF16 else "utf-8-sig"

@@ -11,10 +11,12 @@ import secrets
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingTCPServer
 from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.shell import IS_WINDOWS
 
 HOST = "127.0.0.1"
 MAX_REQUEST = 10_000_000  # bytes
@@ -23,10 +25,14 @@ MAX_REQUEST = 10_000_000  # bytes
 Action = Callable[[dict[str, Any]], object]
 
 
-class PageServer(ThreadingHTTPServer):
-    """Serves one page at ``address``, and each of its actions at ``address + name``."""
+class PageServer(ThreadingTCPServer):
+    """Serves one page at ``address``, and each of its actions at ``address + name``.
+
+    The base class is not ``HTTPServer``, whose DNS query at the start can take 35 s on macOS.
+    """
 
     daemon_threads = True
+    allow_reuse_address = not IS_WINDOWS  # There, a second server would get a port that is in use.
 
     def __init__(self, page: str, actions: Mapping[str, Action], port: int = 0) -> None:
         """Bind to ``port`` (0 for any free port), or raise AnalysisError (E0933)."""
@@ -44,7 +50,7 @@ class PageServer(ThreadingHTTPServer):
     @property
     def address(self) -> str:
         """The URL of the page, including its secret path."""
-        return f"http://{HOST}:{self.server_port}/{self.secret}/"
+        return f"http://{HOST}:{self.server_address[1]}/{self.secret}/"
 
 
 class _Handler(BaseHTTPRequestHandler):

@@ -41,11 +41,12 @@ def test_check_shows_the_difference(spn: Run) -> None:
     assert spn("format", "--check", "m.spn").code == 0
 
 
-def test_line_breaks_are_normalised(spn: Run) -> None:
-    Path("m.spn").write_bytes(TIDY.replace("\n", "\r\n").encode())
-    assert "line breaks would become" in spn("format", "--check", "m.spn").out
+def test_the_line_breaks_of_windows_are_kept(spn: Run) -> None:
+    Path("m.spn").write_text(UGLY, newline="\r\n")
+    assert spn("format", "--check", "m.spn").code == 1
     assert spn("format", "m.spn").code == 0
-    assert Path("m.spn").read_bytes() == TIDY.encode()
+    assert Path("m.spn").read_bytes() == TIDY.replace("\n", "\r\n").encode()
+    assert spn("format", "--check", "m.spn").code == 0
 
 
 def test_stdout_leaves_the_file(spn: Run) -> None:

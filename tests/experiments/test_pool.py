@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from spn.experiments.pool import LocalPool, can_fork
+from spn.core.processes import can_fork
+from spn.experiments.pool import LocalPool
 
 pytestmark = pytest.mark.skipif(not can_fork(), reason="needs fork")
 

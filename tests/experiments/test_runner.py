@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 import spn
-from spn.experiments.pool import can_fork
+from spn.core.processes import can_fork
 from spn.experiments.runner import Context, Point, run
 from tests.experiments.queues import TEXT, queue, throughput
 

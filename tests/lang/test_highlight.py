@@ -16,7 +16,7 @@ from spn.lang.syntax.keywords import CONTEXTUAL, RESERVED
 from .test_format import TEXTS
 
 pygments = pytest.importorskip(
-    "pygments", reason="Pygments is not installed: pip install 'spn[test]'"
+    "pygments", reason="Pygments is not installed: pip install -e '.[test]'"
 )
 from pygments.token import Error, Keyword, Name, Operator, Text  # noqa: E402
 

@@ -109,7 +109,7 @@ def processes() -> Iterator[Executor]:
 def client() -> Iterator[Any]:
     """Two worker processes of a Dask cluster on the loopback device."""
     distributed = pytest.importorskip(
-        "distributed", reason="Dask's distributed is not installed: pip install 'spn[cluster]'"
+        "distributed", reason="Dask's distributed is not installed: pip install -e '.[cluster]'"
     )
     with (
         distributed.LocalCluster(
@@ -373,7 +373,7 @@ def test_interruption_keeps_completed_units(threads: Executor) -> None:
 @pytest.mark.parametrize("address", ["tcp://127.0.0.1:9", "nonsense://x"])
 def test_unreachable_cluster_is_reported(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip(
-        "distributed", reason="Dask's distributed is not installed: pip install 'spn[cluster]'"
+        "distributed", reason="Dask's distributed is not installed: pip install -e '.[cluster]'"
     )
     from spn.simulation import executors
 
@@ -386,5 +386,5 @@ def test_without_dask(monkeypatch: pytest.MonkeyPatch) -> None:
     from spn.simulation import executors
 
     monkeypatch.setitem(sys.modules, "distributed", None)
-    with pytest.raises(AnalysisError, match=r"(?s)E0724.*pip install 'spn\[cluster\]'"):
+    with pytest.raises(AnalysisError, match=r"(?s)E0724.*pip install -e .\.\[cluster\]"):
         executors.cluster("tcp://127.0.0.1:8786")

@@ -8,6 +8,7 @@ from typing import Annotated
 from spn.cli.codes import Code
 from spn.cli.command import Command, flag
 from spn.cli.terminal import print_error
+from spn.core.shell import advise_extra
 
 
 @dataclass(kw_only=True)
@@ -24,10 +25,7 @@ class Serve(Command):
         except ModuleNotFoundError as error:
             if (error.name or "").split(".")[0] not in ("pygls", "lsprotocol"):
                 raise
-            print_error(
-                "the language server needs the package pygls",
-                "install it with: pip install 'spn[lsp]'",
-            )
+            print_error("the language server needs the package pygls", advise_extra("lsp"))
             return Code.USAGE
         serve()
         return Code.OK

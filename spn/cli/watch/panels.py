@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import shlex
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -40,6 +39,7 @@ from spn.core.net.model import INFINITE, ArcKind, Place, Timed, Transition, coun
 from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
+from spn.core.shell import join_command
 from spn.core.source import position
 from spn.core.table import Column, Table
 from spn.core.training import is_mechanism, is_training
@@ -546,7 +546,7 @@ def _format_command(name: str, revisions: Sequence[Revision], *flags: str) -> st
         words += ["-p", f"{parameter}={value}"]
     if revisions[0].lossy:
         words.append("--lossy")
-    return shlex.join([*words, *flags])
+    return join_command([*words, *flags])
 
 
 def _format_seed(revision: Revision) -> list[str]:

@@ -2,33 +2,33 @@
 
 A newer edit must stop older work at once, but a sparse factorisation or a layout cannot be
 interrupted. Tasks therefore run in processes, and a process whose task is obsolete is killed. Its
-successor is forked from a process that has imported everything, so it starts in milliseconds. A
-process that has finished its task is used again, which keeps its parsed files and fitted traces.
+successor, the *spare*, has been started in advance. On Linux, a spare is forked from a process that
+has imported everything; elsewhere it needs about two seconds to get ready. A process that has
+finished its task is used again, which keeps its parsed files and fitted traces.
 """
 
 from __future__ import annotations
 
-import multiprocessing
 import os
 import signal
 import sys
-import threading
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from importlib import import_module
 from multiprocessing.connection import Connection
-from multiprocessing.process import BaseProcess
 
 from typer import BadParameter
 
 from spn.cli.main import DEBUG
 from spn.cli.watch.tasks import Panel, Report, Task
 from spn.core.errors import SpnError
+from spn.core.processes import WorkerProcess, can_fork, isolate_interpreters
 from spn.io.sources import track_files
 
-CAN_FORK = sys.platform != "win32"  # Without fork, each new process repeats the imports.
+WARM_UP = "spn.cli.watch.warm_up"
 CANCEL_INTERVAL = 0.02  # seconds between two checks whether a task is still wanted
 MAX_TASKS = 60  # for one process, whose caches would otherwise fill with obsolete texts
 NICENESS = 5
@@ -36,68 +36,80 @@ CRASH = "error: the computation ended abruptly, possibly for lack of memory"
 
 
 def start_fork_server() -> None:
-    """Start the process from which workers are forked. Call this from the main thread."""
-    if not CAN_FORK:
-        return
-    from multiprocessing import forkserver
+    """Start the process from which workers are forked, if this system forks them."""
+    if can_fork():
+        from multiprocessing import forkserver
 
-    forkserver.set_forkserver_preload(["spn.cli.watch.warm_up"])
-    # The server would otherwise import a script such as queue.py that lies beside the model.
-    os.environ["PYTHONSAFEPATH"] = "1"
-    handler = signal.signal(signal.SIGINT, signal.SIG_IGN)  # The server inherits this.
-    try:
-        forkserver.ensure_running()
-    finally:
-        signal.signal(signal.SIGINT, handler)
+        forkserver.set_forkserver_preload([WARM_UP])
+        with isolate_interpreters():
+            forkserver.ensure_running()
+
+
+class _PageProcess(WorkerProcess):
+    """A process that sends one message when it is ready, and then answers tasks."""
+
+    def __init__(self) -> None:
+        super().__init__(f"{__name__}:_serve", "forkserver" if can_fork() else "spawn")
+        self.tasks = 0
+
+    def wait(self, is_wanted: Callable[[], bool]) -> bool:
+        """Wait for a message, and return whether it came while the task was still wanted."""
+        while is_wanted():
+            if self.connection.poll(CANCEL_INTERVAL):
+                return True
+        return False
+
+    def kill(self) -> None:
+        if sys.platform != "win32":
+            with suppress(OSError):  # A large layout runs in a child of the worker.
+                os.killpg(self.process.pid, signal.SIGKILL)
+        super().kill()
+        self.connection.close()
 
 
 class Worker:
     """Runs one task at a time in another process."""
 
     def __init__(self) -> None:
-        self._child: tuple[BaseProcess, Connection] | None = None
-        self._tasks = 0
+        self._processes: list[_PageProcess] = []  # the one in use, and then the spare
+        with suppress(OSError):  # The first task tries again, and reports the failure.
+            self._processes.append(_PageProcess())
 
     def run(self, task: Task, is_wanted: Callable[[], bool]) -> Iterator[Panel]:
         """Yield the preliminary results of a task and its final one, as long as it is wanted."""
-        if self._tasks >= MAX_TASKS:
-            self.stop()
-        self._tasks += 1
         try:
-            connection = self._connect()
-            connection.send(task)
-            while is_wanted():
-                if connection.poll(CANCEL_INTERVAL):
-                    panel = connection.recv()
-                    yield panel
-                    if not panel.progress:
-                        return
+            child = self._choose_process()
+            if not child.tasks:
+                if not child.wait(is_wanted):
+                    return  # The process has no task yet, so it can serve the next one.
+                child.connection.recv()
+            child.tasks += 1
+            child.connection.send(task)
+            if len(self._processes) == 1:
+                self._processes.append(_PageProcess())
+            while child.wait(is_wanted):
+                panel = child.connection.recv()
+                yield panel
+                if not panel.progress:
+                    return
         except (EOFError, OSError):
             yield Panel(error=CRASH)
-        self.stop()
+        if self._processes:
+            self._processes.pop(0).kill()
 
-    def _connect(self) -> Connection:
-        if self._child is None or not self._child[0].is_alive():
-            context = multiprocessing.get_context("forkserver") if CAN_FORK else multiprocessing
-            ours, theirs = context.Pipe()
-            process = context.Process(target=_serve, args=(theirs,), daemon=True)
-            with theirs:
-                process.start()
-            self._child = process, ours
-        return self._child[1]
+    def _choose_process(self) -> _PageProcess:
+        while self._processes:
+            child = self._processes[0]
+            if child.tasks < MAX_TASKS and child.process.is_alive():
+                return child
+            self._processes.pop(0).kill()
+        self._processes.append(_PageProcess())
+        return self._processes[0]
 
     def stop(self) -> None:
-        """End the process. The next task starts a new one."""
-        if self._child is not None:
-            process, connection = self._child
-            self._child = None
-            self._tasks = 0
-            process.kill()
-            if CAN_FORK and process.pid:
-                with suppress(OSError):  # A large layout runs in a child of the worker.
-                    os.killpg(process.pid, signal.SIGKILL)
-            process.join()
-            connection.close()
+        """End the processes."""
+        while self._processes:
+            self._processes.pop().kill()
 
 
 def _serve(connection: Connection) -> None:
@@ -108,18 +120,17 @@ def _serve(connection: Connection) -> None:
         html = render_blocks(panel.blocks, f"{task.slot}-")
         connection.send(replace(panel, blocks=(), html=html))
 
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # The server handles Ctrl-C.
-    if CAN_FORK:
+    if sys.platform != "win32":
         os.setpgrp()
-    threading.Thread(target=_exit_with_server, daemon=True).start()
-    with suppress(EOFError, ConnectionError):
-        while True:
-            task = connection.recv()
-            if CAN_FORK and not task.is_quick:
-                # A simulation takes all cores, but the editor and the diagram should come first.
-                with suppress(PermissionError):
-                    os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
-            _run_task(task, partial(send, task))
+    import_module(WARM_UP)
+    connection.send("ready")
+    while True:
+        task = connection.recv()
+        if sys.platform != "win32" and not task.is_quick:
+            # A simulation takes all cores, but the editor and the diagram should come first.
+            with suppress(PermissionError):
+                os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
+        _run_task(task, partial(send, task))
 
 
 def _run_task(task: Task, send: Report) -> None:
@@ -135,11 +146,3 @@ def _run_task(task: Task, send: Report) -> None:
                 traceback.print_exc()
             message = f"internal error: {type(error).__name__}: {error}, please report"
             send(Panel(error=message, files=files))
-
-
-def _exit_with_server() -> None:
-    """Stop computing if the server was killed, and so had no chance to stop this process."""
-    server = multiprocessing.parent_process()
-    assert server is not None
-    server.join()
-    os._exit(1)

@@ -21,6 +21,7 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Number, Tokens, constant
 from spn.core.figure import Figure, Point
+from spn.core.files import decode_text
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, Transition
 from spn.core.source import Source, Span
@@ -60,7 +61,7 @@ class _Scanner:
     """Reads whitespace-separated words, with source spans, after the ``|`` line."""
 
     def __init__(self, data: bytes, name: str) -> None:
-        text = data.decode("utf-8-sig", "backslashreplace").replace("\r\n", "\n")
+        text = decode_text(data, "backslashreplace")
         self.source = Source(name, text)
         begin = re.search(r"^\|\s*$", text, re.MULTILINE)
         if begin is None:
@@ -323,7 +324,7 @@ class _Reader(Importer):
     def _entries(self) -> list[str] | None:
         """The entries of the ``.def`` file, each of which follows a ``|``, or None without it."""
         try:
-            text = self.def_path.read_text(errors="backslashreplace")
+            text = decode_text(self.def_path.read_bytes(), "backslashreplace")
         except (OSError, ValueError):
             return None
         return [" ".join(entry.split()) for entry in re.split(r"(?m)^\|(?!\|)", text)]

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from xml.parsers import expat
 
 from spn.core.errors import DataError, SpnError, make_error
+from spn.core.files import detect_encoding
 from spn.core.source import Source, Span
 
 MAX_DEPTH = 200
@@ -179,7 +180,7 @@ class _Reader:
 
 def _text(data: bytes) -> str:
     """Decode for diagnostics, escaping invalid bytes and normalising line endings."""
-    encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
+    encoding = detect_encoding(data)
     declared = _DECLARED.match(data[:200])
     if declared is not None:
         encoding = declared[1].decode("ascii").lower()

@@ -17,6 +17,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from spn.core.files import decode_text
 from spn.core.immutable import immutable
 from spn.sgd.errors import make_job_error
 from spn.traces.records import JsonObject
@@ -153,8 +154,8 @@ def read_transformer(path: Path) -> Transformer | None:
     try:
         if not path.is_file() or path.stat().st_size > MAX_CONFIG_BYTES:
             return None
-        text = path.read_bytes()
-        config = json.loads(text) if b'"model_type"' in text or b'"hidden_size"' in text else None
+        text = decode_text(path.read_bytes())
+        config = json.loads(text) if '"model_type"' in text or '"hidden_size"' in text else None
     except (OSError, ValueError):
         return None  # The reader of traces reports this.
     if not isinstance(config, dict) or config.keys().isdisjoint({"model_type", "hidden_size"}):

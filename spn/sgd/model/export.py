@@ -133,7 +133,11 @@ def _format_parameter(parameter: Parameter) -> str:
 def _format_import(file: Path, importer: Path) -> str:
     """Import a bundled file by its name in the library, and any other by its relative path."""
     start = folder("models") if file.is_relative_to(folder("models")) else importer.parent
-    return f'import "{Path(os.path.relpath(file, start)).as_posix()}"'
+    try:
+        path = Path(os.path.relpath(file, start))
+    except ValueError:  # On Windows, no relative path leads to another drive.
+        path = file.absolute()
+    return f'import "{path.as_posix()}"'
 
 
 def _find_phases(distribution: Distribution) -> Phases | None:

@@ -157,7 +157,8 @@ def _sample_plans(
         plan.configure(inputs) if percentiles and plan.workers <= MAX_UNFOLDED_WORKERS else None
         for plan in cases
     ]
-    apply = context.executor.map if isinstance(context.executor, LocalPool) else map
+    pool = context.executor
+    apply = pool.map if isinstance(pool, LocalPool) and pool.is_ready else map
     deadline = time.time() + budget.remaining()
     sample = partial(_sample_until, seed=context.seed or 0, deadline=deadline)
     means = [x["step_time"] - _find_lost_time(inputs, plan, x) for plan, x in cases.items()]

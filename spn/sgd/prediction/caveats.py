@@ -233,7 +233,7 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Note]:
         if loader.has_caught_up:
             message = (
                 "only the early steps wait for the data loader, so this is taken for a warm-up: "
-                f"if it recurs, give -p 'loading={format_time(loader.period)}'"
+                f'if it recurs, give -p "loading={format_time(loader.period)}"'
             )
         waits = job.average(lambda step: step.loading)
         yield make_caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))

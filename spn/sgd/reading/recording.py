@@ -79,7 +79,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     if not file.exists():
         return Recording()
     try:
-        facts = json.loads(file.read_text())
+        facts = json.loads(file.read_bytes())
         sizes = {key: int(facts[key]) for key in RECORDED_SIZES if key in facts}
         facts |= {key: int(facts[key]) for key in _COUNTS if key in facts}
         with open(f"{stem}.steps.csv") as table:

@@ -17,7 +17,7 @@ from spn.traces.readers.table_columns import MAX_TIME_NS
 from spn.traces.readers.timestamps import MIN_SPAN, check_timestamps, parse_clock, read_timestamp
 from spn.traces.statistics import TIMER_TOLERANCE, differentiate_total, is_running_total
 
-PATTERN_HELP = "give a --pattern such as 'step {step} took {time}{unit}'"
+PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8
 
 

@@ -9,7 +9,6 @@ See the SQLite schema in https://docs.nvidia.com/nsight-systems/UserGuide/.
 from __future__ import annotations
 
 import re
-import shlex
 import shutil
 import sqlite3
 import subprocess
@@ -21,6 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 from urllib.parse import quote
 
+from spn.core.shell import join_command
 from spn.traces import classify
 from spn.traces.errors import make_content_error, make_damage_error
 from spn.traces.files import SQLITE, Options, Source, digest_of
@@ -96,7 +96,7 @@ def _export(report: Path, database: Path) -> Path:
         if run.returncode == 0 and database.exists():
             return database
         reason = f"nsys cannot export it: {' '.join(run.stderr.split())[-200:]}"
-    help = f"where it was recorded, run `{shlex.join([*command, str(report)])}` and give the .sqlite file"
+    help = f"where it was recorded, run `{join_command([*command, str(report)])}` and give the .sqlite file"
     raise make_content_error(f"{report} is a report of Nsight Systems, and {reason}", help=help)
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from spn.traces.errors import make_content_error, make_damage_error
+from spn.core.files import import_pyarrow
+from spn.traces.errors import make_damage_error
 from spn.traces.files import PARQUET, Options, Source, digest_of
 from spn.traces.readers.csv_durations import build_trace
 from spn.traces.readers.table_columns import parse_header
@@ -22,23 +23,17 @@ def recognises(head: bytes) -> bool:
 def read(source: Source, options: Options) -> Trace:
     """Read one record per row.
 
-    Raises DataError for a damaged file or missing pyarrow (E0802) and ambiguous columns (E0806).
+    Raises DataError for a damaged file (E0802), ambiguous columns (E0806) or missing
+    pyarrow (E0916).
     """
-    try:
-        import pyarrow
-        import pyarrow.parquet
-    except ImportError:
-        raise make_content_error(
-            f"{source.path} is a Parquet file, for which pyarrow is missing",
-            help="pip install 'spn[parquet]'",
-        ) from None
+    pyarrow, parquet = import_pyarrow()
     try:
         stream: Any = (
             str(source.uncompressed_path)
             if source.uncompressed_path is not None
             else pyarrow.BufferReader(source.all())
         )
-        file = pyarrow.parquet.ParquetFile(stream)
+        file = parquet.ParquetFile(stream)
         table = Table()
         header = parse_header(file.schema_arrow.names)
         layout, rows = interpret(

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 pytest.importorskip(
-    "pygls", reason="the language server's package is not installed: pip install 'spn[lsp]'"
+    "pygls", reason="the language server's package is not installed: pip install -e '.[lsp]'"
 )
 from lsprotocol import types as lsp
 from pygls.exceptions import JsonRpcException
@@ -241,4 +241,4 @@ def test_missing_pygls_gives_install_hint(spn, monkeypatch) -> None:
     monkeypatch.delitem(sys.modules, "spn.cli.lsp.server", raising=False)
     monkeypatch.setitem(sys.modules, "pygls.lsp.server", None)
     done = spn("lsp")
-    assert done.code == 2 and "pip install 'spn[lsp]'" in done.err
+    assert done.code == 2 and 'pip install -e ".[lsp]"' in done.err

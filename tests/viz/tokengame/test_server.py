@@ -37,7 +37,7 @@ def server() -> Iterator[PageServer]:
 def send_request(
     server: PageServer, method: str, path: str, body: str | None = None, host: str | None = None
 ) -> tuple[int, str]:
-    connection = HTTPConnection("127.0.0.1", server.server_port, timeout=10)
+    connection = HTTPConnection("127.0.0.1", server.server_address[1], timeout=10)
     connection.request(method, path, body, {} if host is None else {"Host": host})
     response = connection.getresponse()
     return response.status, response.read().decode()
@@ -58,13 +58,15 @@ def test_foreign_requests_are_rejected(server: PageServer) -> None:
     assert send_request(server, "GET", "/x/")[0] == 404
     assert send_request(server, "POST", "/x/play", '{"begin": 1}')[0] == 404
     # a name that was made to lead here
-    assert send_request(server, "GET", base, host=f"evil.example:{server.server_port}")[0] == 404
+    assert (
+        send_request(server, "GET", base, host=f"evil.example:{server.server_address[1]}")[0] == 404
+    )
     assert send_request(server, "POST", f"{base}play", "")[0] == 400
 
 
 def test_occupied_port_is_reported(server: PageServer) -> None:
-    with pytest.raises(AnalysisError, match=f"port {server.server_port}") as error:
-        PageServer("", {}, server.server_port)
+    with pytest.raises(AnalysisError, match=f"port {server.server_address[1]}") as error:
+        PageServer("", {}, server.server_address[1])
     assert error.value.diagnostics[0].code == "E0933"
 
 

@@ -1,0 +1,37 @@
+"""Commands that are printed for the user to copy."""
+
+import re
+import shlex
+import sys
+from collections.abc import Iterable
+
+IS_WINDOWS = sys.platform == "win32"
+
+
+def join_command(words: Iterable[str]) -> str:
+    """Quote a command for this system's shell. On Windows, that is PowerShell or cmd.exe."""
+    if IS_WINDOWS:
+        return " ".join(map(_quote_for_windows, words))
+    return shlex.join(words)
+
+
+def format_command(*arguments: object) -> str:
+    """Return a call of ``spn`` with these arguments."""
+    return join_command(["spn", *map(str, arguments)])
+
+
+def _quote_for_windows(word: str) -> str:
+    # subprocess.list2cmdline quotes only spaces, and would leave P(#queue>3) to the shell.
+    if re.fullmatch(r"[\w./\\:=+-]+", word):
+        return word
+    # Backslashes are special only before a quote, including the closing one.
+    escaped = re.sub(r'(\\+)(?="|$)', r"\1\1", word)
+    return '"' + escaped.replace('"', '""') + '"'
+
+
+def advise_extra(extra: str) -> str:
+    """Say how to install an optional feature. The name spn on PyPI is an unrelated program."""
+    return (
+        f'in your clone of spn, run `pip install -e ".[{extra}]"` '
+        f'(with uv, `uv tool install ".[{extra}]"`)'
+    )
