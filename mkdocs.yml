@@ -73,6 +73,7 @@ nav:
           - notebooks/3-comparing-mechanisms.md
   - Cookbook: cookbook.md
   - How-to guides:
+      - how-to/install.md
       - how-to/watch.md
       - how-to/solve.md
       - how-to/compare.md

@@ -1,8 +1,11 @@
-"""Helpers for parametrised tests."""
+"""Marks for tests and their parameters."""
 
+import os
 from collections.abc import Iterable
 
 import pytest
+
+posix_only = pytest.mark.skipif(os.name != "posix", reason="needs bash, signals or symbolic links")
 
 
 def slow(values: Iterable) -> list:

@@ -5,6 +5,7 @@ than a quarter, measure the command's time before and after it, and then update 
 """
 
 import os
+import sys
 from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
@@ -96,6 +97,7 @@ def test_everyday_commands_do_no_more_work(name, counts):
         assert expected / 2 <= actual <= MARGIN * expected, effort
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the run depends on how exp and log round")
 def test_ssp_with_many_workers_attempts_no_futile_proof(counts, monkeypatch):
     """With this seed, no worker waits early in the run, so the staleness looks constant."""
     is_satisfiable = smt.Solver.is_satisfiable

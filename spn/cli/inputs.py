@@ -65,7 +65,7 @@ def model_file(text: str) -> Path:
     """Return the path of a model, which may be bundled, ``FILE#NET``, or ``-`` for stdin."""
     from spn.io.sources import STDIN, describe_replacement, split_net_name
 
-    if text == "-":
+    if text in ("-", str(STDIN)):
         return STDIN
     path, net = split_net_name(text)
     if not path.exists():

@@ -30,6 +30,11 @@ def split_by_label(label: Ints, count: int) -> list[Ints]:
     return [order[a:b] for a, b in pairwise(ends.tolist())]
 
 
+def number_within_groups(sizes: Ints) -> Ints:
+    """Count from 0 in each of some consecutive groups: the sizes [2, 3] give [0, 1, 0, 1, 2]."""
+    return np.arange(int(sizes.sum())) - np.repeat(np.cumsum(sizes) - sizes, sizes)
+
+
 def sum_tails(values: Floats | Sequence[float]) -> Floats:
     """Return the sum of ``values[i:]`` for each i, adding from the end."""
     return np.cumsum(values[::-1])[::-1]

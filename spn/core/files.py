@@ -19,6 +19,16 @@ StrPath = str | os.PathLike[str]
 FileVersion = tuple[int, ...]
 STREAMS = ("/dev/std", "/dev/fd/")  # These look like files if the shell has redirected them.
 UTF16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)  # Windows PowerShell writes UTF-16 with >.
+REPLACE_INVALID = "spn.replace"  # an error handler for decoding, like "replace"
+
+
+def _replace_invalid(error: Any) -> tuple[str, int]:
+    # Excel and Python on Windows write the code page 1252. Without its µ, "µs" would be seconds.
+    is_micro = error.object[error.start] == 0xB5
+    return "µ" if is_micro else "\ufffd", error.end
+
+
+codecs.register_error(REPLACE_INVALID, _replace_invalid)
 
 
 def detect_encoding(head: bytes) -> str:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import csv
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import numpy as np
 
@@ -256,11 +256,6 @@ def validate_run(model: Model, horizon: object, seed: object, engine: object) ->
 # --- files ----------------------------------------------------------------------------------------
 
 
-class _Sink(Protocol):
-    def put(self, chunk: _Chunk) -> None: ...
-    def close(self) -> None: ...
-
-
 class _Csv:
     """Writes time, transition and token counts. The first row is the initial marking."""
 
@@ -320,7 +315,7 @@ class _Parquet:
         self.writer.close()
 
 
-SINKS: dict[str, Callable[[Path, Net, Marking], _Sink]] = {".csv": _Csv, ".parquet": _Parquet}
+SINKS: dict[str, type[_Csv | _Parquet]] = {".csv": _Csv, ".parquet": _Parquet}
 
 
 @strict_keywords

@@ -120,7 +120,7 @@ def state_space_of(net: Net, graph: Graph, rewards: Sequence[Reward], limits: Li
     return StateSpace(
         net=net,
         markings=markings,
-        initial=initial_distribution(graph, passing, number, len(tangible)),
+        initial=initial_distribution(passing, number, len(tangible)),
         rates=_rates(graph, timed, passing, number, len(tangible)),
         rewards=reward_rates,
         dead=dead,
@@ -132,26 +132,16 @@ def state_space_of(net: Net, graph: Graph, rewards: Sequence[Reward], limits: Li
 
 def _rates(graph: Graph, timed: Ints, passing: Passages, number: Ints, n: int) -> Rates:
     """Sum the direct rates between tangible states and those through vanishing states."""
-    source = graph.source[timed]
-    target = graph.target[timed]
-    weight = graph.weight[timed]
-    into = np.flatnonzero(graph.vanishing[target])
-    direct = np.flatnonzero(~graph.vanishing[target])
-    arc, at = passing.spread(target[into])
-    rows = np.concatenate([source[direct], source[into[arc]]])
-    columns = np.concatenate([target[direct], passing.targets[at]])
-    values = np.concatenate([weight[direct], weight[into[arc]] * passing.probabilities[at]])
-    return compressed(n, number[rows], number[columns], values)
+    position, ends, probability = passing.list_outcomes(graph.target[timed])
+    arcs = timed[position]
+    return compressed(n, number[graph.source[arcs]], number[ends], graph.weight[arcs] * probability)
 
 
-def initial_distribution(graph: Graph, passing: Passages, number: Ints, n: int) -> Floats:
+def initial_distribution(passing: Passages, number: Ints, n: int) -> Floats:
     """Return the distribution of the first tangible marking, of shape (n,)."""
+    _, ends, probability = passing.list_outcomes(np.array([0]))
     initial = np.zeros(n)
-    if not graph.vanishing[0]:
-        initial[0] = 1.0
-        return initial
-    _, at = passing.spread(np.array([0]))
-    initial[number[passing.targets[at]]] = passing.probabilities[at]
+    initial[number[ends]] = probability
     return initial
 
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints, number_within_groups
 from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
@@ -47,16 +47,25 @@ class Passages:
     probabilities: Floats
     rewards: Floats
 
-    def spread(self, states: Ints) -> tuple[Ints, Ints]:
-        """Return (position in ``states``, entry index) for all their passage entries."""
-        return ranges(self.first[states], self.count[states])
+    def list_outcomes(self, states: Ints) -> tuple[Ints, Ints, Floats]:
+        """Return the position in ``states``, the tangible end and the probability of each outcome.
+
+        A tangible state is its own only outcome. Those outcomes come first.
+        """
+        direct = np.flatnonzero(self.count[states] == 0)
+        via, at = ranges(self.first[states], self.count[states])
+        return (
+            np.concatenate([direct, via]),
+            np.concatenate([states[direct], self.targets[at]]),
+            np.concatenate([np.ones(len(direct)), self.probabilities[at]]),
+        )
 
 
 def ranges(first: Ints, count: Ints) -> tuple[Ints, Ints]:
     """Concatenate ``range(first[i], first[i] + count[i])``; return each i and value."""
     count = count.astype(np.int64, copy=False)
     position = np.repeat(np.arange(len(first)), count)
-    offset = np.arange(len(position)) - np.repeat(np.cumsum(count) - count, count)
+    offset = number_within_groups(count)
     return position, first[position] + offset
 
 

@@ -120,7 +120,7 @@ def obstacles(net: Net) -> tuple[str, ...]:
         names.append("marking-dependent multiplicities")
     if any(t.guard is not None for t in net.transitions):
         names.append("guards")
-    if bool(find_capacities(net)):
+    if find_capacities(net):
         names.append("capacities")
     return tuple(names)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import codecs
 import hashlib
+import os
 import re
 import tarfile
 import zlib
@@ -18,7 +19,7 @@ from typing import IO
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
-from spn.core.files import detect_encoding
+from spn.core.files import REPLACE_INVALID, detect_encoding
 from spn.traces.errors import make_content_error, make_damage_error
 
 Options = Mapping[str, str]  # what the user says about a file, such as its unit
@@ -93,7 +94,7 @@ class Source:
 
     def text(self) -> Iterator[str]:
         """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
-        decoder = codecs.getincrementaldecoder(detect_encoding(self.head))(errors="replace")
+        decoder = codecs.getincrementaldecoder(detect_encoding(self.head))(REPLACE_INVALID)
         for chunk in self.unpacked():
             text = decoder.decode(chunk)
             self.replaced += text.count("\ufffd")
@@ -221,14 +222,14 @@ def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterat
         raise make_error(
             DataError, "E0801", f"there is no file {display_path}", help=help
         ) from None
-    except IsADirectoryError:
-        raise make_error(
-            DataError,
-            "E0801",
-            f"{display_path} is a folder without traces",
-            help="name the folder that holds the files",
-        ) from None
     except (OSError, ValueError) as error:
+        if os.path.isdir(path):  # Windows reports this as a denied permission.
+            raise make_error(
+                DataError,
+                "E0801",
+                f"{display_path} is a folder without traces",
+                help="name the folder that holds the files",
+            ) from None
         raise make_error(
             DataError,
             "E0801",

@@ -9,7 +9,7 @@ from typing import Final
 
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.figure import NetPoints, Point
-from spn.core.files import write
+from spn.core.files import StrPath, write
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, check_overrides
 from spn.io.loading import ModelSource, load_if_path
@@ -57,7 +57,7 @@ def _find_bends(points: Sequence[Point]) -> list[Point]:
 
 @strict_keywords
 def export(
-    model: ModelSource, path: str | os.PathLike[str], /, *, to: str = "", lossy: bool = False
+    model: ModelSource, path: StrPath, /, *, to: str = "", lossy: bool = False
 ) -> tuple[Diagnostic, ...]:
     """Write a model in another format.
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from pathlib import Path
 
 from spn.core.display import format_json
 from spn.core.errors import ModelError, make_error
-from spn.core.files import writable, write
+from spn.core.files import StrPath, writable, write
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.io.loading import ModelSource, load_if_path
@@ -17,12 +16,12 @@ DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")
 
 
-def output_format(path: str | os.PathLike[str], *, plottable: bool = True) -> str:
+def output_format(path: StrPath, *, plottable: bool = True) -> str:
     """Return the format of an output file, after checking that it can be written."""
     formats = DOCUMENT_FORMATS + IMAGE_FORMATS if plottable else DOCUMENT_FORMATS
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix not in formats:
-        message = f"cannot write this result as {os.fspath(path)}"
+        message = f"cannot write this result as {path}"
         raise make_error(ModelError, "E0913", message, help=f"formats: {', '.join(formats)}")
     writable(path)
     return suffix
@@ -30,7 +29,7 @@ def output_format(path: str | os.PathLike[str], *, plottable: bool = True) -> st
 
 def save(
     result: Result | ResultTable,
-    path: str | os.PathLike[str],
+    path: StrPath,
     *,
     models: Sequence[ModelSource] = (),
     command: str = "",

@@ -22,7 +22,6 @@ distribution with its sample.
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -33,7 +32,7 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, make_error, suggest
 from spn.core.expr.dimensions import TIME
-from spn.core.files import write
+from spn.core.files import StrPath, write
 from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
@@ -102,7 +101,7 @@ class Plot:
             return figure_bytes(self.figure, form)
         return render_charts(self.charts, form, self.title)
 
-    def save(self, path: str | os.PathLike[str], form: str | None = None) -> None:
+    def save(self, path: StrPath, form: str | None = None) -> None:
         """Write the figure in the format ``form``, by default that of the file suffix.
 
         Raises ModelError for an unknown format and DataError if the file cannot be written.
@@ -120,7 +119,7 @@ class Plot:
 
 def plot(
     table: ResultTable | History,
-    path: str | os.PathLike[str] | None = None,
+    path: StrPath | None = None,
     *,
     x: str | None = None,
     y: str | Sequence[str] | None = None,

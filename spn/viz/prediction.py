@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
@@ -12,6 +11,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.net.model import Roles, Timed, Transition
 from spn.core.result_table import Row
@@ -44,7 +44,7 @@ _BACKGROUND = ("load", "slow_down", "recover")
 _TRANSFERS = ("run", "send", "arrive", "all_reduce", "average", "pull", "push")
 
 
-def save_timeline(prediction: Prediction, path: str | os.PathLike[str]) -> None:
+def save_timeline(prediction: Prediction, path: StrPath) -> None:
     """Write ten simulated steps of the first mechanism with the most workers, for Perfetto."""
     write_timeline(
         prediction.focus.load(), path, 10 * _focus_time(prediction), seed=prediction.seed

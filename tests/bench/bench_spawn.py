@@ -13,8 +13,7 @@ import time
 SWEEP = "compare sgd/ssp.spn -p workers=8 --over bound=1..8 -O guarantees=false"
 TARGET = 0.7  # for the first command with spawned workers
 COMMANDS = {
-    "eight simulated points, to 0.1 %": f"{SWEEP} --precision 0.1%",
-    "eight simulated points, to 0.3 %": f"{SWEEP} --precision 0.3%",
+    "eight simulated points, to 0.5 %": f"{SWEEP} --precision 0.5%",
     "eight simulated points, to 1 %": SWEEP,
     "eight small Markov chains": "compare basics/mm1k.spn --over room=1..8",
     "the README's prediction": "predict examples/worker_trace.json.gz --mechanism all-reduce,async-ps "

@@ -2,7 +2,8 @@
 
 Usage: ``python -m tests.bench.bench_watch [EDITS]``. Each edit renames a place and a measure and
 changes a delay, so no earlier layout or result can be reused. Edits follow each other as soon as
-the measures appear, which cancels the proofs of a mechanism.
+the measures appear, which cancels the proofs of a mechanism. A third model has a simulation that
+never ends, and is saved every few seconds. Set ``SPN_SPAWN=1`` to start workers as outside Linux.
 """
 
 import shutil
@@ -21,6 +22,12 @@ from spn.core.resources import folder
 from tests.viz.live_page import MACHINES, run_watch
 
 SSP = (folder("models") / "sgd/ssp.spn").read_text().replace('"async_ps', '"sgd/async_ps')
+ENDLESS = """\
+place queue
+timed arrive : -> queue ~ lognormal(mean = 1.002 s, cv = 2)
+timed serve  : queue -> ~ lognormal(mean = 1 s, cv = 2)  servers 1
+measure length = E(#queue)
+"""
 IS_SHOWN = """([slot, text]) => document.querySelector(`#${slot}:not(.outdated)`)?.textContent.includes(text)"""
 
 
@@ -75,6 +82,24 @@ def run(page, file, make_text, edits):
         )
 
 
+def interrupt_simulations(page, file, edits):
+    """Time the saves that replace an endless simulation by a small Markov chain."""
+    file.write_text(MACHINES)
+    seconds = []
+    with run_watch(file.parent, file.name) as (_, address):
+        page.goto(address)
+        page.wait_for_selector("#status.good")
+        for edit in range(edits):
+            file.write_text(ENDLESS)
+            time.sleep(3)
+            assert page.query_selector("#status.good") is None
+            saved = time.perf_counter()
+            file.write_text(edit_machines(edit))
+            page.wait_for_function(IS_SHOWN, arg=["measures-0", f"edit{edit}_"], polling=10)
+            seconds.append(time.perf_counter() - saved)
+    print(f"a save during a simulation: median {statistics.median(seconds):.2f} s")
+
+
 if __name__ == "__main__":
     edits = int(sys.argv[1]) if sys.argv[1:] else 200
     with sync_playwright() as playwright, tempfile.TemporaryDirectory() as directory:
@@ -82,3 +107,4 @@ if __name__ == "__main__":
         page = browser.new_page(bypass_csp=True)  # The page's policy forbids IS_SHOWN.
         run(page, Path(directory, "machines.spn"), edit_machines, edits)
         run(page, Path(directory, "ssp.spn"), edit_ssp, edits)
+        interrupt_simulations(page, Path(directory, "queue.spn"), 9)

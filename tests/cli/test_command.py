@@ -18,6 +18,7 @@ from spn.cli.main import main
 from spn.cli.solve import Solve
 from spn.core.table import Column, Table
 from tests.cli.conftest import MM1K, Run
+from tests.marks import posix_only
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -93,7 +94,7 @@ def test_the_version_is_that_of_the_package(spn: Run) -> None:
         (["solve", "mm1k.spn", "-p", "room=3 s"], 2, "room"),
         (["solve", "mm1k.spn", "-p", "room=1000"], 2, "room"),
         (["draw", "mm1k.spn", "-o", "net.pgn"], 2, "did you mean png?"),
-        (["draw", "mm1k.spn", "-o", "no/such/net.dot"], 2, "no/such/net.dot"),
+        (["draw", "mm1k.spn", "-o", "no/such/net.dot"], 2, str(Path("no/such/net.dot"))),
         (["compare", "mm1k.spn", "--over", "room"], 2, "name=value"),
         (["compare", "mm1k.spn", "--over", "room=5..1"], 2, "write 1..5"),
         (["compare", "mm1k.spn", "--over", "room=1..2.5"], 2, "integers"),
@@ -158,6 +159,7 @@ def test_out_of_memory_is_reported_with_a_hint(spn: Run, monkeypatch: pytest.Mon
     assert "out of memory" in done.err
 
 
+@posix_only
 def test_broken_pipe_is_silent(tmp_path: Path) -> None:
     (tmp_path / "mm1k.spn").write_text(MM1K)
     command = (
@@ -192,7 +194,8 @@ def test_full_disk_is_reported(tmp_path: Path) -> None:
 
 def test_ascii_terminal_is_tolerated(tmp_path: Path) -> None:
     (tmp_path / "mm1k.spn").write_text(
-        "place größe = 1\ntimed t : größe -> größe ~ exp(rate = 1/s)\nmeasure länge = E(#größe)\n"
+        "place größe = 1\ntimed t : größe -> größe ~ exp(rate = 1/s)\nmeasure länge = E(#größe)\n",
+        encoding="utf-8",
     )
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONIOENCODING": "ascii"}
     done = subprocess.run(
@@ -238,7 +241,7 @@ def test_check_counts_diagnostics_of_all_files(spn: Run) -> None:
     done = spn("check", ".")
     assert done.code == 1
     assert done.out.splitlines()[0].startswith("mm1k.spn: ok")
-    assert done.out.splitlines()[1] == "more/bad.spn: 2 errors"
+    assert done.out.splitlines()[1] == f"more{os.sep}bad.spn: 2 errors"
     assert done.err.count("error[") == 2
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 from fractions import Fraction
 from pathlib import Path
 
@@ -113,7 +114,7 @@ def test_folder_summary_lists_only_failures(spn: Run) -> None:
     Path("more/silent.spn").write_text(text.partition("expect")[0])
     Path("more/broken.spn").write_text("place place")
     done = spn("test", ".")
-    lines = done.out.splitlines()
+    lines = done.out.replace(os.sep, "/").splitlines()
     assert done.code == 1
     assert "mm1k.spn: 1 passed" in lines
     assert "more/silent.spn: no expectations" in lines

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from spn.io.loading import load, parse
+from tests.marks import posix_only
 
 from .conftest import MM1K, Run
 
@@ -19,10 +20,11 @@ TIDY = "/// q\nplace a = 1  // x\n\ntimed t : a -> a ~ det(1 s)  servers 1\n"
 def test_a_file_is_rewritten(spn: Run) -> None:
     Path("m.spn").write_text(UGLY)
     Path("m.spn").chmod(0o640)
+    mode = Path("m.spn").stat().st_mode
     done = spn("format", "m.spn")
     assert (done.code, done.out) == (0, "formatted m.spn\n")
     assert Path("m.spn").read_text() == TIDY
-    assert Path("m.spn").stat().st_mode & 0o777 == 0o640
+    assert Path("m.spn").stat().st_mode == mode
     assert sorted(p.name for p in Path().iterdir()) == ["m.spn", "mm1k.spn"]
     assert spn("format", "m.spn").err == "note: 1 file already formatted\n"
 
@@ -68,6 +70,7 @@ def test_invalid_file_does_not_stop_the_others(spn: Run) -> None:
     assert Path("m.spn").read_text() == TIDY and Path("a.spn").read_text() == "place a b"
 
 
+@posix_only
 def test_symlink_is_preserved(spn: Run) -> None:
     Path("m.spn").write_text(UGLY)
     Path("l.spn").symlink_to("m.spn")

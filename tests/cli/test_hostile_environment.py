@@ -16,6 +16,7 @@ import pytest
 
 from spn.core.result import Estimate, Result
 from tests.cli.conftest import MM1K, Run
+from tests.marks import posix_only
 
 SIMULATED = """
 place a = 1
@@ -71,7 +72,6 @@ def test_unwritable_output_fails_early(
     assert "E0914" in done.err and "cannot write" in done.err
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
 @pytest.mark.parametrize(
     "command",
     [
@@ -85,6 +85,7 @@ def test_unwritable_output_fails_early(
         "trace steps.csv -o steps.csv",
     ],
 )
+@posix_only
 def test_inputs_are_never_overwritten(command: str, spn: Run) -> None:
     Path("steps.csv").write_text("duration_ms\n1\n2\n")
     Path("link.spn").symlink_to("mm1k.spn")
@@ -94,6 +95,8 @@ def test_inputs_are_never_overwritten(command: str, spn: Run) -> None:
     assert (Path("mm1k.spn").read_text(), Path("steps.csv").read_text()) == before
 
 
+@posix_only
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
 def test_result_is_printed_before_it_is_written(spn: Run) -> None:
     Path("full.json").symlink_to("/dev/full")
     done = spn("solve", "mm1k.spn", "-o", "full.json")

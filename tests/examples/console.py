@@ -7,6 +7,7 @@ each run of shown lines is replaced by the printed lines that resemble it most.
 from __future__ import annotations
 
 import math
+import os
 import re
 import sys
 import tempfile
@@ -42,8 +43,8 @@ def is_excerpt(shown: list[str], printed: list[str]) -> bool:
 
 
 def _lines_agree(shown: str, printed: str) -> bool:
-    shown_words, shown_numbers = _split_line(shown)
-    printed_words, printed_numbers = _split_line(printed)
+    shown_words, shown_numbers = _split_line(shown.replace(os.sep, "/"))
+    printed_words, printed_numbers = _split_line(printed.replace(os.sep, "/"))
     return shown_words == printed_words and all(map(_numbers_agree, shown_numbers, printed_numbers))
 
 

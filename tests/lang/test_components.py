@@ -6,6 +6,7 @@ golden/components.txt holds the diagnostics for golden/components.spn. Regenerat
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -350,7 +351,7 @@ def test_imports_are_looked_for_beside_the_file_that_imports(
 def _expect_error(main: Path) -> str:
     with pytest.raises(ModelError) as e:
         load(main)
-    return "\n".join(render(d) for d in e.value.diagnostics).replace(f"{main.parent}/", "")
+    return "\n".join(render(d) for d in e.value.diagnostics).replace(f"{main.parent}{os.sep}", "")
 
 
 def test_a_cycle_of_imports_shows_both_places(tmp_path: Path) -> None:
@@ -416,7 +417,7 @@ def test_imports_that_cannot_be_read(tmp_path: Path) -> None:
         and "did you mean library.spn?" in text
     )
     with pytest.raises((ModelError, DataError), match="is not UTF-8"):
-        (tmp_path / "bin.spn").write_bytes(b"\xff\xfe")
+        (tmp_path / "bin.spn").write_bytes(b"\xff\xff")
         load(_files(tmp_path, main='import "bin.spn" as L'))
 
 

@@ -9,6 +9,7 @@ import spn
 from spn.core.net.model import timed_transitions
 from spn.io.parameter_files import read_settings
 from spn.io.writing import unroll_model
+from tests.marks import posix_only
 
 JOB = "dist step = det(1 s)  place p = 1  timed t : p -> p ~ step"
 ARRAY = """param work[k in 1..2] : time = 1 s  place a[k in 1..2] = 1
@@ -49,6 +50,7 @@ def test_base_applies_to_the_imports_of_a_named_text() -> None:
     assert means(spn.parse('import "job.spn"', name="text.spn", base="run")) == [5]
 
 
+@posix_only
 def test_parent_of_a_linked_folder() -> None:
     Path("run/inner").mkdir()
     Path("link").symlink_to("run/inner", target_is_directory=True)

@@ -4,6 +4,7 @@ import codecs
 import io
 import json
 import os
+import platform
 import shutil
 import socket
 import subprocess
@@ -104,6 +105,29 @@ def test_inputs_of_a_prediction_with_a_byte_order_mark(encoding):
     for name, text in texts.items():
         save_with_mark(name, text, encoding)
     assert run(*command.split()) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("steps.csv", "time (µs)\n250\n250\n"),
+        ("train.log", "step 1 | time (µs): 250\nstep 2 | time (µs): 250\n"),
+        ("train.log", "step 1 time: 250 µs\nstep 2 time: 250 µs\n"),
+    ],
+)
+def test_microseconds_in_the_code_page_of_windows(name, text):
+    Path(name).write_text(text, encoding="cp1252")
+    assert spn.read_trace(name).duration_ns.tolist() == [250_000] * 2
+
+
+@pytest.mark.heavy
+@pytest.mark.skipif(platform.machine() not in ("x86_64", "AMD64"), reason="names an x86 processor")
+def test_a_prediction_does_not_depend_on_how_matrix_products_round(monkeypatch):
+    options = "--mechanism async-ps --workers 8 --bandwidth 50Mbit/s --seed 1"
+    command = [sys.executable, "-m", "spn", "predict", TRACE, *options.split()]
+    expected = subprocess.check_output(command)
+    monkeypatch.setenv("OPENBLAS_CORETYPE", "Nehalem")  # has no fused multiply-add
+    assert subprocess.check_output(command) == expected
 
 
 def test_cut_off_utf16_is_refused():

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from spn.cli.main import main
+from tests.marks import posix_only
 
 TRACE = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
 EXPORT = ["export", "basics/mm1k.spn", "--to", "spn", "-o"]
-posix_only = pytest.mark.skipif(os.name != "posix", reason="needs the files of POSIX")
 
 
 @pytest.fixture(autouse=True)

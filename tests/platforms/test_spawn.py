@@ -28,9 +28,7 @@ from tests.experiments.queues import queue
 
 pytestmark = pytest.mark.heavy
 PATIENCE = 180  # seconds until a test counts as hanging
-ENDLESS = (
-    "compare basics/mm1k.spn --over room=5,6,7 --method simulate --precision 1e-7 -O n_jobs=2"
-)
+ENDLESS = "compare basics/mm1k.spn --over room=5,6,7 --method simulate --precision 1e-7 -O n_jobs=2"
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,8 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ import pytest
 
 import spn
 from spn.core.errors import DataError, SpnError
+from spn.core.files import replace_atomically
 from spn.core.model import Model
 from spn.core.result import Result
 from spn.simulation import checkpoint, record
@@ -34,13 +36,14 @@ def files(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     written: list[bytes] = []
     monkeypatch.setattr(record, "EVERY", 0.0)
     monkeypatch.setattr(record, "MAX_SAVING_SHARE", 1e9)
-    replaced = checkpoint._replace
 
-    def replace(path: Path, content: bytes) -> None:
-        written.append(content)
-        replaced(path, content)
+    @contextmanager
+    def replace(path: Path) -> Iterator[Path]:
+        with replace_atomically(path) as draft:
+            yield draft
+        written.append(path.read_bytes())
 
-    monkeypatch.setattr(checkpoint, "_replace", replace)
+    monkeypatch.setattr(checkpoint, "replace_atomically", replace)
     return written
 
 
@@ -315,10 +318,10 @@ def test_full_disk_does_not_abort_the_run(
     """The run ends as it would have, the file stays as it was, and the result says so."""
     before = saved_checkpoint.read_bytes()
 
-    def full(path: Path, content: bytes) -> None:
+    def full(file: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(checkpoint, "_replace", full)
+    monkeypatch.setattr("os.fsync", full)
     result = spn.simulate(MODEL, seed=1, precision=0.2, checkpoint=saved_checkpoint)
     assert result.converged and any(
         "could not be written (No space left on device)" in str(n) for n in result.notes

@@ -189,15 +189,14 @@ class _Features:
         )
 
     def references(self, params: lsp.ReferenceParams) -> list[lsp.Location]:
-        analysis, line_index = self._analysis(params.text_document.uri)
-        occurrence = analysis.names.at(_offset(params.position, line_index))
-        uses = analysis.names.of(occurrence.symbol) if occurrence is not None else ()
-        selected = [o for o in uses if params.context.include_declaration or not o.declares]
-        return [
-            lsp.Location(params.text_document.uri, _range(o.span, line_index)) for o in selected
-        ]
+        uses = self.highlight(params)
+        if not params.context.include_declaration:
+            uses = [use for use in uses if use.kind == lsp.DocumentHighlightKind.Read]
+        return [lsp.Location(params.text_document.uri, use.range) for use in uses]
 
-    def highlight(self, params: lsp.DocumentHighlightParams) -> list[lsp.DocumentHighlight]:
+    def highlight(
+        self, params: lsp.DocumentHighlightParams | lsp.ReferenceParams
+    ) -> list[lsp.DocumentHighlight]:
         analysis, line_index = self._analysis(params.text_document.uri)
         occurrence = analysis.names.at(_offset(params.position, line_index))
         uses = analysis.names.of(occurrence.symbol) if occurrence is not None else ()

@@ -39,7 +39,7 @@ from spn.core.net.model import INFINITE, ArcKind, Place, Timed, Transition, coun
 from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
-from spn.core.shell import join_command
+from spn.core.shell import format_command
 from spn.core.source import position
 from spn.core.table import Column, Table
 from spn.core.training import is_mechanism, is_training
@@ -541,12 +541,12 @@ def _add_default_measures(model: Model) -> Model:
 
 
 def _format_command(name: str, revisions: Sequence[Revision], *flags: str) -> str:
-    words = ["spn", name, *(revision.argument for revision in revisions)]
+    words = [name, *(revision.argument for revision in revisions)]
     for parameter, value in _select_settings(revisions).items():
         words += ["-p", f"{parameter}={value}"]
     if revisions[0].lossy:
         words.append("--lossy")
-    return join_command([*words, *flags])
+    return format_command(*words, *flags)
 
 
 def _format_seed(revision: Revision) -> list[str]:

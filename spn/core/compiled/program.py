@@ -113,11 +113,15 @@ def _push(value: float) -> Code:
     return ((Op.CONSTANT, float(value)),)
 
 
+def _is_constant(code: Code) -> bool:
+    return len(code) == 1 and code[0][0] is Op.CONSTANT
+
+
 def _unscale(s: Scaled) -> Code:
     """Return code that divides out the denominator."""
     if s.denominator == 1:
         return s.code
-    if len(s.code) == 1 and s.code[0][0] is Op.CONSTANT:
+    if _is_constant(s.code):
         return _push(s.code[0][1] / s.denominator)
     return (*s.code, (Op.CONSTANT, float(s.denominator)), (Op.DIV, 0.0))
 
@@ -127,7 +131,7 @@ def _rescale(s: Scaled, denominator: int) -> Code:
     factor = denominator // s.denominator
     if factor == 1:
         return s.code
-    if len(s.code) == 1 and s.code[0][0] is Op.CONSTANT:
+    if _is_constant(s.code):
         return _push(s.code[0][1] * factor)
     return (*s.code, (Op.CONSTANT, float(factor)), (Op.MUL, 0.0))
 
@@ -235,7 +239,7 @@ def _product(a: Scaled, b: Scaled) -> Scaled:
 
 
 def _quotient(a: Scaled, b: Scaled) -> Scaled:
-    divisor = b.code[0][1] if len(b.code) == 1 and b.code[0][0] is Op.CONSTANT else 0.0
+    divisor = b.code[0][1] if _is_constant(b.code) else 0.0
     if (
         divisor
         and divisor == int(divisor)

@@ -74,7 +74,10 @@ class Phases(Distribution):
         position = float(np.interp(fraction, self._progress, np.arange(last + 1)))
         phase = min(int(position), last - 1)
         start, end = self.elapsed[phase : phase + 2]
-        return np.asarray(start + (position - phase) * (end - start))
+        # The last bits of a matrix product depend on the processor, and a simulation of a shared
+        # link amplifies them: with one seed, the README's job gave 8.65 or 8.80 steps/s.
+        rounded = np.asarray(start + (position - phase) * (end - start), dtype=np.float32)
+        return rounded.astype(np.float64)
 
     def components(self) -> Components:
         return ((1.0, Fraction(1), ZERO, self.total),)

@@ -100,7 +100,7 @@ def ignores_later_arrivals(net: Net, first: str) -> bool:
     This holds for queues in series, where each other transition looks only at its one input. A
     transition that takes several tokens at once waits for later ones.
     """
-    if net.links or bool(find_capacities(net)):
+    if net.links or find_capacities(net):
         return False
     for t in net.transitions:
         conditions = [(a.kind, a.multiplicity) for a in t.arcs if a.kind is not ArcKind.OUTPUT]

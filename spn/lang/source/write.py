@@ -165,14 +165,16 @@ def _transient(t: ast.Timed) -> str:
     )
 
 
+def _bound(n: ast.Until | ast.FromTo) -> str:
+    return "" if n.op is None or n.bound is None else f" {n.op} {_operand(n.bound, _SUM)}"
+
+
 def _until(u: ast.Until) -> str:
-    bound = "" if u.op is None or u.bound is None else f" {u.op} {_operand(u.bound, _SUM)}"
-    return f"time until {_operand(u.condition, _OR)}{bound}"
+    return f"time until {_operand(u.condition, _OR)}{_bound(u)}"
 
 
 def _from_to(n: ast.FromTo) -> str:
-    bound = "" if n.op is None or n.bound is None else f" {n.op} {_operand(n.bound, _SUM)}"
-    return f"time from {write(n.first)} to {write(n.second)}{bound}"
+    return f"time from {write(n.first)} to {write(n.second)}{_bound(n)}"
 
 
 def _range(r: ast.Range) -> str:

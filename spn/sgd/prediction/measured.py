@@ -590,4 +590,4 @@ def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
 
 
 def _error(path: StrPath, problem: str, help: str = "") -> SpnError:
-    return make_error(DataError, "E0842", f"{os.fspath(path)} {problem}", help=help)
+    return make_error(DataError, "E0842", f"{path} {problem}", help=help)

@@ -82,7 +82,7 @@ class PrecedenceGraph:
     """
 
     def __init__(self, net: Net) -> None:
-        if bool(find_capacities(net)):
+        if find_capacities(net):
             raise NoRecursionError("a place has a capacity")
         operations = [_read_transition(t) for t in net.transitions]
         _connect(operations, name_initial_tokens(net))

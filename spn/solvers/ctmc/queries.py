@@ -118,6 +118,11 @@ class QueryResults:
     notes: list[Note] = field(default_factory=list)
     methods: list[str] = field(default_factory=list)
 
+    def record_accuracy(self, residual: float, converged: bool) -> None:
+        """Include one more solution in the worst residual and in the overall convergence."""
+        self.residual = max(self.residual, residual)
+        self.converged = self.converged and converged
+
 
 def solve_transient(
     queries: Sequence[Horizon],
@@ -323,8 +328,7 @@ def passages(
     target = rewards[TimeAverage(queries[0].condition)] != 0
     if outcomes := {q: TimeAverage(q.outcome) for q in queries if q.outcome is not None}:
         ends = long_run(space.rates, space.initial, tolerance)
-        results.residual = max(results.residual, ends.residual)
-        results.converged = results.converged and ends.converged
+        results.record_accuracy(ends.residual, ends.converged)
         for q, outcome in outcomes.items():
             results.values[q] = _mean(rewards[outcome][target], ends.pi[target])
             results.bounds[q] = ends.absolute_error
@@ -359,8 +363,7 @@ def passages(
         shown = next((q for q in queries if q.reward is not None), queries[0])
         results.notes.append(Note(unreachable_note(shown, chain.probability)))
     results.methods.extend(chain.methods)
-    results.residual = max(results.residual, chain.residual)
-    results.converged = results.converged and chain.converged
+    results.record_accuracy(chain.residual, chain.converged)
 
 
 def _passage(q: Passage, chain: Chain) -> float:

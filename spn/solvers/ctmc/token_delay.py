@@ -57,8 +57,7 @@ def solve_delays(
     steady_state = long_run(untagged.rates, untagged.initial, tolerance)
     space = explore(expand(make_absorbing(tagged.net, tagged.over)).net, [], limits)
     chain, has_arrivals = _passage(space, tagged, untagged, steady_state.pi, tolerance)
-    results.residual = max(results.residual, steady_state.residual)
-    results.converged = results.converged and steady_state.converged
+    results.record_accuracy(steady_state.residual, steady_state.converged)
     for q in queries:
         if not has_arrivals:
             results.values[q] = np.nan
@@ -68,8 +67,7 @@ def solve_delays(
                 if q.within is not None
                 else chain.quantile(q.quantile or 0.0)
             )
-    results.residual = max(results.residual, chain.residual)
-    results.converged = results.converged and chain.converged
+    results.record_accuracy(chain.residual, chain.converged)
     results.methods.append("a token followed")
     results.methods.extend(chain.methods)
 

@@ -161,8 +161,7 @@ class _Solution:
             )
         queries.quantiles(steady, space.rewards, self.steady_state.pi, self.results)
         self.results.methods.append(self.steady_state.method)
-        self.results.residual = max(self.results.residual, self.steady_state.residual)
-        self.results.converged = self.results.converged and self.steady_state.converged
+        self.results.record_accuracy(self.steady_state.residual, self.steady_state.converged)
 
     def _passages(self, condition: Node, means: Sequence[Passage]) -> None:
         met = TimeAverage(condition)

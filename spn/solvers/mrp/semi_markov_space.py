@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Ints, split_by_label
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.expr.nodes import as_node, constant
@@ -116,14 +116,11 @@ class _ProcessBuilder:
             semantics.rules(self.plain), graph, np.zeros((len(graph.source), 0)), self.limits.memory
         )
         source = self.number[graph.source[self.timed]]
-        ends: list[tuple[Ints, Floats]] = []
-        for arc in self.timed.tolist():
-            to = graph.target[arc : arc + 1]
-            if graph.vanishing[to[0]]:
-                at = passing.spread(to)[1]
-                ends.append((self.number[passing.targets[at]], passing.probabilities[at]))
-            else:
-                ends.append((self.number[to], np.ones(1)))
+        arcs, targets, probabilities = passing.list_outcomes(graph.target[self.timed])
+        ends = [
+            (self.number[targets[at]], probabilities[at])
+            for at in split_by_label(arcs, len(source))
+        ]
         self._fresh(source, ends)
         return source
 

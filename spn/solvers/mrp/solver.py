@@ -390,8 +390,7 @@ class _Solution:
             raise type(error)(
                 *(replace(d, span=d.span or q.span) for d in error.diagnostics)
             ) from None
-        self.others.residual = max(self.others.residual, solution.error)
-        self.others.converged = self.others.converged and solution.error <= ACCURACY
+        self.others.record_accuracy(solution.error, solution.error <= ACCURACY)
         self.others.methods.append(solution.method)
         return solution
 
@@ -419,8 +418,7 @@ class _Solution:
                 process, [clock_of(t) for t in c.general], target, self.options.tolerance
             )
             results.values.update((q, mean.mean) for q in group if q.within is None)
-            results.residual = max(results.residual, mean.solved.residual)
-            results.converged = results.converged and mean.solved.converged
+            results.record_accuracy(mean.solved.residual, mean.solved.converged)
             results.methods.append("first passage")
             error = mean.error
             if error > mean.mean or math.isinf(error):  # the bound is of first order only

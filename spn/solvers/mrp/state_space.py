@@ -326,7 +326,7 @@ class _ProcessBuilder:
             speed=speed,
             suspended=(owner != NO_CLOCK) & ~np.any(self.running[:, self.first] > 0, axis=0),
             initial=np.bincount(
-                self.state, initial_distribution(graph, passing, self.position, len(self.rows)), n
+                self.state, initial_distribution(passing, self.position, len(self.rows)), n
             ).astype(np.float64),
             kept=moves.where(~expires & same & moving),
             events=moves.where(~expires & ~same & (moving | (owner[moves.rows] != NO_CLOCK))),
@@ -337,13 +337,7 @@ class _ProcessBuilder:
         """Return source, tangible target, index into `timed` and probability of each outcome."""
         graph = self.graph
         source = graph.source[timed]
-        target = graph.target[timed]
-        into = np.flatnonzero(graph.vanishing[target])
-        straight = np.flatnonzero(~graph.vanishing[target])
-        via, at = passing.spread(target[into])
-        arc = np.concatenate([straight, into[via]])
-        ends = np.concatenate([target[straight], passing.targets[at]])
-        probability = np.concatenate([np.ones(len(straight)), passing.probabilities[at]])
+        arc, ends, probability = passing.list_outcomes(graph.target[timed])
         order = np.argsort(source[arc], kind="stable")
         arc = arc[order]
         ends = ends[order]

@@ -14,7 +14,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Ints, number_within_groups
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
@@ -235,7 +235,7 @@ def spread_ties(x: Floats, grid: float) -> Floats:
     values, counts = np.unique(x, return_counts=True)
     if grid == 0 or len(values) == len(x):
         return x
-    tie_rank = np.arange(len(x)) - np.repeat(np.cumsum(counts) - counts, counts)
+    tie_rank = number_within_groups(counts)
     return np.repeat(values, counts) + grid * ((tie_rank + 0.5) / np.repeat(counts, counts) - 0.5)
 
 

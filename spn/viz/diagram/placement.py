@@ -32,7 +32,7 @@ from typing import Final, Literal
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints, number_within_groups
 from spn.core.figure import Point
 from spn.core.immutable import immutable
 from spn.viz.diagram.layout import Box, enclose, split_curve
@@ -353,7 +353,7 @@ def _split_into_chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Fl
         1, np.ceil(np.maximum(length / MAX_CHORD, np.sqrt(0.75 * bend / MAX_DEVIATION)))
     ).astype(np.int64)
     piece = np.repeat(np.arange(len(owner)), steps)
-    step = np.arange(len(piece)) - np.repeat(np.cumsum(steps) - steps, steps)
+    step = number_within_groups(steps)
     controls = list(points[:, :, piece].swapaxes(0, 1))
     ends = [split_curve(controls, (step + k) / steps[piece])[-1] for k in (0, 1)]
     return np.concatenate(ends), owner[piece]

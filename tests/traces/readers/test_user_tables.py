@@ -335,7 +335,9 @@ def test_signs_that_a_row_is_not_one_step(
 def test_spelling_of_units(tmp_path: Path, header: str, seconds: float) -> None:
     trace = spn.read_trace(write(tmp_path, f"{header}\n250\n250\n"))
     assert trace.duration_ns / 1e9 == pytest.approx([seconds] * 2)
-    (log := tmp_path / "train.log").write_text(f"step 1 | {header}: 250\nstep 2 | {header}: 250\n")
+    (log := tmp_path / "train.log").write_text(
+        f"step 1 | {header}: 250\nstep 2 | {header}: 250\n", encoding="utf-8"
+    )
     assert spn.read_trace(log).duration_ns / 1e9 == pytest.approx([seconds] * 2)
 
 

@@ -29,6 +29,7 @@ from spn.viz.fonts import FONT, _character_set, families, missing_glyphs
 from spn.viz.html import page
 from spn.viz.report import build_report
 from spn.viz.theme import LIGHT
+from tests.marks import posix_only
 
 BLUE, GREY, INK, WHITE = (
     LIGHT.colour(role) for role in ("transfer", "general", "ink", "exponential")
@@ -281,7 +282,7 @@ def test_unknown_formats_propose_the_nearest() -> None:
 
 
 def test_a_file_that_cannot_be_written_is_named(tmp_path: Path) -> None:
-    with pytest.raises(DataError, match="no/such"):
+    with pytest.raises(DataError, match=r"no[/\\]such"):
         draw(server(), tmp_path / "no/such/net.dot")
 
 
@@ -293,6 +294,7 @@ def test_missing_graphviz_is_reported_and_dot_output_still_works(monkeypatch) ->
     assert draw(server()).render("dot").startswith(b"digraph")
 
 
+@posix_only
 def test_the_dot_program_is_used_only_as_a_fallback(monkeypatch, tmp_path: Path) -> None:
     program = tmp_path / "dot"
     program.write_text('#!/bin/sh\necho "called with $1"\n')

@@ -20,6 +20,7 @@ from spn.viz.server import PageServer
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Games
 from tests.cli.conftest import Run, spn
+from tests.marks import posix_only
 
 __all__ = ["spn"]
 
@@ -70,6 +71,7 @@ def test_occupied_port_is_reported(server: PageServer) -> None:
     assert error.value.diagnostics[0].code == "E0933"
 
 
+@posix_only
 def test_the_command_serves_until_it_is_interrupted(tmp_path: Path) -> None:
     command = [
         sys.executable,
