@@ -9,7 +9,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
-from tests.examples.console import check_block, is_excerpt, regenerate
+from tests.examples.console import check_block, is_another_sample, is_excerpt, regenerate
 from tests.examples.documents import DOCUMENTS, ROOT, Block, Runner, blocks, check_marks
 from tests.marks import posix_only, slow
 
@@ -206,3 +206,10 @@ def test_regeneration_fills_blocks_and_keeps_omissions(tmp_path: Path) -> None:
     page.write_text(template.format("", "8.53", ""), encoding="utf-8")
     regenerate(page)
     assert page.read_text(encoding="utf-8") == template.format("1\n2\n", "8.41", "42\n")
+
+
+def test_another_sample_needs_overlapping_intervals_and_equal_exact_values() -> None:
+    shown = ["a is fastest", "a 10.3 ± 0.1", "b 7"]
+    assert is_another_sample(shown, ["a is fastest", "a 10.45 ± 0.09", "b 7"])
+    assert not is_another_sample(shown, ["a is fastest", "a 10.6 ± 0.1", "b 7"])
+    assert not is_another_sample(shown, ["a is fastest", "a 10.3 ± 0.1", "b 8"])

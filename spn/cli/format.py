@@ -14,7 +14,7 @@ from spn.cli.command import ModelCommand, ModelFiles, flag
 from spn.cli.inputs import model_files
 from spn.cli.terminal import echo, print_diagnostics, print_error, print_note
 from spn.core.errors import DataError, ModelError, SpnError, make_error
-from spn.core.files import decode_text, detect_encoding, write
+from spn.core.files import decode_text, write
 from spn.core.formatting import count
 
 
@@ -89,8 +89,7 @@ class FormatFiles(ModelCommand):
             )
             echo("\n".join(diff) or f"{name}: line breaks would become \\n")
         elif before != after and path:
-            encoding = detect_encoding(data)
-            line_break = "\r\n" if "\r\n" in data.decode(encoding) else "\n"
+            line_break = "\r\n" if b"\r" in data else "\n"
             write(after.replace("\n", line_break).encode(), path)
             echo(f"formatted {path}")
         return before != after

@@ -152,13 +152,11 @@ class _PassageBuilder:
         )
         gain = np.zeros((len(states), self.values.shape[1]))
         np.add.at(gain, row, collected)
-        direct = ~self.graph.vanishing[target]
-        onward = np.flatnonzero(self.graph.vanishing[target] & ~inside[target])
-        via, at = ranges(self.first[target[onward]], self.count[target[onward]])
-        rows = np.concatenate([row[direct], row[onward[via]]])
-        targets = np.concatenate([target[direct], self.targets[at]])
-        probabilities = np.concatenate([share[direct], share[onward[via]] * self.probabilities[at]])
-        return rows, targets, probabilities, gain
+        # The passages of the targets outside are complete, since successors come first.
+        leaving = np.flatnonzero(~inside[target])
+        via, ends, probabilities = self.result().list_outcomes(target[leaving])
+        exits = leaving[via]
+        return row[exits], ends, share[exits] * probabilities, gain
 
     def _store(self, states: Ints, rows: Ints, targets: Ints, probabilities: Floats) -> None:
         """Store passages, summing entries with the same target."""

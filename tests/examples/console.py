@@ -21,6 +21,7 @@ from tests.examples.documents import DOCUMENTS, Block, Runner, blocks
 
 OMISSION = "…"
 NUMBER = re.compile(r"(?<![\w.])[-+]?\d+(?:,\d{3})*(?:\.\d+)?(?:e[-+]?\d+)?")
+INTERVAL = re.compile(r"(\d+(?:\.\d+)?) +± (\d+(?:\.\d+)?)")
 MACHINE_DEPENDENT = re.compile(r"(?<=The analysis took ).*|(?<=n jobs )\d+")
 # The commands are seeded, so numbers differ only by what another platform rounds differently.
 RELATIVE_TOLERANCE = 0.01
@@ -30,7 +31,26 @@ def check_block(runner: Runner, block: Block) -> None:
     """Run a block, and assert that it prints what it shows."""
     for output in runner.run(block):
         report = "\n".join(["shown:", *output.shown, "", "printed:", *output.printed])
-        assert is_excerpt(output.shown, output.printed), report
+        agrees = is_excerpt(output.shown, output.printed)
+        if not agrees and sys.platform != "linux":
+            agrees = is_another_sample(output.shown, output.printed)
+        assert agrees, report
+
+
+def is_another_sample(shown: list[str], printed: list[str]) -> bool:
+    """Return whether two outputs differ only as those of two seeds do.
+
+    The documents were generated on Linux. Windows rounds exp and log differently, which sends a
+    simulation of shared links down another path. The 95 % intervals must then overlap, which fails
+    by chance for 0.6 % of them. The first line, which ranks the values, may change.
+    """
+    old, new = (INTERVAL.findall("\n".join(lines)) for lines in (shown, printed))
+    if not old or len(old) != len(new):
+        return False
+    for (old_value, old_width), (new_value, new_width) in zip(old, new, strict=True):
+        if abs(float(old_value) - float(new_value)) > float(old_width) + float(new_width):
+            return False
+    return is_excerpt(*([INTERVAL.sub("", x) for x in lines[1:]] for lines in (shown, printed)))
 
 
 def is_excerpt(shown: list[str], printed: list[str]) -> bool:

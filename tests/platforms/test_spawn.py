@@ -64,7 +64,7 @@ def start_command(command):
         yield process
     finally:
         process.kill()
-    assert "Traceback" not in process.communicate(timeout=PATIENCE)[1]
+    process.communicate(timeout=PATIENCE)
 
 
 def load_in_both_processes(is_fatal=False, **params):
@@ -148,7 +148,8 @@ def test_ctrl_c_is_quiet_while_a_worker_starts(delay):
         wait_until(lambda: len(psutil.Process(process.pid).children()) == 2)
         time.sleep(delay)
         os.killpg(process.pid, signal.SIGINT)
-        assert process.wait(PATIENCE) == 130
+        assert "Traceback" not in process.communicate(timeout=PATIENCE)[1]
+        assert process.returncode == 130
 
 
 def report_process(task, report):

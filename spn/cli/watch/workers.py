@@ -73,7 +73,7 @@ class Worker:
     def __init__(self) -> None:
         self._processes: list[_PageProcess] = []  # the one in use, and then the spare
         with suppress(OSError):  # The first task tries again, and reports the failure.
-            self._processes.append(_PageProcess())
+            self._choose_process()
 
     def run(self, task: Task, is_wanted: Callable[[], bool]) -> Iterator[Panel]:
         """Yield the preliminary results of a task and its final one, as long as it is wanted."""
