@@ -850,7 +850,13 @@ def customize_site() -> None:
 
 def run_command(command: list[str], environment: dict[str, str]) -> int:
     """Run a command, pass on a scheduler's signals, and return the exit code as a shell does."""
-    child = subprocess.Popen(command, env=environment, close_fds=False)
+    # Left to itself, Windows would take python.exe from outside the virtual environment.
+    program = shutil.which(command[0]) or command[0]
+    try:
+        child = subprocess.Popen([program, *command[1:]], env=environment, close_fds=False)
+    except OSError as error:
+        error.filename = program  # Windows leaves it out.
+        raise
     # The terminal sends Ctrl-C to the child too, and a second one would cut its clean-up short.
     handlers = {signal.SIGINT: signal.signal(signal.SIGINT, signal.SIG_IGN)}
     for kind in signal.Signals:

@@ -11,7 +11,7 @@ import spn
 from spn.cli.main import main
 from tests.examples.console import check_block, is_another_sample, is_excerpt, regenerate
 from tests.examples.documents import DOCUMENTS, ROOT, Block, Runner, blocks, check_marks
-from tests.marks import posix_only, slow
+from tests.marks import slow
 
 TOURS = [path for path in DOCUMENTS if path.parent.name == "how-to"]  # overlap with tests/cli
 TOURS.append(ROOT / "docs/tutorials/staleness-limit.md")  # overlaps with tests/models/test_rl.py
@@ -106,7 +106,6 @@ def test_blocks_are_found_with_line_language_text_and_mark() -> None:
     assert found[2].text == 'import pathlib\nread = pathlib.Path("made.txt").read_text()\n'
 
 
-@posix_only
 def test_blocks_run_in_order_in_one_folder(tmp_path: Path) -> None:
     runner = Runner(tmp_path)
     for block in blocks(SAMPLE):
@@ -128,7 +127,6 @@ def test_blocks_run_in_order_in_one_folder(tmp_path: Path) -> None:
     ],
     ids=lambda b: b.text,
 )
-@posix_only
 def test_a_block_that_does_not_hold_fails(block: Block, tmp_path: Path) -> None:
     with pytest.raises(AssertionError):
         check_block(Runner(tmp_path), block)
@@ -157,7 +155,6 @@ def test_marks_that_are_not_allowed_fail(markdown: str) -> None:
         check_marks(list(blocks(markdown)))
 
 
-@posix_only
 def test_of_a_block_of_ci_all_runs_but_the_set_up(tmp_path: Path) -> None:
     set_up = "python3 -m venv .venv && . .venv/bin/activate && pip install --quiet . && \\\n"
     main_job = f"<!-- ci: main job -->\n```bash\n{set_up}touch made \\\n  also\n```\n"
@@ -169,7 +166,6 @@ def test_of_a_block_of_ci_all_runs_but_the_set_up(tmp_path: Path) -> None:
     assert not (tmp_path / ".venv").exists()
 
 
-@posix_only
 def test_the_shim_runs_the_command_of_this_checkout(tmp_path: Path) -> None:
     block = Block(1, "console", f"$ spn --version | cat\nspn {spn.__version__}\n")
     check_block(Runner(tmp_path), block)
@@ -196,7 +192,6 @@ def test_output_is_compared_line_by_line_within_a_tolerance(shown, printed, agre
     assert is_excerpt(shown.splitlines(), printed.splitlines()) == agrees
 
 
-@posix_only
 def test_regeneration_fills_blocks_and_keeps_omissions(tmp_path: Path) -> None:
     template = (
         "```console\n$ seq \\\n  2\n{}$ seq 3; echo rate 8.41; seq 2\n…\nrate {}\n…\n```\n"

@@ -32,7 +32,8 @@ def split_by_label(label: Ints, count: int) -> list[Ints]:
 
 def number_within_groups(sizes: Ints) -> Ints:
     """Count from 0 in each of some consecutive groups: the sizes [2, 3] give [0, 1, 0, 1, 2]."""
-    return np.arange(int(sizes.sum())) - np.repeat(np.cumsum(sizes) - sizes, sizes)
+    positions: Ints = np.arange(sizes.sum()) - np.repeat(np.cumsum(sizes) - sizes, sizes)
+    return positions
 
 
 def sum_tails(values: Floats | Sequence[float]) -> Floats:

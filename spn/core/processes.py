@@ -18,7 +18,7 @@ import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from multiprocessing import resource_tracker
-from multiprocessing.connection import Connection
+from multiprocessing.connection import Connection, wait
 from pkgutil import resolve_name
 from typing import Any
 
@@ -56,6 +56,17 @@ class WorkerProcess:
             self.process = context.Process(target=_run, args=(target, theirs), daemon=True)
             with theirs:
                 self.process.start()
+
+    def poll(self, seconds: float | None = None) -> bool:
+        """Wait for a message, and return whether there is one. Raise EOFError if none can come.
+
+        Send nothing before the first message. On Windows, the pipe stays open if the process ends
+        before it has taken its end, so ``send`` and ``recv`` would then wait for ever.
+        """
+        ready = wait([self.connection, self.process.sentinel], seconds)
+        if ready == [self.process.sentinel]:
+            raise EOFError
+        return bool(ready)
 
     def kill(self) -> None:
         """End the process, even in the middle of compiled code."""

@@ -82,6 +82,8 @@ class LocalPool(ThreadPoolExecutor):
                 raise ConnectionError("the pool is closed")
             worker = WorkerProcess(f"{__name__}:_serve", "fork" if self._forks else "spawn")
             self._workers.append(worker)
+        worker.poll()
+        worker.connection.recv()
         return worker.connection
 
     def _spawn_when_needed(self) -> None:
@@ -108,7 +110,12 @@ class LocalPool(ThreadPoolExecutor):
         except (EOFError, OSError):
             connection = self._start_worker()
             message = "the worker process ended abruptly, possibly for lack of memory"
-            raise make_error(LimitExceededError, "E0726", message, help="lower n_jobs") from None
+            raise make_error(
+                LimitExceededError,
+                "E0726",
+                message,
+                help="use fewer cores (n_jobs), or smaller parameter values",
+            ) from None
         finally:
             self._idle.put(connection)
         if isinstance(reply, Exception):
@@ -132,6 +139,7 @@ def _import_modules(names: list[str]) -> None:
 
 
 def _serve(connection: Connection) -> None:
+    connection.send("started")
     while True:
         try:
             function, args, kwargs = connection.recv()

@@ -208,7 +208,8 @@ def path(
     [1.0, 2.0, 3.0]
     """
     model = load_if_path(model)
-    seed = validate_run(validate_model(model), horizon, seed, engine)
+    validate_model(model)
+    seed = validate_run(horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Recorder(model, float(horizon), seed, control, engine)
     chunks: list[_Chunk] = []
@@ -232,7 +233,7 @@ def path(
     )
 
 
-def validate_run(model: Model, horizon: object, seed: object, engine: object) -> int:
+def validate_run(horizon: object, seed: object, engine: object) -> int:
     """Validate the options of a single trajectory and return its seed."""
     if (
         isinstance(horizon, bool)
@@ -360,7 +361,8 @@ def write_path(
             f"cannot write a trajectory to {target.name}",
             help="give it the suffix .csv or .parquet",
         )
-    seed = validate_run(validate_model(model), horizon, seed, engine)
+    validate_model(model)
+    seed = validate_run(horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Recorder(model, float(horizon), seed, control, engine)
     firings = 0

@@ -463,7 +463,7 @@ def write_timeline(
     if not replaceable(target):
         message = f"{target} exists and is not a simulated timeline, so it is not overwritten"
         raise make_error(DataError, "E0914", message, help="give another path, or remove it")
-    seed = validate_run(model, horizon, seed, "auto")
+    seed = validate_run(horizon, seed, "auto")
     if horizon > FURTHEST:
         raise make_error(
             AnalysisError,

@@ -65,8 +65,7 @@ def ranges(first: Ints, count: Ints) -> tuple[Ints, Ints]:
     """Concatenate ``range(first[i], first[i] + count[i])``; return each i and value."""
     count = count.astype(np.int64, copy=False)
     position = np.repeat(np.arange(len(first)), count)
-    offset = number_within_groups(count)
-    return position, first[position] + offset
+    return position, first[position] + number_within_groups(count)
 
 
 def passages(r: Rules, graph: Graph, values: Floats, memory: float = math.inf) -> Passages:

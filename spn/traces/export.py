@@ -52,9 +52,8 @@ def write_records(trace: Trace, path: str | Path) -> int:
     DataError
         If the file cannot be written (E0914) or Parquet is requested without pyarrow (E0916).
     """
-    target = Path(path)
-    write = _write_parquet if target.suffix.lower() == ".parquet" else _write_csv
-    with create_output(target) as draft:
+    write = _write_parquet if Path(path).suffix.lower() == ".parquet" else _write_csv
+    with create_output(path) as draft:
         write(trace, draft)
     return len(trace)
 

@@ -94,14 +94,9 @@ class Source:
 
     def text(self) -> Iterator[str]:
         """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
-        decoder = codecs.getincrementaldecoder(detect_encoding(self.head))(REPLACE_INVALID)
-        for chunk in self.unpacked():
-            text = decoder.decode(chunk)
+        for text in codecs.iterdecode(self.unpacked(), detect_encoding(self.head), REPLACE_INVALID):
             self.replaced += text.count("\ufffd")
             yield text
-        text = decoder.decode(b"", final=True)
-        self.replaced += text.count("\ufffd")
-        yield text
 
     def lines(self) -> Iterator[str]:
         """Yield lines without their terminators."""
@@ -211,14 +206,9 @@ def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterat
                 digest.update(chunk)
                 yield chunk
     except FileNotFoundError:
-        siblings = (
-            sorted(p.name for p in path.parent.glob("*") if p.suffix in (".json", ".gz", ".csv"))[
-                :5
-            ]
-            if path.parent.is_dir()
-            else []
-        )
-        help = f"in that folder: {', '.join(siblings)}" if siblings else ""
+        suffixes = (".json", ".gz", ".csv")
+        siblings = sorted(p.name for p in path.parent.glob("*") if p.suffix in suffixes)
+        help = f"in that folder: {', '.join(siblings[:5])}" if siblings else ""
         raise make_error(
             DataError, "E0801", f"there is no file {display_path}", help=help
         ) from None

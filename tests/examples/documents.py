@@ -32,6 +32,8 @@ from itertools import takewhile
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
+
 from spn.cli.main import main
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -208,6 +210,8 @@ class Runner:
             terminal = patch.dict(os.environ, COLUMNS=COLUMNS)
             with chdir(self.folder), terminal, redirect_stdout(output), redirect_stderr(output):
                 return main(shlex.split(script, comments=True)[1:]), output.getvalue()
+        if os.name != "posix":
+            pytest.skip(f"this block and those after it need bash: {script}")
         command = ["bash", *shell_options, "-c", script]
         done = subprocess.run(
             command, cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,

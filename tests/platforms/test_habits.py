@@ -244,3 +244,10 @@ def test_the_shell_reads_a_printed_command_back():
     Path("echo.py").write_text("import json, sys; print(json.dumps(sys.argv[1:]))")
     command = shell.join_command([sys.executable, "echo.py", *words])
     assert json.loads(subprocess.check_output(command, shell=True)) == words
+
+
+def test_record_runs_the_python_on_the_path(monkeypatch):
+    monkeypatch.setenv("PATH", os.path.dirname(sys.executable), prepend=os.pathsep)
+    script = f"import sys; sys.exit(sys.prefix != {sys.prefix!r})"
+    run("record", "-o", "run", "--", Path(sys.executable).name, "-c", script)
+    assert "no-such-program" in run("record", "-o", "run", "--", "no-such-program", code=2)

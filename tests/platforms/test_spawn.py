@@ -24,6 +24,8 @@ from spn.cli.watch.tasks import Panel, Task
 from spn.cli.watch.workers import Worker
 from spn.experiments import pool
 from spn.experiments.runner import Context, Point, run
+from tests.examples import documents
+from tests.examples.console import is_excerpt
 from tests.experiments.queues import queue
 
 pytestmark = pytest.mark.heavy
@@ -120,6 +122,14 @@ def test_short_work_starts_no_worker(monkeypatch):
     assert not started
 
 
+def test_the_work_may_end_while_a_worker_starts():
+    others = {child.pid for child in multiprocessing.active_children()}
+    with Context(n_jobs=2).session() as context:
+        context.executor.submit(abs, -1)
+        wait_until(lambda: {child.pid for child in multiprocessing.active_children()} - others)
+    assert {child.pid for child in multiprocessing.active_children()} <= others
+
+
 def test_forking_gives_no_warning(monkeypatch):
     monkeypatch.delenv("SPN_SPAWN")
     finished = Event()
@@ -128,6 +138,18 @@ def test_forking_gives_no_warning(monkeypatch):
         spn.sweep(queue(), {"slots": [1, 2]}, n_jobs=2)
     finished.set()
     assert not [warning for warning in caught if "fork" in str(warning.message)]
+
+
+def test_the_installed_program_prints_the_prediction_of_the_readme(monkeypatch):
+    monkeypatch.delenv("SPN_SPAWN")
+    monkeypatch.setenv("COLUMNS", documents.COLUMNS)
+    shutil.copytree(documents.ROOT / "examples", "examples")
+    blocks = list(documents.blocks((documents.ROOT / "README.md").read_text(encoding="utf-8")))
+    command = documents.SET_UP.sub("", blocks[0].text).replace("\\\n", "").removeprefix("spn")
+    shown = next(block.text for block in blocks if block.language == "output")
+    with start_command(command) as process:
+        printed = process.communicate(timeout=PATIENCE)[0]
+    assert is_excerpt(shown.splitlines(), printed.splitlines()), printed
 
 
 def test_the_command_prints_the_same_on_any_number_of_cores():

@@ -55,7 +55,7 @@ class _PageProcess(WorkerProcess):
     def wait(self, is_wanted: Callable[[], bool]) -> bool:
         """Wait for a message, and return whether it came while the task was still wanted."""
         while is_wanted():
-            if self.connection.poll(CANCEL_INTERVAL):
+            if self.poll(CANCEL_INTERVAL):
                 return True
         return False
 

@@ -226,4 +226,4 @@ def digits(value: Exact | int, count: int) -> str:
     text = repr(float(value)) if count >= FULL else format(float(value), f".{count}g")
     if "e" in text:
         text = re.sub(r"e\+?(-?)0*(\d)", r"e\1\2", text)
-    return text[:-2] if text.endswith(".0") else text
+    return text.removesuffix(".0")

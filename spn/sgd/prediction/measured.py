@@ -455,9 +455,9 @@ def _read_number(where: str, row: Row, column: str) -> float:
     except (KeyError, TypeError, ValueError):
         value = math.nan
     if not 0 < value < math.inf:
-        help = "write no unit: step_time is in seconds, and step_ms in milliseconds"
+        help = "use a decimal point, and write no unit: step_time is in seconds, and step_ms in milliseconds"
         problem = f"must have a positive number for {column}"
-        raise _error(where, problem, help if column in TIME_COLUMNS else "")
+        raise _error(where, problem, help if column in TIME_COLUMNS else "write it like 1234.5")
     return value
 
 

@@ -52,6 +52,7 @@ from spn.simulation.estimators.intervals import (
     halves,
     interval,
     regroup,
+    stack_rates,
     warm_up,
 )
 from spn.simulation.estimators.recurrent_classes import ClosedClass
@@ -479,7 +480,7 @@ class Batches:
             return 0
         if self.warmup is not None:
             return int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs))
-        cut = warm_up(np.mean([run[:, 1:] / run[:, :1] for run in runs], axis=0))
+        cut = warm_up(stack_rates(runs).mean(axis=0))
         if self._is_spreading():
             return max(cut, len(runs[0]) // 4)
         return cut

@@ -404,7 +404,7 @@ def halves(runs: Sequence[Floats]) -> float:
     middle = len(runs[0]) // 2
     if middle < 2 or runs[0].shape[1] == 1:
         return 0.0  # too little to compare, or nothing is measured
-    rates = np.array([run[:, 1:] / run[:, :1] for run in runs])
+    rates = stack_rates(runs)
     early, late = (
         part.reshape(-1, rates.shape[2]) for part in (rates[:, :middle], rates[:, -middle:])
     )
@@ -431,7 +431,7 @@ def disagreement(streams: Sequence[Floats]) -> float:
     n_rows = len(streams[0])
     if n_runs < 2 or n_rows < 2:
         return 1.0
-    rates = np.array([s[:, 1:] / s[:, :1] for s in streams])
+    rates = stack_rates(streams)
     means = rates.mean(axis=1)
     between = n_rows * means.var(axis=0, ddof=1)
     within = rates.var(axis=1, ddof=1).mean(axis=0)
@@ -443,3 +443,8 @@ def disagreement(streams: Sequence[Floats]) -> float:
     with np.errstate(divide="ignore"):
         ratio = between[varying] / within[varying]
     return float(min(1.0, varying.sum() * np.min(fdtrc(n_runs - 1, n_runs * (n_rows - 1), ratio))))
+
+
+def stack_rates(runs: Sequence[Floats]) -> Floats:
+    """Divide the rewards of each batch by its duration in column 0; shape (runs, batches, rewards)."""
+    return np.array([run[:, 1:] / run[:, :1] for run in runs])

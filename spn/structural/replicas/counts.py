@@ -178,7 +178,7 @@ class Folder:
             # Such a rival would face the first in the queue, and not the weight of all who wait.
             needed = find_arc_places(t, *NEEDS) - self.place.keys()
             for u in immediate_transitions(self.net):
-                is_rival = any(a.kind is INPUT and a.place in needed for a in u.arcs)
+                is_rival = not find_arc_places(u, INPUT).isdisjoint(needed)
                 if is_rival and u.priority == t.priority and u.name not in fifo_inputs:
                     raise NotFoldableError(f"{u.name} competes with the queue of {t.name}")
         return waiting
