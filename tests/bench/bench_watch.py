@@ -2,8 +2,8 @@
 
 Usage: ``python -m tests.bench.bench_watch [EDITS]``. Each edit renames a place and a measure and
 changes a delay, so no earlier layout or result can be reused. Edits follow each other as soon as
-the measures appear, which cancels the proofs of a mechanism. A third model has a simulation that
-never ends, and is saved every few seconds. Set ``SPN_SPAWN=1`` to start workers as outside Linux.
+the measures appear, which cancels the proofs of a mechanism. A third model has a long
+simulation, and is saved every few seconds. Set ``SPN_SPAWN=1`` to start workers as outside Linux.
 """
 
 import shutil
@@ -22,12 +22,7 @@ from spn.core.resources import folder
 from tests.viz.live_page import MACHINES, run_watch
 
 SSP = (folder("models") / "sgd/ssp.spn").read_text().replace('"async_ps', '"sgd/async_ps')
-ENDLESS = """\
-place queue
-timed arrive : -> queue ~ lognormal(mean = 1.002 s, cv = 2)
-timed serve  : queue -> ~ lognormal(mean = 1 s, cv = 2)  servers 1
-measure length = E(#queue)
-"""
+LARGE = SSP + "param workers : count = 256\nparam layers : count = 16\n"
 IS_SHOWN = """([slot, text]) => document.querySelector(`#${slot}:not(.outdated)`)?.textContent.includes(text)"""
 
 
@@ -83,16 +78,16 @@ def run(page, file, make_text, edits):
 
 
 def interrupt_simulations(page, file, edits):
-    """Time the saves that replace an endless simulation by a small Markov chain."""
+    """Time the saves that replace a long simulation by a small Markov chain."""
     file.write_text(MACHINES)
     seconds = []
     with run_watch(file.parent, file.name) as (_, address):
         page.goto(address)
         page.wait_for_selector("#status.good")
         for edit in range(edits):
-            file.write_text(ENDLESS)
+            file.write_text(LARGE)
             time.sleep(3)
-            assert page.query_selector("#status.good") is None
+            assert page.query_selector("#measures-0[aria-busy=true]")
             saved = time.perf_counter()
             file.write_text(edit_machines(edit))
             page.wait_for_function(IS_SHOWN, arg=["measures-0", f"edit{edit}_"], polling=10)
