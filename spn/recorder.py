@@ -895,7 +895,8 @@ def record(command: list[str], output: str, warmup: int, steps: int, stop: bool)
         }
         code = run_command(command, environment)
     if any(folder.glob("rank*.gz")):
-        report(f"next, run `spn predict {folder}`")
+        # Every shell accepts the double quotes that this puts around a name with spaces.
+        report(f"next, run `spn predict {subprocess.list2cmdline([folder])}`")
     else:
         needed = warmup + TIMED_BEFORE_PROFILE + 1 + steps
         report(

@@ -5,6 +5,7 @@ import io
 import json
 import os
 import platform
+import re
 import shutil
 import socket
 import subprocess
@@ -251,3 +252,16 @@ def test_record_runs_the_python_on_the_path(monkeypatch):
     script = f"import sys; sys.exit(sys.prefix != {sys.prefix!r})"
     run("record", "-o", "run", "--", Path(sys.executable).name, "-c", script)
     assert "no-such-program" in run("record", "-o", "run", "--", "no-such-program", code=2)
+
+
+def test_the_next_command_after_a_recording_quotes_its_folder():
+    script = "open('my run/rank0.pt.trace.json.gz', 'w')"
+    printed = run("record", "-o", "my run", "--", sys.executable, "-c", script)
+    assert '`spn predict "my run"`' in printed
+
+
+def test_no_message_puts_an_option_in_single_quotes():
+    """cmd.exe would pass them on to the program."""
+    option = re.compile(r"[ (`](-[pO]|--[a-z-]+) ('|\{[\w.]+!r\})")
+    files = (ROOT / "spn").rglob("*.py")
+    assert not [file for file in files if option.search(file.read_text(encoding="utf-8"))]

@@ -139,7 +139,7 @@ def _try_repairs(
     if isinstance(sizes, tuple) and max(sizes) > (1 + MIN_GAIN) * np.mean(sizes):
         text = (
             f"one of the {len(sizes)} servers holds {100 * max(sizes) / sum(sizes):.4g} % of the "
-            f"parameters. With equal parts (-p 'shard_size={[1] * len(sizes)}'), for which large "
+            f'parameters. With equal parts (-p "shard_size={[1] * len(sizes)}"), for which large '
             "tensors may have to be partitioned"
         )
         yield Trial("shard_size", fault(text), result, run("shard_size", (1.0,) * len(sizes)))

@@ -85,7 +85,7 @@ def interpret(
     if doubt := _check_rows(cells, layout, seconds, report):
         if "column" not in options:
             message = f"a row of {path} may not be one duration: {doubt}"
-            help = f"give one duration per row, or confirm that with --column {duration.text!r}"
+            help = f'give one duration per row, or confirm that with --column "{duration.text}"'
             raise make_meaning_error(message, help=help)
         report("each row is read as one duration", doubt)
     if len(durations) == 1:
