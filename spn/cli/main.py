@@ -33,7 +33,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         gc.set_threshold(100_000, 50)  # modules and nets are many objects, but hardly any garbage
         # Idle BLAS threads spin for 2^26 cycles by default, which costs 0.1 s per core at start-up.
         os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "16")
-        if sys.platform != "linux":  # See spn.experiments.pool.can_start_workers.
+        # See spn.experiments.pool.can_start_workers. A recorded script may lack a __main__ guard.
+        if sys.platform != "linux" and sys.argv[1:2] != ["record"]:
             os.environ.setdefault("SPN_SPAWN", "1")
     code = _run(sys.argv[1:] if argv is None else list(argv), owns_process=argv is None)
     if argv is None:

@@ -19,16 +19,15 @@ StrPath = str | os.PathLike[str]
 FileVersion = tuple[int, ...]
 STREAMS = ("/dev/std", "/dev/fd/")  # These look like files if the shell has redirected them.
 UTF16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)  # Windows PowerShell writes UTF-16 with >.
-REPLACE_INVALID = "spn.replace"  # an error handler for decoding, like "replace"
+TRY_CP1252 = "spn.cp1252"  # an error handler for decoding, used like "replace"
 
 
-def _replace_invalid(error: Any) -> tuple[str, int]:
+def _decode_as_cp1252(error: Any) -> tuple[str, int]:
     # Excel and Python on Windows write the code page 1252. Without its µ, "µs" would be seconds.
-    is_micro = error.object[error.start] == 0xB5
-    return "µ" if is_micro else "\ufffd", error.end
+    return error.object[error.start : error.end].decode("cp1252", "replace"), error.end
 
 
-codecs.register_error(REPLACE_INVALID, _replace_invalid)
+codecs.register_error(TRY_CP1252, _decode_as_cp1252)
 
 
 def detect_encoding(head: bytes) -> str:

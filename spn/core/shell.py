@@ -33,5 +33,5 @@ def advise_extra(extra: str) -> str:
     """Say how to install an optional feature. The name spn on PyPI is an unrelated program."""
     return (
         f'in your clone of spn, run `pip install -e ".[{extra}]"` '
-        f'(with uv, `uv tool install ".[{extra}]"`, naming your other extras too)'
+        f'(with uv, `uv tool install ".[{extra}]"`, repeating your other extras and options)'
     )

@@ -95,7 +95,9 @@ class Analyses:
         self, table: ResultTable, points: list[Point], context: Context, sign: int
     ) -> ResultTable:
         """Name the best row, if that is requested."""
-        if self.indifference and not table.interrupted:
+        if table.interrupted:
+            return table
+        if self.indifference:
             return select_best(table, points, context, sign, self.indifference)
         return add_best(table, sign) if self.best else table
 
@@ -151,12 +153,13 @@ def run_comparison(
         unused = describe_unused(points)
         table = derive(run(points, method, context))
         try:
+            # After an interruption, the missing points could overturn any conclusion.
             if analyses.crossing and not table.interrupted:
                 table = add_crossovers(table, points, over, method, context)
             table = analyses.rank(table, points, context, sign)
-            if MODEL in table.varying and has_common_grid:
+            if MODEL in table.varying and has_common_grid and not table.interrupted:
                 table = add_leaders(table, over, sign, [*loaded.values()])
-            if over:
+            if over and not table.interrupted:
                 table = derived.describe_curves(table, over)
             solved = table.rows
             if analyses.uncertainty is not None:

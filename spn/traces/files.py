@@ -19,7 +19,7 @@ from typing import IO
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
-from spn.core.files import REPLACE_INVALID, detect_encoding
+from spn.core.files import TRY_CP1252, detect_encoding
 from spn.traces.errors import make_content_error, make_damage_error
 
 Options = Mapping[str, str]  # what the user says about a file, such as its unit
@@ -92,16 +92,16 @@ class Source:
             yield self._ahead.pop()
         yield from self.chunks
 
-    def text(self) -> Iterator[str]:
+    def text(self, errors: str = "replace") -> Iterator[str]:
         """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
-        for text in codecs.iterdecode(self.unpacked(), detect_encoding(self.head), REPLACE_INVALID):
+        for text in codecs.iterdecode(self.unpacked(), detect_encoding(self.head), errors):
             self.replaced += text.count("\ufffd")
             yield text
 
     def lines(self) -> Iterator[str]:
-        """Yield lines without their terminators."""
+        """Yield lines without their terminators. Bytes that are not UTF-8 are read as Windows-1252."""
         rest = ""
-        for chunk in self.text():
+        for chunk in self.text(TRY_CP1252):
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
             if len(rest) > MAX_BUFFER_BYTES:

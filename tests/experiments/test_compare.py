@@ -10,6 +10,17 @@ from tests.experiments.queues import queue, source
 PAIRED = {"horizon": 50.0, "seed": 1, "confidence": 0.9999}
 
 
+def test_an_interrupted_comparison_draws_no_conclusion():
+    def interrupt(done, total):
+        if done == 4:
+            raise KeyboardInterrupt
+
+    models = [source("square", "x * x", "count"), source("line", "2 * x", "count")]
+    table = spn.compare(models, {"x": [1, 3, 4]}, best="max", progress=interrupt, n_jobs=1)
+    assert table.interrupted and len(table.rows) == 4
+    assert not table.summary
+
+
 def test_analyses_combine():
     models = [source("square", "x * x", "count"), source("line", "2 * x", "count")]
     table = spn.compare(

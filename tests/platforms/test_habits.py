@@ -121,10 +121,18 @@ def test_microseconds_in_the_code_page_of_windows(name, text):
     assert spn.read_trace(name).duration_ns.tolist() == [250_000] * 2
 
 
+def test_accents_in_a_table_from_excel():
+    Path("steps.csv").write_text("tâche;durée (ms)\n1;2,5\n2;3,5\n", encoding="cp1252")
+    trace = spn.read_trace("steps.csv")
+    assert trace.operations == ("durée",)
+    assert trace.duration_ns.tolist() == [2_500_000, 3_500_000]
+
+
 @pytest.mark.heavy
 @pytest.mark.skipif(platform.machine() not in ("x86_64", "AMD64"), reason="names an x86 processor")
-def test_a_prediction_does_not_depend_on_how_matrix_products_round(monkeypatch):
-    options = "--mechanism async-ps --workers 8 --bandwidth 50Mbit/s --seed 1"
+@pytest.mark.parametrize("job", ["--workers 8", "--workers 4 -p overlap=false"])
+def test_a_prediction_does_not_depend_on_how_matrix_products_round(job, monkeypatch):
+    options = f"--mechanism async-ps {job} --bandwidth 50Mbit/s --seed 1"
     command = [sys.executable, "-m", "spn", "predict", TRACE, *options.split()]
     expected = subprocess.check_output(command)
     monkeypatch.setenv("OPENBLAS_CORETYPE", "Nehalem")  # has no fused multiply-add

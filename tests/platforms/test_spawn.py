@@ -152,6 +152,15 @@ def test_the_installed_program_prints_the_prediction_of_the_readme(monkeypatch):
     assert is_excerpt(shown.splitlines(), printed.splitlines()), printed
 
 
+def test_a_recorded_script_is_not_asked_to_spawn(monkeypatch):
+    monkeypatch.delenv("SPN_SPAWN")
+    monkeypatch.setenv("PATH", os.path.dirname(sys.executable), prepend=os.pathsep)
+    Path("job").mkdir()
+    Path("job/train.py").write_text("import os; print(os.environ.get('SPN_SPAWN'))")
+    with start_command(f"record -o run -- {Path(sys.executable).name} job/train.py") as process:
+        assert process.communicate(timeout=PATIENCE)[0] == "None\n"
+
+
 def test_the_command_prints_the_same_on_any_number_of_cores():
     sweep = "compare sgd/ssp.spn --over bound=1..8 --seed 1 --precision 0.2% -O guarantees=false"
     outputs = []

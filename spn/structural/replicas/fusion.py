@@ -269,7 +269,9 @@ def _add_parts(chain: Sequence[Timed]) -> Distribution:
         total = sum(factors, Fraction(0))
         return draw.marginal if total == 1 else Scaled(distribution=draw.marginal, by=total)
     if draw.atoms() is None:
-        return interpolate_quantiles(np.array(factors, dtype=float) @ [c.values for c in columns])
+        # The last bits of a matrix product would depend on the processor, as would a seeded result.
+        parts = np.array([c.values for c in columns]).T * np.array(factors, dtype=float)
+        return interpolate_quantiles(parts.sum(axis=1))
     scaled = ([f * value for value in c.values] for f, c in zip(factors, columns, strict=True))
     return Empirical(values=tuple(map(sum, zip(*scaled, strict=True))))
 

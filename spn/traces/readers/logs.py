@@ -15,7 +15,7 @@ from typing import Final
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.core.files import REPLACE_INVALID, UTF16, decode_text
+from spn.core.files import TRY_CP1252, UTF16, decode_text
 from spn.traces.errors import make_content_error, make_meaning_error
 from spn.traces.files import Options, Source
 from spn.traces.labels import UNITS, WORK_RATE
@@ -102,7 +102,7 @@ def recognises(head: bytes) -> bool:
     """Detect text with at least two lines that have a timer."""
     if b"\0" in head and head[:2] not in UTF16:
         return False
-    text = decode_text(head, REPLACE_INVALID)
+    text = decode_text(head, TRY_CP1252)
     groups, _, _ = _collect(text.splitlines(), None)
     return any(len(lines) > 1 and timer is not TIMESTAMPS for (timer, *_), lines in groups.items())
 
