@@ -42,8 +42,7 @@ def combine(traces: Sequence[Trace], path: str) -> Trace:
         thread_node[of_thread[i]] = of_node[i][t.thread_node]
     start = np.concatenate([t.start_ns for t in traces])
     order = np.argsort(start, kind="stable")
-    position = np.empty(len(order), dtype=np.int64)
-    position[order] = np.arange(len(order))
+    position = np.argsort(order)  # the inverse permutation
     first = np.cumsum([0] + [len(t) for t in traces])
     first_mark = np.cumsum([0] + [len(t.mark_number) for t in traces])
 

@@ -95,8 +95,12 @@ class TruncatedNormal(Distribution):
 
     def _hazard(self) -> float:
         """Return the standard normal hazard rate at the truncation point."""
-        z = -self.mu / self.sigma
-        return math.exp(-z * z / 2) / math.sqrt(2 * math.pi) / (math.erfc(z / math.sqrt(2)) / 2)
+        return normal_hazard(-self.mu / self.sigma)
+
+
+def normal_hazard(z: float) -> float:
+    """Return the hazard rate of the standard normal distribution."""
+    return math.exp(-z * z / 2) / math.sqrt(2 * math.pi) / (math.erfc(z / math.sqrt(2)) / 2)
 
 
 FAMILY = Family(

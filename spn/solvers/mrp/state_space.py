@@ -227,8 +227,7 @@ class _ProcessBuilder:
         plain[:, columns] = np.minimum(plain[:, columns], 1)
         _, first, inverse = np.unique(plain, axis=0, return_index=True, return_inverse=True)
         order = np.argsort(first)
-        number = np.empty(len(order), dtype=np.int64)
-        number[order] = np.arange(len(order))
+        number = np.argsort(order)  # the inverse permutation
         return first[order], number[inverse.ravel()]
 
     def _fresh(self) -> Flags:

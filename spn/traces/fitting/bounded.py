@@ -15,7 +15,7 @@ import numpy as np
 
 from spn.core.arrays import Floats, sum_tails
 from spn.core.distributions.beta import LEAST, Beta
-from spn.core.distributions.normal import TruncatedNormal
+from spn.core.distributions.normal import TruncatedNormal, normal_hazard
 from spn.core.distributions.pareto import Pareto
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
@@ -57,17 +57,13 @@ def truncated_normal_from_moments(mean: float, sd: float) -> TruncatedNormal:
     if _cv_of(low) < cv:
         raise FitError(f"a normal distribution truncated at 0 varies less (cv {cv:.4g})")
     z = float(brentq(lambda t: _cv_of(t) - cv, low, high, xtol=1e-14))
-    sigma = mean / (z + _hazard(z))
+    sigma = mean / (z + normal_hazard(-z))
     return TruncatedNormal(mu=z * sigma, sigma=sigma)
-
-
-def _hazard(z: float) -> float:
-    return math.exp(-z * z / 2) / math.sqrt(2 * math.pi) / (math.erfc(-z / math.sqrt(2)) / 2)
 
 
 def _cv_of(z: float) -> float:
     """Return the coefficient of variation of N(z, 1) truncated at 0."""
-    h = _hazard(z)
+    h = normal_hazard(-z)
     return math.sqrt(max(1 - h * (h + z), 0.0)) / (z + h)
 
 
