@@ -76,10 +76,11 @@ class Analyses:
             for r in table.rows
         )
         table = replace(table, measure=measure, x=self.x or "", rows=tuple(rows))
-        if self.difference and table.varying:
+        # After an interruption, differences and efficiencies might lack their baseline.
+        if self.difference and table.varying and not table.interrupted:
             table = derived.add_differences(table, table.varying[0])
         sizes = {size.name for size in map(training.find_size, models) if size}
-        if over in sizes and derived.is_scaling(table, over):
+        if over in sizes and derived.is_scaling(table, over) and not table.interrupted:
             table = derived.add_efficiency(table, over)
         return derived.add_cost(table, self.prices) if self.prices else table
 

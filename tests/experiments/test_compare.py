@@ -19,6 +19,9 @@ def test_an_interrupted_comparison_draws_no_conclusion():
     table = spn.compare(models, {"x": [1, 3, 4]}, best="max", progress=interrupt, n_jobs=1)
     assert table.interrupted and len(table.rows) == 4
     assert not table.summary
+    workers = {"workers": range(1, 7)}
+    table = spn.compare(["sgd/ring.spn"], workers, progress=interrupt, n_jobs=1)
+    assert table.interrupted and "efficiency" not in table.measures
 
 
 def test_analyses_combine():
