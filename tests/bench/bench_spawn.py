@@ -1,7 +1,9 @@
 """Time commands with spawned and with forked workers, as ratios to their time on one core.
 
-Usage: ``python -m tests.bench.bench_spawn [ROUNDS]``, on an idle Linux machine. The three variants
-alternate, and must print the same results.
+Usage: ``python -m tests.bench.bench_spawn [ROUNDS]``, on an idle Linux machine. The variants
+alternate, and must print the same results. The cores of a virtual machine may slow each other down.
+The *ideal* ratio therefore comes from running one copy of the command on each core at once: it is
+their time, divided by their number.
 """
 
 import os
@@ -9,7 +11,10 @@ import statistics
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
+CORES = sorted(os.sched_getaffinity(0))
 SWEEP = "compare sgd/ssp.spn -p workers=8 --over bound=1..8 -O guarantees=false"
 TARGET = 0.7  # for the first command with spawned workers
 COMMANDS = {
@@ -21,32 +26,43 @@ COMMANDS = {
 }
 
 
-def time_command(command, variant):
-    """Return the seconds and the output of a command."""
+def run_command(command, core=None, spawn="0"):
+    """Return the output of a command, which may be confined to one core."""
     words = [sys.executable, "-m", "spn", *command.split(), "--seed", "1"]
-    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "SPN_SPAWN": "0"}
-    if variant == "spawn":
-        environment["SPN_SPAWN"] = "1"
-    elif variant == "one core":
-        words = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0))), *words]
-    started = time.perf_counter()
-    done = subprocess.run(words, env=environment, capture_output=True, check=True)
-    return time.perf_counter() - started, done.stdout
+    if core is not None:
+        words = ["taskset", "--cpu-list", str(core), *words]
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "SPN_SPAWN": spawn}
+    return subprocess.run(words, env=environment, capture_output=True, check=True).stdout
+
+
+def run_on_each_core(command):
+    with ThreadPoolExecutor(len(CORES)) as threads:
+        outputs = list(threads.map(partial(run_command, command), CORES))
+    return outputs[0]
+
+
+VARIANTS = {
+    "one core": partial(run_command, core=CORES[0]),
+    "spawned": partial(run_command, spawn="1"),
+    "forked": run_command,
+    "copies": run_on_each_core,
+}
 
 
 def main(rounds):
-    print("| work | one core | spawned | forked |\n| --- | ---: | ---: | ---: |")
+    print("| work | one core | spawned | forked | ideal |\n| --- | ---: | ---: | ---: | ---: |")
     ratios = []
     for name, command in COMMANDS.items():
-        _, expected = time_command(command, "fork")  # This also fills the caches.
-        times = {"one core": [], "spawn": [], "fork": []}
-        for variant in rounds * list(times):
-            seconds, output = time_command(command, variant)
-            assert output == expected, variant
-            times[variant].append(seconds)
-        single, spawned, forked = map(statistics.median, times.values())
+        expected = run_command(command)  # This also fills the caches.
+        times = {variant: [] for variant in VARIANTS}
+        for variant in rounds * list(VARIANTS):
+            started = time.perf_counter()
+            assert VARIANTS[variant](command) == expected, variant
+            times[variant].append(time.perf_counter() - started)
+        single, spawned, forked, copies = map(statistics.median, times.values())
         ratios.append(spawned / single)
-        print(f"| {name} | {single:.1f} s | {spawned / single:.2f} | {forked / single:.2f} |")
+        cells = [f"{seconds / single:.2f}" for seconds in (spawned, forked, copies / len(CORES))]
+        print(f"| {name} | {single:.1f} s | {' | '.join(cells)} |")
     if ratios[0] > TARGET:
         sys.exit(f"the first sweep misses its target of {TARGET}")
 

@@ -82,6 +82,7 @@ def test_the_rewards_are_the_measures() -> None:
         assert float(pi @ reward) == pytest.approx(expected[name], rel=1e-9)
 
 
+@pytest.mark.filterwarnings("ignore:The default value for `spmatrix`")  # either type will do
 def test_the_generator(tmp_path: Path) -> None:
     file = tmp_path / "q.mtx"
     file.write_text(write_matrix(parse(GSPN)).files[""])
