@@ -109,6 +109,7 @@ nav:
           - reference/errors/files.md
           - reference/errors/commands.md
           - reference/errors/warnings.md
+      - reference/stability.md
       - reference/architecture.md
   - Theory:
       - theory/prediction.md

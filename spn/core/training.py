@@ -68,5 +68,6 @@ def describe_layers(models: Mapping[str, Model]) -> list[str]:
     if not entries:
         return []
     return [
-        f"The neural network is modelled as {', and as '.join(entries)}; the parameter `layers` changes that."
+        f"These results assume a neural network with {', and with '.join(entries)}. Set `layers` to "
+        "your number of layers, so that transfers can overlap with computation."
     ]

@@ -1,7 +1,8 @@
 """Redraw docs/images with ``python -m tests.examples.figures [PAGE.md ...]``.
 
 A picture that a page's commands write is taken from those commands, so that the two agree.
-``python -m tests.validation architectures`` draws papers.svg. The PNG files are screenshots.
+``python -m tests.validation architectures`` draws papers.svg. The screenshots of the live page
+need Chromium. editor.png is taken by hand.
 """
 
 import re
@@ -10,10 +11,13 @@ import sys
 import tempfile
 from pathlib import Path
 
+from playwright.sync_api import sync_playwright
+
 import spn
 from spn.viz.plot import Plot
 from spn.viz.prediction import list_sections
 from tests.examples.documents import DOCUMENTS, ROOT, Runner, blocks
+from tests.viz.live_page import run_watch
 
 FOLDER = ROOT / "docs/images"
 
@@ -34,6 +38,40 @@ def draw_timeline():
     prediction = spn.predict(ranks, workers=2, seed=1, explain=False)
     (section,) = list_sections(prediction)
     Plot(section.blocks[1:2]).save(FOLDER / "timeline.svg")
+
+
+def capture_live_page():
+    """Take screenshots of the call centre: one after a change, and one with a node and a plot."""
+    with (
+        run_watch(ROOT / "examples", "calls.spn") as (_, address),
+        sync_playwright() as playwright,
+    ):
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        page = browser.new_page(viewport={"width": 1360, "height": 720}, reduced_motion="reduce")
+        page.goto(address)
+        wait_for_results(page)
+        page.get_by_label("agents", exact=True).fill("13")
+        page.keyboard.press("Enter")
+        page.get_by_text("the file has 12").wait_for()
+        page.evaluate("document.activeElement.blur()")
+        wait_for_results(page)
+        measures = page.locator("#measures-0").bounding_box()
+        top = {"x": 0, "y": 0, "width": 1360, "height": measures["y"] + measures["height"] + 12}
+        page.screenshot(path=FOLDER / "watch_calls.png", clip=top)
+
+        page.locator("#diagram-0 g[data-name='waiting'] > .shape").click(force=True)
+        page.get_by_role("button", name="Plot").first.click()
+        page.get_by_label("agents =").fill("8,9,11..16")
+        page.keyboard.press("Enter")
+        page.locator("#plot .command", has_text="8,9,11..16").wait_for(state="attached")
+        page.evaluate("document.activeElement.blur()")
+        wait_for_results(page)
+        page.screenshot(path=FOLDER / "watch.png", full_page=True)
+
+
+def wait_for_results(page):
+    page.get_by_text("Up to date").wait_for(timeout=120_000)
+    page.wait_for_function("!document.querySelector('[aria-busy=true]')", timeout=120_000)
 
 
 def run_page(page):
@@ -58,3 +96,4 @@ if __name__ == "__main__":
     if not sys.argv[1:]:
         draw_library()
         draw_timeline()
+        capture_live_page()

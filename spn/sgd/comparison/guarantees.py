@@ -85,7 +85,7 @@ _ALL = pair_text("all ", "all~")
 _LIVENESS_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
     "N is the number of workers. The guarantees hold for any delays, with other parameters as given. "
-    "The last column counts the workers that may stop for good without halting the others."
+    "The last column says how many workers can fail permanently while the others keep training."
 )
 
 

@@ -73,7 +73,7 @@ _VALUE_PHRASES = {
 _SHARE_PHRASES = {
     "spread": "computing time varies by {}",
     "contention": "transfers slow computation by {}",
-    "scaling_loss": "each doubling of the workers adds {} of computing time",
+    "scaling_loss": "doubling the workers slows computation by {}",
     "fixed_share": "{} of a pass is independent of the batch",
 }
 

@@ -48,8 +48,8 @@ _CAUSES = {
 }
 _SHARE_CAUSES = {
     "scaling_loss": (
-        "real jobs often slow down as they grow, for reasons outside the model: each doubling of "
-        "the workers may add {} to the computing time"
+        "real jobs often slow down as they grow, for reasons outside the model: with twice as many "
+        "workers, each of them may take {} longer to compute"
     ),
     "fixed_share": "{} of the computing time may be overhead that does not shrink with the batch",
     "contention": "computation may run {} slower while gradients are being transferred",

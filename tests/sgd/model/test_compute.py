@@ -109,7 +109,7 @@ def test_an_implausible_scaling_loss_comes_first():
     params = {"compute": 1, "size": "1 B", "exact": "bandwidth,spread,update"}
     table = spn.predict(params=params, bandwidth=1e9, workers=8, measured={8: 3}, **QUICK)
     first_line = str(table).splitlines()[0]
-    assert "W0810" in first_line and "each doubling" in first_line
+    assert "W0810" in first_line and "doubling the workers" in first_line
 
 
 @pytest.mark.heavy

@@ -72,7 +72,7 @@ def test_layers_are_listed_for_each_mechanism(capsys):
     table = spn.compare(["sgd/ring.spn", "sgd/overlap.spn"], guarantees=False, **QUICK)
     assert "as 1 layer in ring, and as 4 layers in overlap;" in str(table)
     assert main(["solve", "sgd/ring.spn"]) == 0
-    assert "is modelled as 1 layer;" in capsys.readouterr().out
+    assert "a neural network with 1 layer." in capsys.readouterr().out
 
 
 def test_library_declares_every_setting():
