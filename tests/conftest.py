@@ -58,6 +58,13 @@ def pytest_collection_finish() -> None:
     gc.freeze()  # modules and test items live to the end, so do not scan them again
 
 
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    # A worker of pytest-xdist sends itself SIGINT if it needs more than 5 s to shut down. On a loaded
+    # machine, that would print a KeyboardInterrupt although all tests have ended.
+    if hasattr(session.config, "workerinput"):
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+
+
 @pytest.fixture(autouse=True, scope="session")
 def check_bounds_of_chains() -> None:
     """Check every Markov chain that a test solves against the structural bounds of its net."""

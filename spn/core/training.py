@@ -68,6 +68,6 @@ def describe_layers(models: Mapping[str, Model]) -> list[str]:
     if not entries:
         return []
     return [
-        f"These results assume a neural network with {', and with '.join(entries)}. Set `layers` to "
-        "your number of layers, so that transfers can overlap with computation."
+        f"These results assume a neural network with {', and with '.join(entries)}. With more "
+        "`layers`, more of the communication can overlap with computation."
     ]

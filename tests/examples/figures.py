@@ -66,6 +66,7 @@ def capture_live_page():
         page.locator("#plot .command", has_text="8,9,11..16").wait_for(state="attached")
         page.evaluate("document.activeElement.blur()")
         wait_for_results(page)
+        page.evaluate("window.scrollTo(0, 0)")  # The header would otherwise cover the diagram.
         page.screenshot(path=FOLDER / "watch.png", full_page=True)
 
 

@@ -33,6 +33,7 @@ CELL += (
 @pytest.fixture
 def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[object]:
     monkeypatch.setenv("IPYTHONDIR", str(tmp_path))
+    monkeypatch.delenv("VIRTUAL_ENV", raising=False)  # IPython warns if it names another Python
     from IPython.core.interactiveshell import InteractiveShell
 
     built = InteractiveShell.instance()
