@@ -39,3 +39,9 @@ def number_within_groups(sizes: Ints) -> Ints:
 def sum_tails(values: Floats | Sequence[float]) -> Floats:
     """Return the sum of ``values[i:]`` for each i, adding from the end."""
     return np.cumsum(values[::-1])[::-1]
+
+
+def sum_rows(values: Floats, weights: Floats, groups: Ints, size: int) -> Floats:
+    """Return the weighted sum of the rows in each of `size` groups, with shape (size, columns)."""
+    totals = [np.bincount(groups, weights * column, size) for column in values.T]
+    return np.array(totals, dtype=np.float64).reshape(len(totals), size).T

@@ -506,7 +506,9 @@ class Result(Tabular):
             if self.provenance and (horizon := self.provenance.options.get("horizon")):
                 total += f", with a horizon of {self._format_time(horizon, DIGITS)} per run"
             yield f"{total}."
-        for part in self.details.get("truncation", ()):
+        # Measures that are solved separately have a truncation each. The least accurate is shown.
+        if truncations := self.details.get("truncation"):
+            part = max(truncations, key=lambda part: part["error"])
             yield (
                 f"The solver truncated {join_names(part['places'])} at {part['limit']:,} tokens, "
                 f"with an estimated relative error of {part['error']:.0e}."

@@ -243,13 +243,14 @@ class ResultTable(Tabular):
             return number(value / self.unit(name)[1])
         return "" if value is None else str(value)
 
-    def label(self, coordinates: Coordinates) -> str:
-        """Describe a point, as in ``ring, bandwidth = 10 Gbit/s``."""
+    def label(self, coordinates: Coordinates, names: Container[str] | None = None) -> str:
+        """Describe a point, as in ``ring, bandwidth = 10 Gbit/s``, optionally by some names only."""
         return ", ".join(
             value
             if isinstance(value, str) and name not in self.units
             else f"{name} = {with_unit(self.format_coordinate(name, value), self.unit(name)[0])}"
             for name, value in coordinates.items()
+            if names is None or name in names
         )
 
     def to_table(self) -> Table:

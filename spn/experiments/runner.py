@@ -119,7 +119,10 @@ class Point:
                 if name == STALENESS:
                     help = explain_missing_staleness(model.net)
                 elif "," in name:
-                    help = "a comparison uses one measure; run it once for each"
+                    help = (
+                        "a comparison uses one measure. For a table of all measures, add a `sweep` "
+                        "statement to the model, and solve it"
+                    )
                 elif STALENESS in declared:
                     help = suggest(name, [*declared, *STALENESS_COLUMNS])
                 else:

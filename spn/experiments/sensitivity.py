@@ -18,7 +18,7 @@ from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
-from spn.core.net.model import Net, Timed, Transition, count_nodes, timed_transitions
+from spn.core.net.model import Net, Timed, Transition, change_timed, count_nodes, timed_transitions
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
@@ -400,10 +400,7 @@ def _speed_up(names: Set[str], factor: Fraction, net: Net) -> Net:
             return replace(t, transfer=replace(t.transfer, cap=factor * t.transfer.cap))
         return replace(t, speed=scale(t.speed))
 
-    transitions = tuple(
-        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
-    )
-    return replace(net, transitions=transitions)
+    return change_timed(net, names, change)
 
 
 def _differentiate(

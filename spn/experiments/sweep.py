@@ -176,10 +176,16 @@ def grid_points(
     for name in requested:
         if lacking := [x for x in sources if name not in declared[x]]:
             message = f"there is no parameter {name} in {', '.join(lacking)}"
-            if len(lacking) == len(sources) or (is_shared and name == next(iter(grid), None)):
+            if len(lacking) == len(sources):
                 raise make_error(
                     ModelError, "E0201", message, help=suggest(name, declared[lacking[0]])
                 )
+            if is_shared and name == next(iter(grid), None):
+                help = (
+                    "every model needs the first parameter that is varied. To compare with a fixed "
+                    "baseline, first vary a parameter that all models have, even over a single value"
+                )
+                raise make_error(ModelError, "E0201", message, help=help)
             if is_shared or name in params:
                 notes.append(f"{message}, so it affects only the other models")
     axes = {name: dict.fromkeys(map(_freeze, axis)) for name, axis in grid.items()}

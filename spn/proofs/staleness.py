@@ -144,7 +144,7 @@ def advise_on_staleness(prover: Prover) -> str:
                 )
     return (
         "No proof was found with the file's `always` properties as lemmas. "
-        "Check that they are proved themselves, and that one of them limits the number "
+        "`spn prove` shows whether they hold themselves. One of them must limit the number "
         "of updates since a worker's read"
     )
 

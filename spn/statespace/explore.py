@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Floats, Ints, sum_rows
 from spn.core.compiled import compile_net
 from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, Reward, TimeAverage
@@ -164,9 +164,7 @@ def _firing_rates(
     """Return reward rates, shape (states, rewards), including ensuing immediate firings."""
     per_firing = values[timed] + passing.rewards[graph.target[timed]]
     source = number[graph.source[timed]]
-    weight = graph.weight[timed]
-    columns = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
-    return np.array(columns, dtype=np.float64).T.reshape(n, values.shape[1])
+    return sum_rows(per_firing, graph.weight[timed], source, n)
 
 
 def expression_values(r: Rules, node: Node, markings: Ints | Markings) -> Floats:

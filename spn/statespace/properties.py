@@ -445,6 +445,14 @@ class Monitor:
         return ""
 
 
+def create_monitors(
+    exploration: Exploration, rules: Rules, properties: Pending
+) -> dict[int, Monitor]:
+    """Return a monitor for each property that a run can refute."""
+    monitors = {i: Monitor(rules, p, exploration.checker) for i, p in properties.items()}
+    return {i: monitor for i, monitor in monitors.items() if monitor.refutable}
+
+
 def search_feasible(exploration: Exploration, properties: Pending) -> Findings:
     """Search breadth first along firings that are possible whatever the ages of the clocks.
 
@@ -453,11 +461,7 @@ def search_feasible(exploration: Exploration, properties: Pending) -> Findings:
     net = exploration.net
     budget.spend(RULES_WORK * len(net.transitions))
     r = semantics.rules(net)
-    monitors = {
-        i: monitor
-        for i, p in properties.items()
-        if (monitor := Monitor(r, p, exploration.checker)).refutable
-    }
+    monitors = create_monitors(exploration, r, properties)
     instant = {
         i: _may_be_instant(t)
         for i, t in enumerate(net.transitions)

@@ -108,7 +108,7 @@ def list_staleness_charts(table: ResultTable) -> list[Chart]:
 
 def _name_row(table: ResultTable, row: Row) -> str:
     named = {MODEL, *table.varying}
-    return table.label({name: value for name, value in row.coordinates.items() if name in named})
+    return table.label(row.coordinates, named)
 
 
 def _get_shares(row: Row) -> list[float]:

@@ -86,7 +86,7 @@ def _scaling_chart(prediction: Prediction) -> Chart:
     names = ("cluster",) if isinstance(prediction, Recommendation) else ("mechanism", "bandwidth")
     curves = defaultdict(list)
     for row in rows:
-        label = prediction.label({n: v for n, v in row.coordinates.items() if n in names})
+        label = prediction.label(row.coordinates, names)
         if isinstance(prediction, Recommendation):
             label = f"fastest plan on {label}" if label else "fastest plan"
         curves[label].append(row)

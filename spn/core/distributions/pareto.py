@@ -49,14 +49,13 @@ class Pareto(Distribution):
         return math.inf if a <= 2 else self.scale**2 * a / ((a - 1) ** 2 * (a - 2))
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(
-            -np.expm1(-self.alpha * np.log(np.maximum(to_floats(x), self.scale) / self.scale))
-        )
+        return np.asarray(-np.expm1(self._log_survival(x)))
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(
-            np.exp(-self.alpha * np.log(np.maximum(to_floats(x), self.scale) / self.scale))
-        )
+        return np.asarray(np.exp(self._log_survival(x)))
+
+    def _log_survival(self, x: Floats | float) -> Floats:
+        return -self.alpha * np.log(np.maximum(to_floats(x), self.scale) / self.scale)
 
     def quantile(self, p: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):

@@ -25,6 +25,7 @@ from spn.core.net.model import (
     Place,
     Timed,
     Transition,
+    change_timed,
     collect_names,
     reserve_name,
     timed_transitions,
@@ -63,10 +64,7 @@ def extract_general_clocks(net: Net) -> GeneralClockNet:
     """Build the exponential representation; raise ValueError if phase expansion fails."""
     general = general_transitions(net)
     names = {t.name for t in general}
-    plain = tuple(
-        _exponential(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
-    )
-    expansion = expand(replace(net, transitions=plain))
+    expansion = expand(change_timed(net, names, _exponential))
     reset = {name for t in net.transitions for name in t.resets}
     tracked = [t for t in general if t.memory is Memory.RESUME or repeats(t) or t.name in reset]
     place = {t.name: reserve_name(f"{t.name} clock", collect_names(expansion.net)) for t in tracked}

@@ -7,7 +7,7 @@ bytes). Each ``span`` is a source location for error messages and is ignored in 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import field, fields, replace
 from enum import StrEnum
 from fractions import Fraction
@@ -325,6 +325,14 @@ def with_marking(net: Net, marking: Marking) -> Net:
     """Return the net with another initial marking."""
     places = tuple(replace(p, initial=k) for p, k in zip(net.places, marking, strict=True))
     return replace(net, places=places)
+
+
+def change_timed(net: Net, names: Container[str], change: Callable[[Timed], Timed]) -> Net:
+    """Return a net in which `change` has been applied to the timed transitions with these names."""
+    transitions = (
+        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
+    )
+    return replace(net, transitions=tuple(transitions))
 
 
 def disable_transitions(net: Net, indices: Iterable[int]) -> Net:

@@ -635,7 +635,9 @@ class _Row:
         if limit and own.is_decided:
             notes.append(f"Other sizes are undecided: {_describe_limit(limit)}")
         claim, _ = self._questions[heading]
-        if claim == "max_staleness":
+        # If a declared limit is proved for all sizes, the lemmas need no repair.
+        is_proved = any(p.claim == claim and self._get_general(p.name) for p in self.properties)
+        if claim == "max_staleness" and not is_proved:
             notes += filter(None, map(advise_on_staleness, self._general_provers))
         return Finding(text, tuple(dict.fromkeys(notes)))
 

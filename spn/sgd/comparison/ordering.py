@@ -77,7 +77,7 @@ def add_ordering(table: ResultTable, alternatives: Sequence[Alternative]) -> Res
     remaining = set(table.varying) - {axis}
     curves: dict[str, dict[str, Alternative]] = {}
     for x in alternatives:
-        where = table.label({n: v for n, v in x.coordinates.items() if n in remaining})
+        where = table.label(x.coordinates, remaining)
         curves.setdefault(table.label({axis: x.coordinates[axis]}), {})[where] = x
     measure = table.measure
     theorems = []

@@ -172,7 +172,7 @@ def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> 
 
     def label(coordinates: Coordinates) -> str:
         size = sizes.get(coordinates[MODEL])
-        return table.label({name: value for name, value in coordinates.items() if name != size})
+        return table.label(coordinates, coordinates.keys() - {size})
 
     proved = derive_guarantees({label(x.coordinates): x.model for x in alternatives})
     points = (

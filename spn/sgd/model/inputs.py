@@ -37,6 +37,10 @@ JobSource = StrPath | Trace | Profile
 JobSources = JobSource | Iterable[JobSource]
 ClusterSource = Cluster | StrPath
 
+# A link is reported below this share of its nominal rate. The limit is a judgement: healthy links also
+# fall somewhat short of their rate.
+SLOW_LINK_LIMIT = 0.5
+
 
 @immutable(kw_only=True, slots=False, eq=False)
 class Inputs:
@@ -47,7 +51,8 @@ class Inputs:
     settings, given_terms
         The user's values: parameters of the net, and other facts of the run.
     slow_link : (str, float, float) or None
-        The parameter of a link that was measured at under half its nominal rate, and the two rates.
+        The parameter of a link that was measured or fitted at under half its nominal rate, and the
+        two rates.
     coarse : bool
         Whether models get only the total time and bytes of a step, and not its operations.
     exact : frozenset of str
@@ -359,17 +364,14 @@ def _find_node_size(job: Profile, benchmarks: tuple[Level, ...]) -> int | None:
 def _find_slow_link(
     inputs: Inputs, nominal: Cluster, benchmarks: tuple[Level, ...]
 ) -> tuple[str, float, float] | None:
-    """Find a link that is so far below its nominal rate that the advice reports it as a fault.
-
-    The limit of one half is a judgement: healthy links also fall somewhat short of their rate.
-    """
+    """Find a link that is so far below its nominal rate that the advice reports it as a fault."""
     traced = inputs.job.link if inputs.job else None
     measured = assemble_cluster(None, traced, benchmarks, inputs.per_node)
     rates = nominal.list_rates()
     for prefix, level in measured.levels.items():
         name = f"{prefix}bandwidth"
         rate = getattr(inputs.settings, name) or rates.get(name, 0)
-        if level.origin == "measured" and level.bandwidth < rate / 2:
+        if level.origin == "measured" and level.bandwidth < SLOW_LINK_LIMIT * rate:
             return name, level.bandwidth, rate
     return None
 

@@ -149,9 +149,12 @@ def _try_repairs(
     if inputs.slow_link:
         name, measured, nominal = inputs.slow_link
         text = (
-            f"the measured link runs at {format_quantity(measured, BANDWIDTH)}, far below the "
-            f"nominal {format_quantity(nominal, BANDWIDTH)}. At the nominal rate"
+            f"the measurements suggest that the link delivers {format_quantity(measured, BANDWIDTH)}, "
+            f"far below the nominal {format_quantity(nominal, BANDWIDTH)}. "
         )
+        if inputs.params.get(name) == nominal:
+            text += f"The prediction uses the {name} that you gave; leave it out to use the lower rate. "
+        text += "At the nominal rate"
         yield Trial("link", fault(text), run(name, measured), run(name, nominal))
 
 

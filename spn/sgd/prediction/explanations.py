@@ -32,7 +32,12 @@ def warn_implausible(explanations: Mapping[Prior, Scores]) -> Note:
             f". They would also be explained if {', or if '.join(others)}. To decide, "
             f"{_advise_measurement(explanations)}"
         )
-    message += ". Check their units and settings too"
+    if explanations[first][first] > 0:
+        message += (
+            ". One slow device or a slow data loader has a similar effect, and would show in a "
+            "recording of all ranks"
+        )
+    message += ". Also check the units and settings of the runs"
     return make_caveat(message, IMPLAUSIBLE_CODE)
 
 

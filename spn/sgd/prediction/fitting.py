@@ -74,9 +74,9 @@ COST_TOLERANCE = 1.0
 # so that a resource is the bottleneck there if it plausibly can be.
 IMPLAUSIBLE_SCORE = 2.5
 RESTART_SCORE = 4.0
-# From these scores, a plausible value is still in doubt if another input could explain the runs. For
-# an estimated pass, that is about 1.5 times the estimate.
-SUSPECT_SCORES = {"compute": 1.0, "scaling_loss": Z}
+# From this score, which is about 1.5 times the estimate, an estimated pass is in doubt if another
+# input could explain the runs.
+SUSPECT_PASS_SCORE = 1.0
 MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
 # The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
 # or if they move the score by more than the second.
@@ -345,9 +345,12 @@ class _Fit:
         """
         excess = np.array(list(map(_measure_excess, self.priors, self.scores)))
         is_implausible = (excess > 0).any()
-        if not is_implausible and any(prior.has_tail for prior in self.priors):
+        if not is_implausible:
             # Wide priors can absorb a run that a broken link would explain as well.
-            excess = self.scores - [SUSPECT_SCORES.get(p.name, math.inf) for p in self.priors]
+            limits = {"scaling_loss": Z}
+            if any(prior.has_tail for prior in self.priors):
+                limits["compute"] = SUSPECT_PASS_SCORE
+            excess = self.scores - [limits.get(p.name, math.inf) for p in self.priors]
         if not (excess > 0).any():
             return {}
         suspect = self.priors[np.argmax(excess)]

@@ -14,7 +14,7 @@ from dataclasses import field, replace
 from spn.core.immutable import immutable
 from spn.core.note import Note
 from spn.sgd.empirical import SLOW_LINK
-from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.inputs import SLOW_LINK_LIMIT, Inputs
 from spn.sgd.model.settings import Values
 from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.measured import Run
@@ -106,9 +106,11 @@ class Posterior:
             extremes[prior] = [convert_scores(priors, end) for end in ends]
         fitted = convert_scores(priors, scores)
         values = {prior.name: prior.stated for prior in priors} | fitted
-        return CalibratedInputs(
-            inputs.with_params(fitted), values, frozenset(fitted), ranges, extremes
-        )
+        inputs = inputs.with_params(fitted)
+        for link in priors:
+            if link.is_nominal and values[link.name] < SLOW_LINK_LIMIT * link.stated:
+                inputs = replace(inputs, slow_link=(link.name, values[link.name], link.stated))
+        return CalibratedInputs(inputs, values, frozenset(fitted), ranges, extremes)
 
     def _transfer_pass(self, prior: Prior, scores: dict[Prior, float]) -> Prior:
         """Return a prior, updated if it is that of a pass on another device than the runs used.

@@ -267,8 +267,10 @@ def suggest_measurement(
 def _format_suggestion(calibrated: CalibratedInputs, prior: Prior, advice: str) -> str:
     cause = describe_cause(calibrated, prior)
     if prior.name == QUEUE:  # Runs of one job fall into different patterns, too.
-        purpose = "A run hardly narrows it, but can correct the estimate on a slow link"
-        return f"The interval is wide because {cause}. {purpose}: {advice}."
+        return (
+            f"The interval is wide because {cause}. This varies from run to run, so measuring will "
+            f"hardly narrow the interval. To improve the estimate itself on a slow link, {advice}."
+        )
     return f"The interval is wide because {cause}. To narrow it, {advice}."
 
 

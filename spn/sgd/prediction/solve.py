@@ -251,7 +251,9 @@ def _explain_width(
     simulated = results[plan].measures["steps"]
     misfit, drift, noise = _list_common_errors(basis, plan, simulated, outcome)
     add_run = "To narrow it, time a run near that size and add it with --measured"
+    real_run = "Only a real run of that size gives a firmer number"
     if any(run.workers == plan.workers for run in basis.runs):
+        real_run = "For that size, rely on your measured run"
         add_run = "To narrow it, add runs of other sizes with --measured"
     model_limit = "much of a step is communication or waiting, which the model only approximates"
     if outcome.is_contended:
@@ -261,11 +263,7 @@ def _explain_width(
         (misfit, "the model does not match what was measured", "Check the mechanism and inputs"),
         (drift, "it is extrapolated from smaller jobs", add_run),
         (noise, "the simulation was short", "To narrow it, add --precision 1%"),
-        (
-            intervals.Z * intervals.estimate_run_error(outcome),
-            model_limit,
-            "Only a real run of that size gives a firmer number",
-        ),
+        (intervals.Z * intervals.estimate_run_error(outcome), model_limit, real_run),
     ]
     for prior, effect in effects.get(plan, {}).items():
         sources.append((effect.mean(), describe_cause(basis.calibrated, prior), add_run))

@@ -137,8 +137,9 @@ def _compare_files(runs: Sequence[Run]) -> list[str]:
         return []
     return [
         f"a step takes {fast_median:.3g} s in one file and {slow_median:.3g} s in "
-        "another, which the model mistakes for random variation: give one run, or a table with "
-        "the columns rank and compute"
+        "another, which the model mistakes for random variation: give one run, and add runs of "
+        "other sizes as --measured WORKERS=TIME. For the ranks of one run, give a table with the "
+        "columns rank and compute_s"
     ]
 
 

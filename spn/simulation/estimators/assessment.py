@@ -9,7 +9,7 @@ precision of 1 %. A measure is *relevant* if it must meet the target, as all do 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from spn.core.expr.deficit import deficit
@@ -32,7 +32,7 @@ from spn.core.note import NoteKind
 from spn.core.result import NEAR_ZERO, NOT_CONVERGED, Estimate
 from spn.simulation.estimators.convergence.facts import LONG_RUN, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
-from spn.simulation.estimators.quantiles import QuantileInterval
+from spn.simulation.estimators.quantiles import QuantileInterval, confirm_single_value
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.options import SimulationOptions
 
@@ -232,9 +232,14 @@ class Assessment:
             is_provisional=is_provisional,
         )
 
+    def set_quantile(self, name: str, estimate: Callable[[float], QuantileInterval]) -> None:
+        """Replace the interval of a measure by one that `estimate` computes from a confidence level."""
+        self.intervals[name] = confirm_single_value(estimate, self.options)
+        self.unseen.pop(name, None)
+
     def _note(self, name: str, interval: Interval) -> str:
         if name in self.unseen:
-            return "never seen to vary"
+            return "estimate never seen to vary"
         if isinstance(interval, QuantileInterval) and interval.half_width > 0:
             unit = self._units[name]
             width = interval.half_width / unit

@@ -50,7 +50,6 @@ from spn.simulation.estimators.batch_means import (
 from spn.simulation.estimators.intervals import Interval, regroup, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import (
     QuantileInterval,
-    confirm_single_value,
     evaluate_at_quantile,
     spanning_interval,
 )
@@ -293,9 +292,7 @@ class TokenDelayEstimation(Estimation):
         if not any(len(times) for run in self.pooled for times in run):
             return  # No job has finished before the horizon, so the quantiles are undefined.
         for measure, level in self._list_quantiles():
-            estimate = partial(self._quantile, measure, level)
-            self.assessment.intervals[measure.name] = confirm_single_value(estimate, self.options)
-            self.assessment.unseen.pop(measure.name, None)
+            self.assessment.set_quantile(measure.name, partial(self._quantile, measure, level))
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         tokens = sum(len(x) for run in self.pooled for x in run)

@@ -54,7 +54,8 @@ def explain_missed_target(assessment: Assessment, sample: Outcome) -> Note:
     wide = [name for name in assessment.relevant() if assessment.excess(name) > 1]
     if not wide:
         return Note(
-            f"the run ended before its intervals were confirmed; {advice}", NoteKind.SHORT_RUN
+            f"the intervals are narrow enough, but the run ended before it could confirm them; {advice}",
+            NoteKind.SHORT_RUN,
         )
     widest = max(wide, key=assessment.excess)
     message = f"the interval of {widest} is still too wide; {advice}"

@@ -52,7 +52,6 @@ from spn.simulation.estimators.intervals import regroup
 from spn.simulation.estimators.quantiles import (
     SLACK,
     QuantileInterval,
-    confirm_single_value,
     evaluate_at_quantile,
     spanning_interval,
 )
@@ -192,9 +191,7 @@ class StalenessEstimation(AverageEstimation):
         self._counts = self._count_gradients(sample)
         for m in self.model.measures:
             if m.name in self._levels:
-                estimate = partial(self._estimate_quantile, m, sample)
-                self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
-                self.assessment.unseen.pop(m.name, None)
+                self.assessment.set_quantile(m.name, partial(self._estimate_quantile, m, sample))
 
     def _estimate_quantile(
         self, measure: Measure, sample: Outcome, confidence: float

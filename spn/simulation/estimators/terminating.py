@@ -43,11 +43,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
-from spn.simulation.estimators.quantiles import (
-    confirm_single_value,
-    evaluate_at_quantile,
-    order_statistic_interval,
-)
+from spn.simulation.estimators.quantiles import evaluate_at_quantile, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
 from spn.simulation.estimators.transient import (
     at_times,
@@ -254,10 +250,7 @@ class PassageEstimation(TransientEstimation):
                 estimate = partial(
                     order_statistic_interval, times, float(passage.quantile), function=function
                 )
-                self.assessment.intervals[measure.name] = confirm_single_value(
-                    estimate, self.options
-                )
-                self.assessment.unseen.pop(measure.name, None)
+                self.assessment.set_quantile(measure.name, estimate)
 
     def _may_vary(self, reward: Reward, value: float) -> bool:
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""

@@ -9,7 +9,6 @@ from spn.core.note import merge_notes
 from spn.core.result import Result
 from spn.solvers import simulation
 
-EXACT = "exact"
 SIMULATION_TOTALS = ("simulated_time", "firings")
 
 
@@ -24,7 +23,7 @@ def with_exact(simulated: Result, solved: Result, names: Sequence[str]) -> Resul
 
     ``details["exactly"]`` maps each exact measure to its method.
     """
-    exact = {n: v if v.note else replace(v, note=EXACT) for n, v in solved.measures.items()}
+    exact = {n: v if v.note else replace(v, note=v.kind) for n, v in solved.measures.items()}
     estimates = {**simulated.measures, **exact}
     return replace(
         simulated,

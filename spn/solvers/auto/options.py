@@ -38,12 +38,14 @@ def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
         raise TypeError(f"precise_for must be a list of measure names, got {names!r}")
     if names is not None and (not names or not set(names) <= set(measures)):
         message = (
-            f"precise_for (--for) must name measures of {model.name}, got "
+            f"precise_for (--for) must name measures of {model.name} that are computed, got "
             f"{', '.join(names) or 'none'}"
         )
-        raise make_error(
-            AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}"
+        help = (
+            f"these measures are {', '.join(measures)}. A comparison computes only the measure "
+            "that you choose for it"
         )
+        raise make_error(AnalysisError, "E0201", message, help=help)
 
 
 def check_targets(options: Mapping[str, Any]) -> None:

@@ -12,7 +12,7 @@ from typing import TypedDict
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints, sum_rows
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.immutable import immutable
 from spn.core.measure import FiringRate, Reward
@@ -291,9 +291,7 @@ class _ProcessBuilder:
         """Sum the rewards of `arcs` and subsequent immediate firings, as (states, rewards)."""
         per_firing = values[arcs] + passing.rewards[self.graph.target[arcs]]
         source = self.state[self.position[self.graph.source[arcs]]]
-        n = len(self.first)
-        totals = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
-        return np.array(totals, dtype=np.float64).reshape(values.shape[1], n).T
+        return sum_rows(per_firing, weight, source, len(self.first))
 
     def _absorbing(self, timed: Ints) -> tuple[Ints, Ints]:
         fired = np.bincount(

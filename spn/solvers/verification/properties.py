@@ -38,6 +38,7 @@ from spn.core.net.model import (
     Memory,
     Net,
     Timed,
+    change_timed,
     initial_marking,
     name_tokens,
     timed_transitions,
@@ -61,8 +62,8 @@ from spn.statespace.properties import (
     Exploration,
     Findings,
     GraphChecker,
-    Monitor,
     Pending,
+    create_monitors,
 )
 from spn.statespace.space import TINY_SPEED, Graph, Limits
 from spn.statespace.unboundedness import path_to, sequence
@@ -328,11 +329,7 @@ def check_runs(exploration: Exploration, properties: Pending) -> Findings:
     """Look for counterexamples in one long run and many short ones, with fixed seeds."""
     net = exploration.net
     rules = semantics.rules(net)
-    monitors = {
-        i: monitor
-        for i, p in properties.items()
-        if (monitor := Monitor(rules, p, exploration.checker)).refutable
-    }
+    monitors = create_monitors(exploration, rules, properties)
     if not monitors:
         return
     budget.spend(COMPILE_WORK * len(net.transitions))
@@ -406,10 +403,7 @@ def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:
         latency = t.transfer.latency
         return replace(t, transfer=replace(t.transfer, latency=latency * factors[latency]))
 
-    transitions = (
-        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
-    )
-    return replace(net, transitions=tuple(transitions))
+    return change_timed(net, names, change)
 
 
 def _common_prefix(first: Iterator[Segment], second: Iterator[Segment]) -> Iterator[Segment]:

@@ -104,6 +104,34 @@ def test_a_run_on_one_node_decides(predict, factor, cause):
     assert "time 8 workers" not in str(table)
 
 
+FOUR_NODES = {"size": "5.26 GB", "per_node": 8}  # 1.3 billion parameters
+
+
+@pytest.mark.heavy
+def test_a_link_that_the_runs_show_to_be_slow_is_reported():
+    """A ring over 9.4 Gbit/s takes 2 * 31/32 * 5.26 GB / 9.4 Gbit/s = 8.67 s of the 9.03 s."""
+    params = FOUR_NODES | {"compute": "920 ms"}
+    runs = {8: 0.98, 32: 9.03}
+    table = spn.predict(params=params, bandwidth="200 Gbit/s", workers=32, measured=runs, seed=1)
+    repair = table.changes[0]
+    assert repair.kind == "fault" and "nominal 200 Gbit/s" in repair.description
+    # At the nominal rate, the ring adds between nothing and 0.41 s to the step of one node.
+    assert 9.03 / (0.98 + 0.41) < 1 + repair.gain < 9.03 / 0.98
+
+
+@pytest.mark.heavy
+def test_a_large_scaling_loss_is_not_the_only_explanation(tmp_path):
+    """One device at half speed doubles the step on four nodes, although the link was measured."""
+    benchmark = tmp_path / "link.json"
+    benchmark.write_text("""{"start": {"version": "iperf 3.12", "test_start": {"protocol": "TCP"}},
+        "end": {"sum_received": {"bits_per_second": 188e9}}}""")
+    table = spn.predict(
+        benchmark, params=FOUR_NODES, workers=32, measured={8: 0.98, 32: 2}, **QUICK
+    )
+    warning = str(table).splitlines()[0]
+    assert "W0810" in warning and "network" in warning and "slow device" in warning
+
+
 def test_an_implausible_scaling_loss_comes_first():
     """Without traffic, only the loss can make 8 workers three times as slow as one."""
     params = {"compute": 1, "size": "1 B", "exact": "bandwidth,spread,update"}
