@@ -183,7 +183,8 @@ def grid_points(
             if is_shared and name == next(iter(grid), None):
                 help = (
                     "every model needs the first parameter that is varied. To compare with a fixed "
-                    "baseline, first vary a parameter that all models have, even over a single value"
+                    "baseline, first vary a parameter that all models have, even over a single value, "
+                    "such as workers=4"
                 )
                 raise make_error(ModelError, "E0201", message, help=help)
             if is_shared or name in params:

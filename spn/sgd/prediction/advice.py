@@ -154,7 +154,7 @@ def _try_repairs(
         )
         if inputs.params.get(name) == nominal:
             text += f"The prediction uses the {name} that you gave; leave it out to use the lower rate. "
-        text += "At the nominal rate"
+        text += "From the lower rate to the nominal one"
         yield Trial("link", fault(text), run(name, measured), run(name, nominal))
 
 
