@@ -340,15 +340,16 @@ class _Fit:
     def list_explanations(self) -> dict[Prior, _Fit]:
         """Return the implausible input of the mode, if any, and those that could take its place.
 
-        Each comes with its fit, and the one of least cost comes first. To save simulations, a
+        Each comes with its fit, and the one for the estimate comes first. To save simulations, a
         substitute is fitted while the other inputs keep their values.
         """
         excess = np.array(list(map(_measure_excess, self.priors, self.scores)))
         is_implausible = (excess > 0).any()
+        has_tail = any(prior.has_tail for prior in self.priors)
         if not is_implausible:
             # Wide priors can absorb a run that a broken link would explain as well.
             limits = {"scaling_loss": Z}
-            if any(prior.has_tail for prior in self.priors):
+            if has_tail:
                 limits["compute"] = SUSPECT_PASS_SCORE
             excess = self.scores - [limits.get(p.name, math.inf) for p in self.priors]
         if not (excess > 0).any():
@@ -362,12 +363,17 @@ class _Fit:
             is_unlimited = _can_saturate(prior) or prior.name in ("compute", "scaling_loss")
             if is_unlimited and prior != suspect and all(prior in run for run in affected_runs):
                 fits[prior] = self._restart(start, j, np.arange(len(start)) == j)
-        best, *others = sorted(fits, key=lambda prior: fits[prior].cost)
+        # A plausible scaling loss of a timed job remains the estimate. For nanotron's published runs,
+        # another explanation costs less, but predicts the larger runs worse.
+        best = suspect
+        ranked = sorted(fits, key=lambda prior: fits[prior].cost)
+        if is_implausible or has_tail:
+            best = ranked[0]
         if best != suspect:
             fits[best]._descend()
         # If even the best fit is poor, the others are no explanations either.
         limit = min(fits[best].cost + MAX_RESIDUAL**2, MAX_SCORE**2)
-        remaining = {best: fits[best]} | {p: fits[p] for p in others if fits[p].cost < limit}
+        remaining = {best: fits[best]} | {p: fits[p] for p in ranked if fits[p].cost < limit}
         return remaining if is_implausible or list(remaining) != [suspect] else {}
 
     # --- step 2: inputs about which the runs say nothing ------------------------------------------
