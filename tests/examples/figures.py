@@ -7,6 +7,7 @@ need Chromium. editor.png is taken by hand.
 
 import re
 import shutil
+import signal
 import sys
 import tempfile
 from pathlib import Path
@@ -42,6 +43,8 @@ def draw_timeline():
 
 def capture_live_page():
     """Take screenshots of the call centre: one after a change, and one with a node and a plot."""
+    # A background job ignores SIGINT, and the server would inherit that and never stop.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     with (
         run_watch(ROOT / "examples", "calls.spn") as (_, address),
         sync_playwright() as playwright,
