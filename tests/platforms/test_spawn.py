@@ -145,7 +145,8 @@ def test_the_installed_program_prints_the_prediction_of_the_readme(monkeypatch):
     monkeypatch.setenv("COLUMNS", documents.COLUMNS)
     shutil.copytree(documents.ROOT / "examples", "examples")
     blocks = list(documents.blocks((documents.ROOT / "README.md").read_text(encoding="utf-8")))
-    command = documents.SET_UP.sub("", blocks[0].text).replace("\\\n", "").removeprefix("spn")
+    main_job = next(block.text for block in blocks if "spn predict" in block.text)
+    command = documents.SET_UP.sub("", main_job).replace("\\\n", "").removeprefix("spn")
     shown = next(block.text for block in blocks if block.language == "output")
     with start_command(command) as process:
         printed = process.communicate(timeout=PATIENCE)[0]

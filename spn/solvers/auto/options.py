@@ -43,7 +43,7 @@ def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
         )
         help = (
             f"these measures are {', '.join(measures)}. A comparison computes only the measure "
-            "that you choose with measure (--measure)"
+            "that its option `measure` names"
         )
         raise make_error(AnalysisError, "E0201", message, help=help)
 

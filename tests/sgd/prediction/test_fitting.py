@@ -75,7 +75,7 @@ def test_spellings_of_a_run(measured):
 
 
 def test_milliseconds_given_for_seconds_are_reported():
-    assert "Check their units" in str(predict({2: 1000 * time_step(2)}))
+    assert "check the units" in str(predict({2: 1000 * time_step(2)}))
     assert not predict({2: time_step(2, rate=2e8)}).caveats
 
 

@@ -70,7 +70,7 @@ def test_layers_are_listed_for_each_mechanism(capsys):
     text = " ".join(" ".join(map(str, prediction.blocks(verbose=True))).split())
     assert "layers 12 (all-reduce)" in text and "layers 1 (local-sgd)" in text
     table = spn.compare(["sgd/ring.spn", "sgd/overlap.spn"], guarantees=False, **QUICK)
-    assert "as 1 layer in ring, and as 4 layers in overlap;" in str(table)
+    assert "with 1 layer in ring, and with 4 layers in overlap." in str(table)
     assert main(["solve", "sgd/ring.spn"]) == 0
     assert "a neural network with 1 layer." in capsys.readouterr().out
 

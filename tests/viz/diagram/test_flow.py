@@ -44,7 +44,7 @@ CANDIDATES = [path for path in COMPLETE if path.parent.name == "basics"]
 CANDIDATES += sorted(DATA.glob("ordinary/*/model.spn")) + sorted(NETS.glob("*.spn"))
 # Loading a model is slow, so the text tells which have a transition without an input arc.
 ARRIVAL = re.compile(r"timed \S+( in \S+)? *: *([?!]\S+ +|street )*->")
-OPEN = [path for path in CANDIDATES if ARRIVAL.search(path.read_text(encoding="utf-8"))]
+OPEN = [path for path in CANDIDATES if ARRIVAL.search(path.read_text("utf-8", "replace"))]
 
 
 class Picture:
