@@ -66,6 +66,8 @@ def solve(spn, text, *options):
 
 @pytest.mark.parametrize("options", [["--seed", "1"], ["--max-seconds", "600", "--seed", "1"]])
 def test_provisional_values_do_not_change_the_result(spn, shown, monkeypatch, options):
+    # The result records the limit on states, which would otherwise follow the free memory.
+    monkeypatch.setattr("spn.solvers.auto.state_limit.BYTES_PER_STATE", 1)
     with_preview = solve(spn, QUEUE, *options)
     (length,) = (values["length"] for values in shown if values)
     assert length.confidence and abs(length.value - 4) <= 2 * length.error < 2
