@@ -24,6 +24,8 @@ ROUNDING = 1e-9  # of a deterministic cycle, whose interval has no width
 # what settings near a limit (a spread of 1e-6 for a constant) leave, where the expectation has a
 # tolerance at all
 LIMIT = 1e-5
+# No exact method follows the order of their jobs. Their expectations are closed forms instead.
+SIMULATED_ONLY = {"rework", "service_level", "shared_queue"}
 
 
 @pytest.mark.parametrize("path", [f for f in FILES if f.stem != "kanban4"], ids=name)
@@ -44,7 +46,7 @@ def test_expectations_hold_in_simulation(path: Path) -> None:
             ), (e, gap, expected)
 
 
-@pytest.mark.parametrize("path", FLAT, ids=name)
+@pytest.mark.parametrize("path", [f for f in FLAT if f.stem not in SIMULATED_ONLY], ids=name)
 def test_solver_and_simulator_agree(path: Path) -> None:
     model = load(path)
     model = replace(model, net=exponential_approximation(model.net))
