@@ -48,6 +48,11 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
             yield "The net can end in a deadlock."
 
 
+def describe_result(result: Result, model: Model, verbose: bool) -> list[ResultBlock]:
+    """Return the answer in a sentence, followed by the tables and the remaining notes."""
+    return [*state_answer(result, model), *omit_stated(result.blocks(verbose))]
+
+
 def omit_stated(blocks: Iterable[ResultBlock]) -> list[ResultBlock]:
     """Return the blocks of a result without the notes that :func:`state_answer` has given."""
     return [b for b in blocks if not (isinstance(b, Note) and b.kind in OVERRIDING_KINDS)]

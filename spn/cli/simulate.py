@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-from spn.cli.answer import omit_stated, state_answer
+from spn.cli.answer import describe_result
 from spn.cli.codes import exit_code
 from spn.cli.command import AnalysisCommand, Histogram, ModelFile, option
 from spn.cli.terminal import print_blocks, print_json, print_note, status
@@ -93,7 +93,7 @@ class Simulate(AnalysisCommand):
             measured = self.ensure_measures(model)
             options["progress"] = Preview(measured, options, status.set).follow_simulation
             result = simulate(measured, **options)
-        blocks = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
+        blocks = describe_result(result, model, self.verbose)
         return self.present(result, [model], blocks=[*blocks, *self.describe_inputs(model)])
 
     def _split(self, model: Model, options: dict[str, Any]) -> int:
@@ -101,7 +101,7 @@ class Simulate(AnalysisCommand):
 
         importance = options.pop("splitting", "auto")
         result = splitting(model, None if importance == "auto" else importance, **options)
-        blocks = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
+        blocks = describe_result(result, model, self.verbose)
         if self.verbose:
             names = ("importance", "factor", "hits", "roots")
             rows = tuple(

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
-from spn.cli.answer import omit_stated, state_answer
+from spn.cli.answer import describe_result, omit_stated, state_answer
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, Histogram, MaxStates, Method, ModelFile, flag, option
@@ -186,7 +186,7 @@ class Solve(AnalysisCommand):
                 provenance=provenance,
                 seconds=table.seconds,
             )
-            text = [*state_answer(result, model), *omit_stated(result.blocks(self.verbose))]
+            text = describe_result(result, model, self.verbose)
             code = self.present(result, [model], blocks=text)
             return Code.INTERRUPTED if table.interrupted else code
         rows = iter(table.rows)

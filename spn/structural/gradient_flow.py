@@ -358,6 +358,7 @@ class GradientFlow:
         """
         roles = self.net.roles
         unfinished = {place for place, is_finished in self._stages if not is_finished}
+        finished = self.carriers - unfinished
         producers = group_pairs(
             (place, t) for t, arcs in self.arcs.items() for place in arcs.outputs
         )
@@ -383,6 +384,10 @@ class GradientFlow:
                 break
             stamped -= lost
         last = {t for place in self.gradient_places for t in producers[place]}
+        # A finished gradient may return to its place, for example to repeat a failed transfer.
+        unstamped = {
+            t for t in unstamped if finished.isdisjoint(self._list_sources(t, self.cancelling))
+        }
         # A token that has computed nothing, such as a failed worker's empty share, is no gradient.
         if unread := unstamped & (sources.keys() & (roles.step + roles.compute) or last):
             raise UnsupportedError(

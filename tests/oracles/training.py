@@ -58,7 +58,7 @@ class Training:
         return len(workers)
 
     def find_max_staleness(self):
-        """Follow the first and the last worker. Transitions named drop or ignore discard."""
+        """Follow the first and the last worker. Transitions named drop, ignore or reject discard."""
         return max(map(self.follow, {self.roles.gradient[0], self.roles.gradient[-1]}))
 
     def follow(self, place):
@@ -84,7 +84,7 @@ class Training:
             for t, target in self.successors[state]:
                 ages = () if (t, FLUSH) in arcs else before
                 if t in batches:
-                    if not t.startswith(("drop", "ignore")):
+                    if not t.startswith(("drop", "ignore", "reject")):
                         oldest = max(oldest, ages[0])
                     ages = ages[batches[t] :]
                 if t in updates:

@@ -42,6 +42,7 @@ SMALL = {
     "drop_compute": {"workers": 2, "passes": 2},
     "drop_compute with roles": {"workers": 2, "passes": 2},
     "drop_stale": {"workers": 3},
+    "rejected": {"period": "1 s"},  # With the default period, almost all gradients are rejected.
     "turns": {"workers": 3},
     "interleaved": {"workers": 2, "microbatches": 6},
     **{name: {"microbatches": 3} for name in ("gpipe", "1f1b", "zero_bubble")},

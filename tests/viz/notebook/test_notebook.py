@@ -16,6 +16,7 @@ from spn.core.errors import ModelError
 from spn.viz.notebook.magic import read_line
 from spn.viz.notebook.play import RecordedGame, play
 from spn.viz.server import PageServer
+from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Games
 from spn.viz.tokengame.page import asset
 
@@ -178,7 +179,7 @@ def test_the_widget_asks_the_kernel(tab) -> None:
     assert sent[0]["id"] == 1 and sent[0]["response"]["seed"] == 3  # type: ignore[index]
     page = PAGE.replace("STYLE", asset("game.css")).replace("DATA", embedded(widget.data))
     page = page.replace("SCRIPT", embedded(asset("game.js") + asset("widget.js")))
-    with PageServer(page, {"play": Games(model).respond}) as server:
+    with PageServer(page, {"play": Games(View(model)).respond}) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         tab.goto(server.address)
         tab.wait_for_function(
