@@ -365,10 +365,8 @@ class _Fit:
                 fits[prior] = self._restart(start, j, np.arange(len(start)) == j)
         # A plausible scaling loss of a timed job remains the estimate. For nanotron's published runs,
         # another explanation costs less, but predicts the larger runs worse.
-        best = suspect
         ranked = sorted(fits, key=lambda prior: fits[prior].cost)
-        if is_implausible or has_tail:
-            best = ranked[0]
+        best = ranked[0] if is_implausible or has_tail else suspect
         if best != suspect:
             fits[best]._descend()
         # If even the best fit is poor, the others are no explanations either.

@@ -108,8 +108,9 @@ class Posterior:
         values = {prior.name: prior.stated for prior in priors} | fitted
         inputs = inputs.with_params(fitted)
         for link in priors:
-            if link.is_nominal and values[link.name] < SLOW_LINK_LIMIT * link.stated:
-                inputs = replace(inputs, slow_link=(link.name, values[link.name], link.stated))
+            rate = values[link.name]
+            if link.is_nominal and rate < SLOW_LINK_LIMIT * link.stated:
+                inputs = replace(inputs, slow_link=(link.name, rate, link.stated))
         return CalibratedInputs(inputs, values, frozenset(fitted), ranges, extremes)
 
     def _transfer_pass(self, prior: Prior, scores: dict[Prior, float]) -> Prior:

@@ -72,6 +72,8 @@ FORMULAS = {
     "ssp": ("≤ (2 * bound + 1) * (N - 1) (all N)", "0 (all N)"),
 }
 QUICK = ("all_reduce", "checkpoint", "delayed", "hogwild", "pairs with roles")
+# The version number of admm has no bound, and the oracle expects one gradient for each read.
+UNEXPLORABLE = {"admm", "downpour"}
 
 
 def mark_slow(names, quick):
@@ -111,7 +113,7 @@ def read_limit(claim, model):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("name", mark_slow(TEXTS, QUICK))
+@pytest.mark.parametrize("name", mark_slow([x for x in TEXTS if x not in UNEXPLORABLE], QUICK))
 def test_cells_agree_with_exploration(name):
     cells = get_cells(name)
     if name in FORMULAS:
