@@ -253,7 +253,7 @@ def _explain_width(
     add_run = "To narrow it, time a run near that size and add it with --measured"
     real_run = "Only a real run of that size gives a firmer number"
     if any(run.workers == plan.workers for run in basis.runs):
-        real_run = "For that size, rely on your measured run"
+        real_run = "Where you have measured a run, rely on that instead"
         add_run = "To narrow it, add runs of other sizes with --measured"
     model_limit = "much of a step is communication or waiting, which the model only approximates"
     if outcome.is_contended:
