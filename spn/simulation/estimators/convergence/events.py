@@ -231,6 +231,7 @@ def list_unfired(facts: NetFacts, firings: Floats) -> list[str]:
     unfired = set(np.flatnonzero(facts.pool(firings) == 0).tolist())
     if unfired:
         unfired &= facts.graph.potentially_firable(initial_marking(facts.net))
+        unfired &= facts.graph.find_firable_after_start()  # Earlier firings are not counted.
     family_firings = np.bincount(facts.families, firings)
     names = []
     for i in sorted(unfired):

@@ -244,6 +244,20 @@ class InfluenceGraph:
                 pending += new
         return reached
 
+    def find_firable_after_start(self) -> set[int]:
+        """Return the transitions that may fire after the initial marking has become tangible.
+
+        The others are immediate, and only the initial tokens can enable them. An example is the
+        fork that starts a graph of tasks.
+        """
+        # A guard or an inhibitor arc can enable a transition that receives no token.
+        first = [
+            i
+            for i, t in enumerate(self._net.transitions)
+            if isinstance(t, Timed) or len(enabling_reads(t, ())) > self._needs[i]
+        ]
+        return self.followers(first, range(len(self._needs)))
+
     def reach(self, first: Iterable[int]) -> set[str]:
         """Return the places that the tokens of some transitions can reach."""
         followers = self.followers(first, range(len(self._outputs)))
