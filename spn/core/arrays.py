@@ -36,6 +36,11 @@ def number_within_groups(sizes: Ints) -> Ints:
     return positions
 
 
+def compute_indptr(rows: Ints, n: int) -> Ints:
+    """Return where each of `n` rows starts, and where the last ends, once `rows` is sorted."""
+    return np.concatenate([[0], np.cumsum(np.bincount(rows, minlength=n))])
+
+
 def sum_tails(values: Floats | Sequence[float]) -> Floats:
     """Return the sum of ``values[i:]`` for each i, adding from the end."""
     return np.cumsum(values[::-1])[::-1]

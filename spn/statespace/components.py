@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from spn import kernels
-from spn.core.arrays import Flags, Int32s, Ints
+from spn.core.arrays import Flags, Int32s, Ints, compute_indptr
 
 # Passes over the arcs before the general algorithm takes over. The value is a judgement, which
 # affects only the running time.
@@ -43,7 +43,7 @@ def _sweeps_connect(indptr: Ints, columns: Int32s) -> bool:
 
 def reaching(sources: Ints, targets: Ints, goal: Flags, through: Flags) -> Flags:
     """Return a mask of the vertices in ``goal`` or with a path to it within ``through``."""
-    indptr = np.concatenate([[0], np.cumsum(np.bincount(targets, minlength=len(goal)))])
+    indptr = compute_indptr(targets, len(goal))
     predecessors = np.empty(len(sources), np.int32)
     queue = np.empty(len(goal), np.int32)
     keys, values = (np.ascontiguousarray(ends, np.int32) for ends in (targets, sources))

@@ -20,7 +20,7 @@ from functools import cached_property
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Flags, Floats, Ints, number_members
+from spn.core.arrays import Flags, Floats, Ints, compute_indptr, number_members
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
@@ -619,9 +619,7 @@ class GraphChecker:
         self.graph = graph
         self.noun = noun
         self.n = len(self.graph.markings)
-        self.indptr = np.concatenate(
-            [[0], np.cumsum(np.bincount(self.graph.source, minlength=self.n))]
-        )
+        self.indptr = compute_indptr(self.graph.source, self.n)
         self._parts: tuple[int, Ints, list[bool]] | None = None
         self._verdicts: dict[Property, Verdict] = {}
 

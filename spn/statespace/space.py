@@ -11,7 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints, compute_indptr
 from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net.model import Net
@@ -157,7 +157,7 @@ def compressed(n: int, rows: Ints, columns: Ints, values: Floats) -> Rates:
     )
     total = np.bincount(inverse, values[keep], len(unique)).astype(np.float64)
     source, target = (unique // n, unique % n) if n else (unique, unique)
-    indptr = np.concatenate([[0], np.cumsum(np.bincount(source, minlength=n))])
+    indptr = compute_indptr(source, n)
     return Rates(indptr=indptr.astype(np.int64), columns=target.astype(np.int64), values=total)
 
 

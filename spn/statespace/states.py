@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.arrays import Flags, Ints, number_members
+from spn.core.arrays import Flags, Ints, compute_indptr, number_members
 from spn.core.display import ResultBlock, Tabular
 from spn.core.formatting import count
 from spn.core.immutable import immutable
@@ -197,7 +197,7 @@ def states(
 
 def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
     n = len(graph.markings)
-    indptr = np.concatenate([[0], np.cumsum(np.bincount(graph.source, minlength=n))])
+    indptr = compute_indptr(graph.source, n)
     dead, stuck = _absorbing_masks(r, graph, np.diff(indptr))
     components, label = strong_components(indptr, graph.target)
     final = np.flatnonzero(closed(components, label, graph.source, graph.target))

@@ -488,7 +488,7 @@ class _Builder(lark.Transformer[Token, Any]):
         return ast.Formal(name=self._name(name), type=kind, default=default, span=self._ends(parts))
 
     def kind(self, parts: list[Part]) -> ast.Expr:
-        return self._name(parts[0]) if isinstance(parts[0], Token) else parts[0]
+        return self.name(parts)
 
     def block(self, parts: list[Part]) -> tuple[tuple[ast.Statement, ...], Token]:
         return tuple(parts[1:-1]), parts[-1]

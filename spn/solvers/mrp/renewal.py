@@ -25,7 +25,15 @@ import numpy as np
 
 from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Flags, Floats, Int32s, Ints, number_members, split_by_label
+from spn.core.arrays import (
+    Flags,
+    Floats,
+    Int32s,
+    Ints,
+    compute_indptr,
+    number_members,
+    split_by_label,
+)
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
@@ -280,9 +288,7 @@ class _Subordinated:
     def _transposed(self) -> tuple[Ints, Int32s, Floats]:
         n = len(self.running)
         order = np.lexsort((self.moves.columns, self.moves.rows))
-        indptr = np.concatenate([[0], np.cumsum(np.bincount(self.moves.rows, minlength=n))]).astype(
-            np.int64
-        )
+        indptr = compute_indptr(self.moves.rows, n).astype(np.int64)
         columns = self.moves.columns[order].astype(np.int32)
         values = self.moves.values[order]
         starts = np.zeros(n + 1, dtype=np.int64)

@@ -15,7 +15,7 @@ from typing import Final
 import graphviz
 import numpy as np
 
-from spn.core.arrays import Ints
+from spn.core.arrays import Ints, compute_indptr
 from spn.core.formatting import count, marking_text
 from spn.core.immutable import immutable
 from spn.statespace.components import closed, strong_components
@@ -91,7 +91,7 @@ def state_graph(states: States, most: int = MAX_NODES) -> StateGraph:
     """Condense a state space to at most ``most`` nodes, plus one for the remainder."""
     graph = states.graph
     n = len(states)
-    indptr = np.concatenate([[0], np.cumsum(np.bincount(graph.source, minlength=n))])
+    indptr = compute_indptr(graph.source, n)
     components, component = strong_components(indptr, graph.target)
     final = np.array(closed(components, component, graph.source, graph.target))[component] & (
         components > 1
