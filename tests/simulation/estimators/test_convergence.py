@@ -419,7 +419,7 @@ def test_negligible_failure_is_named_and_does_not_prolong_the_run() -> None:
 
 TASKS = """place start = 1, a, b, done  measure x = P(#done == 0) at 0.5
     timed task_a : a -> done ~ uniform(0, 1)  timed task_b : b -> done ~ uniform(0, 1)"""
-CYCLE = """place start = 1, a, b  measure x = throughput(task_a)
+LOOP = """place start = 1, a, b  measure x = throughput(task_a)
     timed task_a : a -> b ~ uniform(0, 1)  timed task_b : b -> a ~ uniform(0, 1)"""
 
 
@@ -428,8 +428,8 @@ CYCLE = """place start = 1, a, b  measure x = throughput(task_a)
     [
         (f"{TASKS}  immediate fork : start -> a, b", 0.25),
         (f"{TASKS}  immediate left : start -> a  immediate right : start -> b", 0.5),
-        (f"{CYCLE}  immediate begin : start -> a", 1),
-        (f"{CYCLE}  place ready  immediate plan : start -> ready  immediate go : ready -> a", 1),
+        (f"{LOOP}  immediate begin : start -> a", 1),
+        (f"{LOOP}  place ready  immediate plan : start -> ready  immediate go : ready -> a", 1),
     ],
     ids=["fork", "choice", "cycle", "chain"],
 )
@@ -441,7 +441,7 @@ def test_firings_at_the_start_are_not_reported_as_missing(text: str, expected: f
 
 @pytest.mark.parametrize("condition", ["start -> a when #q > 50", "start, !free -> a"])
 def test_an_immediate_transition_that_waits_for_a_condition_is_named(condition: str) -> None:
-    text = f"""{CYCLE.replace("a, b", "a = 1, b, q, free = 60")}  immediate reinforce : {condition}
+    text = f"""{LOOP.replace("a, b", "a = 1, b, q, free = 60")}  immediate reinforce : {condition}
         timed arrive : free -> q ~ exp(rate = 1) servers 1
         timed serve : q -> free ~ exp(rate = 10) servers 1"""
     result = spn.simulate(parse(text), seed=1)
