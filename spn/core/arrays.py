@@ -37,7 +37,10 @@ def number_within_groups(sizes: Ints) -> Ints:
 
 
 def compute_indptr(rows: Ints, n: int) -> Ints:
-    """Return where each of `n` rows starts, and where the last ends, once `rows` is sorted."""
+    """Return the row pointers of a compressed sparse row matrix with `n` rows, with shape (n + 1,).
+
+    `rows` holds the row of each entry, in any order. With three rows, [0, 2, 0] gives [0, 2, 2, 3].
+    """
     return np.concatenate([[0], np.cumsum(np.bincount(rows, minlength=n))])
 
 

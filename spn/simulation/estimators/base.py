@@ -95,8 +95,9 @@ MAX_REPORTED = 2  # convergence problems listed in a result; more would bury the
 # A run continues if its limits allow this share of the length that a rule asks for, since its
 # estimate still improves. It gives up on a stall that occurs once in 10^12 steps.
 MIN_ATTAINABLE_SHARE = 0.1
-# In half-widths. A transient that lasts and is larger shows as a drift. Without this limit, the wave
-# of 500 jobs in tests/simulation/estimators/test_rounds.py misses its target.
+# The largest allowance for the bias of the initial marking, in half-widths. A larger bias that lasts
+# is detected as a drift. Without this limit, the wave of 500 jobs in
+# tests/simulation/estimators/test_rounds.py misses its target.
 MAX_INITIAL_BIAS = 6
 # A caller's stopping rule does not say how far off it is, so the sample grows by a fixed factor.
 OWN_RULE_GROWTH = 1.6
@@ -287,7 +288,7 @@ class Estimation:
 
         An implementation sets ``reason``, and calls ``_collect`` or ``_replicate``.
         """
-        raise NotImplementedError
+        raise NotImplementedError  # Each kind of measure is sampled in its own way.
 
     def _collect(self, collector: Collector) -> Outcome | None:
         return collect(collector, self._review, self.control)

@@ -51,7 +51,8 @@ MAX_ASPECT_RATIO: Final = 1.6
 class StateNode:
     """A marking or set of markings.
 
-    ``kind`` is "vanishing", "final" (in a closed proper subset), "dead" (no successor) or "".
+    ``kind`` is "vanishing", "dead" (no successor), "final" (in a recurrent class that is not the
+    whole graph) or "".
     """
 
     lines: tuple[str, ...]

@@ -231,7 +231,8 @@ def list_unfired(facts: NetFacts, firings: Floats) -> list[str]:
     unfired = set(np.flatnonzero(facts.pool(firings) == 0).tolist())
     if unfired:
         unfired &= facts.graph.potentially_firable(initial_marking(facts.net))
-        unfired &= facts.graph.find_firable_after_start()  # Earlier firings are not counted.
+        # The engines do not count the immediate firings that lead to the first tangible marking.
+        unfired &= facts.graph.find_firable_after_start()
     family_firings = np.bincount(facts.families, firings)
     names = []
     for i in sorted(unfired):
