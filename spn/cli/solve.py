@@ -153,7 +153,7 @@ class Solve(AnalysisCommand):
             echo()
             sys.stdout.flush()
         with status.stage("checking properties"), budget.share(share):
-            result = _add_properties(measured, model, options).with_warnings(model.warnings)
+            result = _add_properties(measured, model, options).with_model_notes(model)
         data = result.to_dict()
         blocks = [*omit_stated(result.closing_blocks(self.verbose)), *self.describe_inputs(model)]
         if result.interrupted or not self.verify:

@@ -45,6 +45,8 @@ class Diagnostic:
         Further remarks.
     severity : Severity
         Error or warning.
+    nodes : tuple of str
+        The places and transitions that a warning is about, for which a file can accept it.
     """
 
     code: str
@@ -54,6 +56,7 @@ class Diagnostic:
     help: str = ""
     notes: tuple[str, ...] = ()
     severity: Severity = Severity.ERROR
+    nodes: tuple[str, ...] = ()
 
     def headline(self) -> str:
         """Format the severity, code and message."""

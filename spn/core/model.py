@@ -136,6 +136,8 @@ class Model(NotebookDisplay):
         A description of each fitted distribution in use.
     warnings : tuple of Diagnostic
         Problems that do not invalidate the model. They are repeated in the notes of its results.
+    notes : tuple of Note
+        Remarks on defaults that may decide its results, which repeat them.
     overrides : tuple
         The given values. An analysis warns (W0202) about those that have no effect.
     definition : Definition or None
@@ -171,6 +173,7 @@ class Model(NotebookDisplay):
     doc: str = field(default="", compare=False)
     fits: tuple[str, ...] = field(default=(), compare=False)
     warnings: tuple[Diagnostic, ...] = field(default=(), compare=False, repr=False)
+    notes: tuple[Note, ...] = field(default=(), compare=False, repr=False)
     overrides: tuple[Override, ...] = field(default=(), compare=False, repr=False)
     source: Source | None = field(default=None, compare=False, repr=False)
     definition: Definition | None = field(default=None, compare=False, repr=False)

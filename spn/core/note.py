@@ -28,6 +28,7 @@ class NoteKind(StrEnum):
 
     REMARK = auto()  # anything without a kind of its own
     MODEL_WARNING = auto()  # a warning about the model or its given values
+    CLOCK_DEFAULT = auto()  # A default decides whether a clock starts afresh within an instant.
     UNUSED_OPTION = auto()  # The method ignored an option.
     PROPERTY = auto()  # A property fails, is undecided or rests on an assumption.
     FAILED_MEASURE = auto()  # A measure could not be computed.

@@ -28,6 +28,7 @@ from spn.core.formatting import (
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.latex import ResultOrigin
+from spn.core.model import Model
 from spn.core.note import OVERRIDING_KINDS, Note, NoteKind, merge_notes
 from spn.core.table import Align, Column, Table
 
@@ -576,9 +577,9 @@ class Result(Tabular):
         """Return the result with further notes, once each."""
         return replace(self, notes=merge_notes([*self.notes, *notes])) if notes else self
 
-    def with_warnings(self, warnings: Iterable[Diagnostic]) -> Result:
-        """Return the result with the warnings about its model among the notes, once each."""
-        return self.with_notes(*map(Note.from_warning, warnings))
+    def with_model_notes(self, model: Model) -> Result:
+        """Return the result with the warnings and notes about its model, once each."""
+        return self.with_notes(*map(Note.from_warning, model.warnings), *model.notes)
 
     def statistics(self) -> str:
         """Format the scalar details and the residual."""

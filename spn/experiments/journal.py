@@ -49,7 +49,8 @@ class Journal:
 def _restore_result(data: dict[str, Any]) -> Result:
     for e in data["measures"].values():
         if failure := e.get("failure"):
-            e["failure"] = Diagnostic(**failure | {"notes": tuple(failure["notes"])})
+            lists = {key: tuple(failure[key]) for key in ("notes", "nodes")}
+            e["failure"] = Diagnostic(**failure | lists)
     data["measures"] = {name: Estimate(**e) for name, e in data["measures"].items()}
     for p in data["properties"].values():
         p.update({key: tuple(x) for key, x in p.items() if isinstance(x, list)})

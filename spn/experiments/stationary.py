@@ -153,7 +153,7 @@ def _solve_chain(
         estimates[f"bin {k}"] = Estimate(
             value=p, error=solution.absolute_error if is_error_visible else None, method=solver.name
         )
-    result = replace(result, measures=estimates).with_warnings(model.warnings)
+    result = replace(result, measures=estimates).with_model_notes(model)
     return rows[:top], result, len(estimates) == len(rows)
 
 

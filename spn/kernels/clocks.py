@@ -24,7 +24,7 @@ from cython.cimports.libc.math import isnan, log, rint
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import Index, Status, prefetch
 from cython.cimports.spn.kernels.state import TIED, Clock, Event, Instant, Simulation
-from cython.cimports.spn.kernels.tables import Leaf, Sampler
+from cython.cimports.spn.kernels.tables import Leaf, Sampler, Transition
 
 from spn.kernels.clock_pool import (
     clocks_of,
@@ -51,7 +51,7 @@ from spn.kernels.event_queue import (
 )
 from spn.kernels.expressions import evaluate_quantity
 from spn.kernels.net import span_size
-from spn.kernels.propagation import tracked_degree
+from spn.kernels.propagation import mark_stale, tracked_degree
 from spn.kernels.rewards import set_integrand
 from spn.kernels.sampling import random_index, random_uniform, random_variate
 from spn.kernels.speed_groups import (
@@ -234,16 +234,15 @@ def update_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
 @nogil
 @exceptval(check=False)
 def update_token_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
-    """Stop the clocks of departed tokens, and run one for each of ``count`` tokens: all or none."""
+    """Run one clock for each of ``count`` tokens, which are all tokens of the place or none."""
     transition = sim.net.transitions + t
     state = sim.transitions + t
     tokens = sim.token_lists + transition.token_place
     if count > state.capacity and not reserve_clocks(sim, t, count):
         return
-    kept: Index = 0 if state.reset else tokens.n_present
-    for position in range(tokens.n_present + tokens.n_departed, kept, -1):
-        release_token_clock(sim, t, token_row(sim, tokens, position).listed)
     if state.reset:
+        for position in range(tokens.n_present, 0, -1):
+            release_token_clock(sim, t, token_row(sim, tokens, position).listed)
         state.n_suspended = 0
         state.reset = False
     while count_running(sim, t) > count:
@@ -254,9 +253,58 @@ def update_token_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> v
         position -= 1
     if state.changed:
         schedule_transition(sim, t)
-    per_token = sim.net.token_places[transition.token_place].per_token
-    if t == sim.net.indices[per_token.end - 1]:  # the others have been updated before
-        tokens.n_departed = 0
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def interrupt_clocks(sim: pointer[Simulation], fired: pointer[Transition]) -> void:
+    """Stop the clocks whose tokens a firing has taken, before other tokens can replace these."""
+    net = address(sim.net)
+    for k in net.indices[fired.moved_tokens.begin : fired.moved_tokens.end]:
+        release_departed_tokens(sim, k)
+    for t in net.indices[fired.renewals.begin : fired.renewals.end]:
+        n_suspended = sim.transitions[t].n_suspended
+        release_token_clock(sim, t, sim.expired_token)
+        sim.transitions[t].n_suspended = n_suspended  # A reset discards the work.
+    for k in net.indices[fired.contested.begin : fired.contested.end]:
+        contested = net.contested_places + k
+        tokens = sim.context.marking[contested.place]
+        for i in range(contested.demands.begin, contested.demands.end):
+            limit_clocks(sim, net.demands[i].transition, tokens // net.demands[i].tokens)
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def release_departed_tokens(sim: pointer[Simulation], k: Index) -> void:
+    """Stop the clocks of the tokens that have left token place ``k``."""
+    tokens = sim.token_lists + k
+    per_token = sim.net.token_places[k].per_token
+    for position in range(tokens.n_present + tokens.n_departed, tokens.n_present, -1):
+        token = token_row(sim, tokens, position).listed
+        for t in sim.net.indices[per_token.begin : per_token.end]:
+            release_token_clock(sim, t, token)
+    tokens.n_departed = 0
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def limit_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
+    """Stop random clocks until at most ``count`` are running."""
+    if sim.net.transitions[t].single_clock:
+        if count == 0:
+            sim.transitions[t].reset = True
+            mark_stale(address(sim.stale_timed), t)
+        return
+    while count_running(sim, t) > count:
+        slot: Index = count_running(sim, t) - 1
+        if count > 0:  # No number is drawn if all clocks have to stop.
+            slot = random_index(address(sim.stream), count_running(sim, t))
+        preempt_clock(sim, t, slot)
+        mark_stale(address(sim.stale_timed), t)
 
 
 @cfunc

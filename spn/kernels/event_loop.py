@@ -22,9 +22,15 @@ from cython.cimports.libc.math import INFINITY, fabs
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import TIME_SLICE, Index, Status, wall_time
 from cython.cimports.spn.kernels.state import Firing, Simulation
-from cython.cimports.spn.kernels.tables import RewardType
+from cython.cimports.spn.kernels.tables import RewardType, Transition
 
-from spn.kernels.clocks import expire_clock, next_expired, restore_ties, update_timed
+from spn.kernels.clocks import (
+    expire_clock,
+    interrupt_clocks,
+    next_expired,
+    restore_ties,
+    update_timed,
+)
 from spn.kernels.direct_method import choose_by_rate, draw_next_time, update_rate
 from spn.kernels.event_queue import heap_discard
 from spn.kernels.firing import move_tokens
@@ -121,8 +127,19 @@ def process_event(sim: pointer[Simulation], horizon: double) -> void:
             span_size(averages),
         )
     else:
-        propagate(sim, transition)
+        follow_firing(sim, transition)
         sim.state.settled = False
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def follow_firing(sim: pointer[Simulation], transition: pointer[Transition]) -> void:
+    """Do what cannot wait until the marking is tangible. The direct method has no clocks to stop."""
+    propagate(sim, transition)
+    if transition.interrupts and sim.clock_rates == NULL:
+        interrupt_clocks(sim, transition)
 
 
 @cfunc
@@ -198,7 +215,7 @@ def settle(sim: pointer[Simulation]) -> void:
             if t < 0:
                 sim.status = Status.UNDEFINED
             elif fire(sim, t):
-                propagate(sim, sim.net.transitions + t)
+                follow_firing(sim, sim.net.transitions + t)
         if sim.status != Status.RUNNING:
             return
     if sim.clock_rates == NULL and state.n_stale_timed > 1:  # clocks draw in the order of the net

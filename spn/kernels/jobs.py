@@ -100,7 +100,7 @@ class JobPlace:
     queue: JobQueue
     n_dropped: int64_t  # with Pick.NUMBER, the tokens that have preceded the first of the queue
     vacated: list[int]  # the positions of the departed tokens whose clocks may still continue
-    vacated_after: int64_t  # the timed firing in whose instant they left
+    vacated_after: int64_t  # the firing that took them
 
     def __init__(self, index: Index) -> None:
         self.index = index
@@ -117,7 +117,7 @@ class JobArc:
     """An arc at a job place. ``count`` is -1 if the multiplicity depends on the marking.
 
     An input arc `is_random` if it takes random tokens. It `leaves_clocks` if the clocks of its token
-    continue for another token that enters the place in the same instant.
+    continue if the same firing puts a token into the place.
     """
 
     place: JobPlace
@@ -346,8 +346,8 @@ class JobObserver(Observer):
     def take_token(self, arc: JobArc, position: Index) -> Index:
         """Move a token from the place of an arc to ``taken``."""
         if arc.leaves_clocks:
-            if arc.place.vacated_after != self.last_timed_firing:
-                arc.place.vacated_after = self.last_timed_firing
+            if arc.place.vacated_after != self.firings:
+                arc.place.vacated_after = self.firings
                 del arc.place.vacated[:]
             arc.place.vacated.append(position)
         return append_token(address(self.taken), remove_job(address(arc.place.queue), position), 0)
@@ -545,10 +545,10 @@ class JobObserver(Observer):
     @inline
     @exceptval(-1, check=False)
     def put_token(self, place: JobPlace, job: Index) -> Index:
-        """Add a token at the end, unless it continues the clocks of one that has just left."""
+        """Add a token at the end, unless a self-loop puts it back with its clocks."""
         self.get_job(job).references += 1
         append_token(address(place.queue), job, self.firings)
-        if place.vacated_after == self.last_timed_firing and len(place.vacated) > 0:
+        if place.vacated_after == self.firings and len(place.vacated) > 0:
             position: Index = place.vacated.pop()
             token = get_tokens(address(place.queue)) + position
             memmove(token + 1, token, (place.queue.size - 1 - position) * sizeof(JobToken))

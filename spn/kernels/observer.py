@@ -15,7 +15,7 @@ from cython.cimports.spn.kernels.tables import Context
 
 from spn.kernels.firing import arc_multiplicity, move_tokens
 from spn.kernels.memory import Arena
-from spn.kernels.net import NetTables, new_context, span_size
+from spn.kernels.net import NetTables, new_context
 
 
 @cclass
@@ -30,7 +30,6 @@ class Observer:
     context: Context  # holds the marking before the current firing
     rules: list[Any]
     firings: int64_t
-    last_timed_firing: int64_t  # The firings from this one on happen before any clock is updated.
 
     def __init__(self, tables: NetTables, marking: Any, rules: Any) -> None:
         self.tables = tables
@@ -47,8 +46,6 @@ class Observer:
             firing = cast(pointer[Firing], data) + i
             transition = self.context.net.transitions + firing.transition
             self.firings += 1
-            if span_size(transition.leaves) > 0:  # It has a delay.
-                self.last_timed_firing = self.firings
             rule = self.rules[firing.transition]
             if rule is not None:
                 self.fire(rule, firing)

@@ -104,6 +104,7 @@ cdef struct Transition:
     int member  # position in its group
     double latency  # ticks
     Quantity speed
+    char interrupts  # it has `contested` places, or moves tokens that own clocks
     char can_tie  # some values of its work have a positive probability
     # rarely used
     int n_private  # conditions on unshared places
@@ -123,11 +124,21 @@ cdef struct Transition:
     int token_column  # position in TokenPlace.per_token
     Span moved_tokens  # token places
     Span queues  # the token places whose oldest token decides whether it is its turn
+    Span renewals  # the transitions that it resets for its own token only
+    Span contested  # the contested places from which it takes tokens
+
+cdef struct Demand:  # what each clock of a transition needs of a contested place
+    int transition
+    int64_t tokens
+
+cdef struct ContestedPlace:  # its tokens may be taken from clocks, and replaced in the same instant
+    int place
+    Span demands
 
 cdef struct TokenPlace:  # a place whose tokens are told apart
     int place
     bint fifo
-    bint keeps_clocks  # a token that returns in the same instant is the one that left
+    bint keeps_clocks  # the token that a self-loop puts back is the one that it took
     Span per_token  # transitions
     Span takers  # the immediate transitions that have it among their `queues`
 
@@ -188,6 +199,8 @@ cdef struct Net:
     SharedPlace* shared_places
     Gate* gates
     TokenPlace* token_places
+    ContestedPlace* contested_places
+    Demand* demands
     Group* groups
     Component* components
     Reward* rewards
@@ -206,6 +219,8 @@ ctypedef fused Record:
     SharedPlace
     Gate
     TokenPlace
+    ContestedPlace
+    Demand
     Group
     Component
     Reward

@@ -1,8 +1,8 @@
 """The individual tokens of the places that :mod:`spn.core.net.token_clocks` selects.
 
-Tokens are numbered from 1 and listed in three parts: those in the place, those that have left since
-the last tangible marking (latest first), and unused numbers. The tokens in the place also form a
-ring in order of arrival, which number 0 closes.
+Tokens are numbered from 1 and listed in three parts: those in the place, those that have left but
+may still own clocks (latest first), and unused numbers. The tokens in the place also form a ring in
+order of arrival, which number 0 closes.
 """
 
 from cython import NULL, address, bint, cast, cfunc, exceptval, inline, nogil, pointer, sizeof, void

@@ -59,6 +59,7 @@ from spn.core.net.model import (
     Transition,
 )
 from spn.core.source import Source, Span
+from spn.lang.acceptances import drop_accepted, warn_unmatched
 from spn.lang.check import display_unit
 from spn.lang.distributions import Distributions, Resolver
 from spn.lang.evaluate import Frame, ModelTooLargeError
@@ -77,7 +78,7 @@ from spn.lang.unused import warn_isolated
 from spn.structural.gradient_flow import GradientFlow
 from spn.structural.gradients import Gradients
 from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
-from spn.structural.restarts import reset_restarted_clocks
+from spn.structural.restarts import note_clock_defaults, reset_restarted_clocks
 
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
@@ -491,7 +492,7 @@ class Builder:
             distribution = Deterministic(value=Fraction(0))
             scale = ONE
         for clause, _ in wiring.clauses.get("memory", ()):
-            common["memory"] = Memory(clause.names[0].text)
+            common.update(memory=Memory(clause.names[0].text), states_memory=True)
         self.transitions.append(
             Timed(
                 distribution=distribution,
@@ -609,10 +610,14 @@ class Builder:
             instances=tuple(self.expander.instances),
             folding=folding,
             roles=self.expander.roles,
+            acceptances=self.expander.acceptances,
         )
 
-    def warnings(self, net: Net) -> tuple[Diagnostic, ...]:
-        """Return the warnings about a valid net. Of a folded one, only one replica is examined."""
+    def add_warnings(self, model: Model, net: Net) -> Model:
+        """Give a model the warnings and notes about its valid net, which may be folded.
+
+        Of a folded net, only one replica of each class is examined.
+        """
         varying = self.varying
         if net.folding:
             transitions = tuple(map_expressions(t, assume_equal_markings) for t in net.transitions)
@@ -629,7 +634,12 @@ class Builder:
             *self.distributions.warnings,
             *self._gradient_warnings,
         )
-        return tuple(deduplicate(found))
+        warnings = drop_accepted(found, net.acceptances)
+        # With other values, such as a single client, an accepted warning may rightly be absent.
+        if not is_examined and not self.source.given:
+            warnings += warn_unmatched(found, net.acceptances, self.file.source)
+        notes = () if is_examined else note_clock_defaults(net, self._restored)
+        return replace(model, warnings=tuple(deduplicate(warnings)), notes=notes)
 
     @cached_property
     def _gradient_flow(self) -> GradientFlow:

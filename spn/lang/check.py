@@ -6,7 +6,7 @@ that pass.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from spn.core.errors import closest_match, suggest_closest
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
@@ -270,6 +270,12 @@ class Checker(QueryChecker):
         where = Context(
             f"`{clause.word}` of {quoted(t.name.text)}", markings=clause.word in READS_MARKINGS
         )
+        if clause.word == "servers":
+            hint = (
+                "for a number of servers that changes, write `servers inf`, and limit the jobs that "
+                'enter service, as in the cookbook\'s recipe "Shifts"'
+            )
+            where = replace(where, hint=hint)
         if clause.word == "resets":
             for target in clause.names:
                 if self.scope.names_instance(target):

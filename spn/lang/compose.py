@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from spn.core.expr.dimensions import Dimension
 from spn.core.source import position
 from spn.lang import joint
+from spn.lang.acceptances import check_acceptance
 from spn.lang.check import Checker
 from spn.lang.distributions import check_distribution
 from spn.lang.infer import Context, Type, describe_dimension, kind_of
@@ -97,6 +98,8 @@ class Composition(Checker):
                 self._join(statement)
             case ast.Role():
                 check_role(statement, self.scope, self.report)
+            case ast.Accept():
+                check_acceptance(statement, self.scope, self.report)
             case ast.Dist(name=name) | ast.Measure(name=name) if (
                 symbol := self.scope.values.get(name.text)
             ) and symbol.branches:

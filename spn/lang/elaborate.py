@@ -74,13 +74,13 @@ def elaborate(source: Instantiation) -> Model:
         folded = fold_model(source)
         if folded is None:
             builder, model = unfolding.built
-            return replace(model, warnings=builder.warnings(model.net))
+            return builder.add_warnings(model, model.net)
         builder, model = folded
         unfolding.nodes = sum(count_nodes(model.net))
         examined = model  # The tests examine the bundled nets, so those need not be written out.
         if unfolding.nodes <= SMALL_NET and not source.template.has_bundled_net:
             builder, examined = unfolding.built
-        return replace(unfolding.defer(model), warnings=builder.warnings(examined.net))
+        return builder.add_warnings(unfolding.defer(model), examined.net)
 
 
 def fold_model(source: Instantiation) -> tuple[Builder, Model] | None:
@@ -232,7 +232,13 @@ class _Unfolding:
         return replace(
             folded,
             net=folded.net.defer_unfolding(
-                self._unfold_net, "places", "links", "transitions", "instances", "roles"
+                self._unfold_net,
+                "places",
+                "links",
+                "transitions",
+                "instances",
+                "roles",
+                "acceptances",
             ),
             measures=self._defer_each(folded, "measures", "body"),
             properties=self._defer_each(folded, "properties", "conditions"),

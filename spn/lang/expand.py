@@ -14,9 +14,10 @@ from typing import NamedTuple
 from spn.core import budget
 from spn.core.expr.nodes import as_node
 from spn.core.net.folding import ReplicaClass
-from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Roles
+from spn.core.net.model import FLUSH, OUTPUT, Acceptance, ArcKind, Instance, Roles
 from spn.core.source import Span, position
 from spn.lang import joint
+from spn.lang.acceptances import resolve_acceptances
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.constants import list_definitions
 from spn.lang.evaluate import Frame, InvalidValueError, check_type
@@ -74,6 +75,8 @@ class Expander:
         self.instances: list[Instance] = []  # at the top level
         self.roles = Roles()
         self._pending_roles: list[tuple[ast.Role, Frame]] = []
+        self.acceptances: tuple[Acceptance, ...] = ()
+        self._pending_acceptances: list[tuple[ast.Accept, Frame]] = []
         self._open_ifs = 0
         self._nodes: dict[Kind, list[str]] = {kind: [] for kind in NODES}
         self._contents: dict[str, dict[str, tuple[str, ...]]] = {}  # the nodes of each instance
@@ -84,10 +87,11 @@ class Expander:
         self._calls: dict[int, tuple[int, list[tuple[ast.Formal, ast.Argument | None]]]] = {}
 
     def expand(self, statements: Sequence[ast.Statement], frame: Frame) -> None:
-        """Declare all names, and assign each ``join`` and ``role`` to its nodes."""
+        """Declare all names, and assign each ``join``, ``role`` and ``accept`` to its nodes."""
         self.evaluator.frames[""] = frame
         self._walk(statements, frame)
         self.roles = resolve_roles(self._pending_roles, self.names)
+        self.acceptances = tuple(resolve_acceptances(self._pending_acceptances, self.names))
         for join, inner in self._pending_joins:
             self.report.instance = inner
             try:
@@ -107,7 +111,7 @@ class Expander:
             except EvaluationError:
                 self.report.has_skipped = True
 
-    def _expand_statement(self, s: ast.Statement, frame: Frame) -> None:
+    def _expand_statement(self, s: ast.Statement, frame: Frame) -> None:  # noqa: PLR0912 (one case for each kind of node)
         match s:
             case ast.Join():
                 self._pending_joins.append((s, frame))
@@ -122,6 +126,8 @@ class Expander:
                 self._expand_block(s, frame)
             case ast.Role():
                 self._pending_roles.append((s, frame))
+            case ast.Accept():
+                self._pending_acceptances.append((s, frame))
             case ast.Link():
                 self._declare(Kind.LINK, s, frame, s.doc)
             case ast.Measure():

@@ -468,7 +468,17 @@ def _no_member(kind: Kind, name: ast.Name, scope: Scope, within: str, report: Re
 
 # --- declaring ------------------------------------------------------------------------------------
 
-_IN_ANY_BLOCK = (ast.Places, ast.Link, ast.Transition, ast.Use, ast.For, ast.If, ast.Join, ast.Role)
+_IN_ANY_BLOCK = (
+    ast.Places,
+    ast.Link,
+    ast.Transition,
+    ast.Use,
+    ast.For,
+    ast.If,
+    ast.Join,
+    ast.Role,
+    ast.Accept,
+)
 IN_COMPONENT = (*_IN_ANY_BLOCK, ast.Dist, ast.Formula)
 IN_LOOP = (*_IN_ANY_BLOCK, ast.Expect)
 IN_BRANCH = (*_IN_ANY_BLOCK, ast.Dist, ast.Measure, ast.Expect, ast.Property)

@@ -29,7 +29,8 @@ def warn_isolated(file: ast.File, net: Net) -> Iterator[Diagnostic]:
     touched = {a.place for t in net.transitions for a in t.arcs}
     for place in net.places:
         if place.name not in touched and place.span and place.span.source not in included:
-            yield _warning("W0201", f"no arc touches place {quoted(place.name)}", place.span)
+            warning = _warning("W0201", f"no arc touches place {quoted(place.name)}", place.span)
+            yield replace(warning, nodes=(place.name,))
 
 
 def warn_unused(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:

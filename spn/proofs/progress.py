@@ -66,7 +66,7 @@ from spn.proofs.bounds import Quantity, find_upper_bound, may_repeat, observe_va
 from spn.proofs.flows import aggregate, is_replicated, list_effects
 from spn.proofs.prover import MARKED_GRAPH, Prover
 from spn.proofs.smt import Term, explain
-from spn.statespace.progress import describe_recurrence, is_timeout, list_goals
+from spn.statespace.progress import describe_recurrence, find_timeouts, list_goals
 
 
 def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> list[str] | None:
@@ -81,8 +81,8 @@ def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> li
     if facts is None:
         for noun, goal in list_goals(prover.net.roles).items():
             background = _find_background(prover, goal, may_stop=False)
-            if any(map(is_timeout, background)):
-                raise UnsupportedError(describe_recurrence(background, noun))
+            if any(t.name in find_timeouts(prover.net) for t in background):
+                raise UnsupportedError(describe_recurrence(prover.net, background, noun))
     return facts
 
 
@@ -93,11 +93,12 @@ def exclude_timeouts(prover: Prover) -> tuple[Prover, list[str]]:
     Treating it as a fault gives a proof under an assumption, which the caller must report.
     """
     roles = prover.net.roles
-    if not any(is_timeout(t) and t.name not in roles.fault for t in prover.net.transitions):
+    candidates = find_timeouts(prover.net).difference(roles.fault)
+    if not candidates:
         return prover, []
     goals = list_goals(roles).values()
     background = (t for goal in goals for t in _find_background(prover, goal, may_stop=False))
-    timeouts = list(dict.fromkeys(t.name for t in background if is_timeout(t)))
+    timeouts = list(dict.fromkeys(t.name for t in background if t.name in candidates))
     return prover.with_roles(replace(roles, fault=(*roles.fault, *timeouts))), timeouts
 
 

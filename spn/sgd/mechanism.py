@@ -58,7 +58,7 @@ _SYNONYMS = {
 }
 ZERO_STAGES = {1: "zero1", 2: "zero2", 3: "fsdp"}
 # These statements observe a net without changing its behaviour.
-_STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep, ast.Role)
+_STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep, ast.Role, ast.Accept)
 _serial_numbers = count()
 
 

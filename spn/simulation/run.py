@@ -266,7 +266,7 @@ def _run(
         notes += map(Note, backend.notes)
     if store is not None:
         notes += map(Note, store.notes(done=result.converged))
-    return result.with_notes(*notes).with_warnings(model.warnings)
+    return result.with_notes(*notes).with_model_notes(model)
 
 
 def _estimate_folded(

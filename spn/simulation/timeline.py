@@ -31,6 +31,7 @@ from spn.core.files import StrPath, create_output
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
+from spn.core.net.interruptions import list_interruptions
 from spn.core.net.model import (
     Memory,
     Net,
@@ -39,7 +40,8 @@ from spn.core.net.model import (
     index_timed_transitions,
     transition_index,
 )
-from spn.core.net.semantics import fire, rules, running_clocks
+from spn.core.net.semantics import count_supplied_clocks, fire, rules, running_clocks
+from spn.core.net.token_clocks import list_renewals
 from spn.simulation.common_random_numbers import synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -306,15 +308,16 @@ def record_clocks(
         for place in _list_read_places(net.transitions[t]):
             readers[place].add(t)
     affected = set(timed)
+    interruptible = {transition_index(net)[x.transition.name] for x in list_interruptions(net)}
 
-    def stop(t: int, kept: int, *, is_cancelled: bool = True) -> Iterator[ActivePeriod]:
+    def stop(t: int, kept: float, *, is_cancelled: bool = True) -> Iterator[ActivePeriod]:
         while len(running[t]) > kept:
             if (start := running[t].pop()) < times[-1]:
                 yield ActivePeriod(net.transitions[t].name, start, times[-1], is_cancelled)
 
     for now, fired, origin in engine.take_log()[["time", "transition", "origin"]].tolist():
         time = now - zero
-        if time > times[-1]:  # Only the marking at the end of an instant decides on the clocks.
+        if time > times[-1]:  # Clocks start in the marking at the end of an instant.
             for t in sorted(affected):
                 wanted = running_clocks(semantics, t, marking)
                 yield from stop(t, wanted, is_cancelled=timed[t].memory is not Memory.RESUME)
@@ -327,10 +330,18 @@ def record_clocks(
             yield from stop(fired, len(running[fired]) - 1, is_cancelled=False)
             affected.add(fired)
         for name in transition.resets:
-            affected.add(transition_index(net)[name])
-            yield from stop(transition_index(net)[name], 0)
-        affected.update(*(readers[arc.place] for arc in transition.arcs))
+            t = transition_index(net)[name]
+            affected.add(t)
+            if name not in list_renewals(net, transition):
+                yield from stop(t, 0)
+            elif t != fired and running[t]:
+                yield from stop(t, len(running[t]) - 1)
+        touched = set[int]().union(*(readers[arc.place] for arc in transition.arcs))
+        affected |= touched
         marking = fire(semantics, fired, marking)
+        for t in sorted(touched & interruptible):
+            supplied = count_supplied_clocks(semantics, t, marking)
+            yield from stop(t, supplied, is_cancelled=timed[t].memory is not Memory.RESUME)
     for t in timed:
         yield from stop(t, 0, is_cancelled=False)
 

@@ -20,6 +20,7 @@ from spn.core.expr.nodes import Node, Tokens, places_of
 from spn.core.formatting import join_names
 from spn.core.net import semantics
 from spn.core.net.enabling import clock_count_expression
+from spn.core.net.interruptions import list_interruptions
 from spn.core.net.model import (
     FLUSH,
     INPUT,
@@ -31,9 +32,12 @@ from spn.core.net.model import (
     Roles,
     Timed,
     Transition,
+    cached_by_net,
     find_arc_places,
+    timed_transitions,
 )
 from spn.statespace.components import closed, strong_components
+from spn.statespace.interruptions import find_shortages
 from spn.statespace.space import Graph
 
 PROGRESS = ("progress", "survives")
@@ -53,15 +57,21 @@ def describe_stall(noun: str) -> str:
     return f"no further {noun} is possible"
 
 
-def is_timeout(t: Transition) -> bool:
-    """Return whether a transition is timed, and aborts other work."""
-    return isinstance(t, Timed) and bool(t.resets or any(a.kind is FLUSH for a in t.arcs))
+@cached_by_net
+def find_timeouts(net: Net) -> set[str]:
+    """Name the timed transitions that abort other work: by a reset, a flush or an interruption."""
+    rivals = {u.name for x in list_interruptions(net) for u in x.list_rivals(net)}
+    return {
+        t.name
+        for t in timed_transitions(net)
+        if t.resets or find_arc_places(t, FLUSH) or t.name in rivals
+    }
 
 
-def describe_recurrence(recurring: Iterable[Transition], noun: str) -> str:
+def describe_recurrence(net: Net, recurring: Iterable[Transition], noun: str) -> str:
     """Say what can go on without a goal. Timeouts are the likely cause."""
     timed = [t for t in recurring if isinstance(t, Timed)]
-    timeouts = [t for t in timed if is_timeout(t)]
+    timeouts = [t for t in timed if t.name in find_timeouts(net)]
     names = [t.name for t in timeouts or timed][:MAX_NAMED]
     return (
         f"{join_names(names)} may recur without any {noun}, depending on the delays; "
@@ -146,12 +156,16 @@ def find_fair_cycle(net: Net, graph: Graph, goal: Collection[str]) -> list[Trans
         inside &= ~avoidable
     is_fair = np.bincount(component[inside], minlength=count) > 0
     tangible = np.bincount(label[~graph.vanishing], minlength=count)
+    # The result holds for any delays, so it also counts the interruptions of exponential clocks.
+    interruptible = {x.transition.name for x in list_interruptions(net)}
     for i, t in enumerate(net.transitions):
         if isinstance(t, Timed) and t.name not in net.roles.fault and is_fair.any():
             budget.spend(3 * len(net.transitions) + len(inside) // 100)
             must_expire = np.bincount(component[graph.transition == i], minlength=count) == tangible
             ends_clock = np.array([_may_end_clock(u, t) for u in net.transitions])
             must_expire[component[inside & ends_clock[graph.transition]]] = False
+            if t.name in interruptible:
+                must_expire[label[find_shortages(net, graph, t)]] = False
             is_fair &= ~must_expire
     return [net.transitions[i] for i in np.unique(graph.transition[inside & is_fair[component]])]
 
@@ -160,7 +174,7 @@ def find_decisive_timeouts(net: Net, graph: Graph) -> tuple[str, ...]:
     """Return the timeouts that can recur without a goal, if nothing else can keep one from firing."""
     goals = list_goals(net.roles).values()
     recurring = (t for goal in goals for t in find_fair_cycle(net, graph, goal))
-    timeouts = tuple(dict.fromkeys(t.name for t in recurring if is_timeout(t)))
+    timeouts = tuple(dict.fromkeys(t.name for t in recurring if t.name in find_timeouts(net)))
     if timeouts and any(find_fair_cycle(net, graph, goal.union(timeouts)) for goal in goals):
         return ()
     return timeouts

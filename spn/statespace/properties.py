@@ -182,7 +182,7 @@ def _carry_over_progress(net: Net, graph: Graph, verdict: Verdict, restricting: 
         if cycle := find_fair_cycle(net, graph, goal):
             timeouts = find_decisive_timeouts(net, graph)
             if restricting:
-                reason = describe_recurrence(cycle, noun)
+                reason = describe_recurrence(net, cycle, noun)
                 return Verdict(holds=None, reason=reason, timeouts=timeouts)
             reason = f"{verdict.reason}, with these delays"
             return replace(verdict, reason=reason, timeouts=timeouts)

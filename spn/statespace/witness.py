@@ -20,6 +20,7 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.net import semantics
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import (
     Memory,
     Net,
@@ -161,4 +162,9 @@ def _follow_clocks(net: Net, firings: Sequence[str]) -> list[_Clock] | None:
         for name in net.transitions[fired].resets:
             running[index[name]] = []
         marking = semantics.fire(rules, fired, marking)
+        for i in (index[name] for name in find_interruptible(net)):
+            while len(running[i]) > semantics.count_supplied_clocks(rules, i, marking):
+                running[i].pop()
+                if timed[i].memory is not Memory.RESTART:
+                    suspended.add(i)
     return clocks

@@ -23,6 +23,7 @@ from contextlib import suppress
 from functools import cache, partial
 
 from spn.core import budget
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Tokens, places_of
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.graphs import find_reachable
@@ -166,7 +167,9 @@ class JobRoute:
         name = place.name
         others = places - {name}
         # In `idle, flush queue -> batch`, the server has no partner, but returns from the batch.
-        flushed = {p for t in self.takers[name] for p in self.arcs[t.name].flushed} & others
+        # That does not apply to two places that one deadline flushes together.
+        needing = (t for t in self.takers[name] if name in self.arcs[t.name].inputs)
+        flushed = {p for t in needing for p in self.arcs[t.name].flushed} & others
         if flushed and name not in self._find_onward(places - flushed):
             return self._lies_on_cycle(name, places) and bool(self._find_between(others))
         alone = [t.name for t in self.takers[name] if others.isdisjoint(self.arcs[t.name].inputs)]
@@ -267,7 +270,16 @@ class JobRoute:
         """Check a transition whose clocks, if it has any, do not belong to single tokens."""
         name = place.name
         arcs = self.arcs[t.name]
-        if place.order is Order.FIFO or name in arcs.flushed or arcs.inputs[name] == Tokens(name):
+        if name in arcs.flushed or arcs.inputs[name] == Tokens(name):
+            return
+        if self._is_abandonment(t, name) and may_leave_tokens(self.net, t, name):
+            raise UnsupportedError(
+                f"the rate of {t.name} depends on the tokens in {name}, as if any job could leave, "
+                "but its single clock does not say which",
+                f"give {t.name} the rate of one job and `servers inf`, so that each job has its own "
+                "clock; jobs in service need a place of their own",
+            )
+        if place.order is Order.FIFO:
             return
         advice = f"add `order fifo` to {name} if the oldest job is meant"
         has_other_exits = len(self.takers[name]) > 1
@@ -302,6 +314,20 @@ class JobRoute:
             return
         if may_leave_tokens(self.net, t, name):
             raise UnsupportedError(reason, advice)
+
+    def _is_abandonment(self, t: Transition, place: str) -> bool:
+        """Return whether one clock stands for those of all jobs that may leave a queue unserved.
+
+        Textbooks write the Erlang A queue so, with a rate such as ``#waiting * theta`` or
+        ``max(#calls - agents, 0) * theta``. That gives the right markings, but not the right waits.
+        """
+        if not isinstance(t, Timed) or t.servers != 1 or len(self.takers[place]) == 1:
+            return False
+        if place not in places_of(t.speed):
+            return False
+        form = linear_form(t.speed)
+        is_proportional = form is not None and form[1] <= 0
+        return is_proportional or not self._leads_on(t.name, self.places)
 
     def _check_stopped_clocks(self, t: Timed) -> None:
         """Check that the simulator never stops or resumes one of several clocks at random."""

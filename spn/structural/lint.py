@@ -27,6 +27,7 @@ from spn.core.net.model import (
     ArcKind,
     Immediate,
     Net,
+    Place,
     Timed,
     Transition,
     find_arc_places,
@@ -36,7 +37,6 @@ from spn.core.net.model import (
     timed_transitions,
     transition_index,
 )
-from spn.core.source import Span
 from spn.structural.bounds import Bounds, bounds, enabling_limit, refilled_once
 from spn.structural.incidence import constant
 from spn.structural.marked_graph import (
@@ -45,12 +45,12 @@ from spn.structural.marked_graph import (
     is_live_marked_graph,
     precedence_graph,
 )
-from spn.structural.restarts import check_restarted_races, check_restarted_steps
+from spn.structural.restarts import note_clock_defaults
 from spn.structural.token_identity import (
-    check_abandoned_service,
-    check_inherited_clocks,
     check_missing_order,
+    check_overtaking,
     check_queue_weights,
+    check_surviving_clocks,
     check_timed_queues,
     check_token_order,
 )
@@ -84,17 +84,15 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_sources(net, hints)
     yield from _check_tie_breakers(net)
     yield from check_token_order(net)
-    yield from check_inherited_clocks(net)
-    yield from check_abandoned_service(net)
+    yield from check_surviving_clocks(net)
     yield from check_queue_weights(net)
     yield from check_missing_order(net)
     yield from check_timed_queues(net)
-    yield from check_restarted_steps(net)
-    yield from check_restarted_races(net)
+    yield from check_overtaking(net)
 
 
 def lint_built_model(model: Model) -> Model:
-    """Add the warnings to a model that was built in Python; a loaded one has them already.
+    """Add the warnings and notes to a model that was built in Python; a loaded one has them already.
 
     Its net does not show which server counts are defaults, so W0303 is left out.
     """
@@ -102,12 +100,30 @@ def lint_built_model(model: Model) -> Model:
         return model
     timed = timed_transitions(model.net)
     warnings = lint_net(model.net, SourceHints(servers={t.name for t in timed}))
-    return replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
+    return replace(
+        model,
+        warnings=tuple(dict.fromkeys((*model.warnings, *warnings))),
+        notes=note_clock_defaults(model.net, {}),
+    )
 
 
-def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:
+def _warning(
+    code: str,
+    message: str,
+    node: Place | Transition,
+    help: str,
+    *others: str,
+    notes: tuple[str, ...] = (),
+) -> Diagnostic:
+    """Create a warning at one node, which may also be about `others`."""
     return Diagnostic(
-        code=code, message=message, span=span, help=help, notes=notes, severity=Severity.WARNING
+        code=code,
+        message=message,
+        span=node.span,
+        help=help,
+        notes=notes,
+        severity=Severity.WARNING,
+        nodes=(node.name, *others),
     )
 
 
@@ -128,9 +144,10 @@ def check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
             yield _warning(
                 "W0302",
                 f"{circuit[0]} can never fire, so the net deadlocks",
-                net.transitions[transition_index(net)[circuit[0]]].span,
+                net.transitions[transition_index(net)[circuit[0]]],
                 "put a token on this circuit, or change the order of its transitions",
-                describe_circuit(circuit),
+                *circuit,
+                notes=(describe_circuit(circuit),),
             )
         return
     touched = {a.place for t in net.transitions for a in t.arcs}
@@ -141,7 +158,7 @@ def check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
                 "W0301",
                 f"place {p.name} can never hold a token: it begins empty and nothing puts one "
                 "there",
-                p.span,
+                p,
                 f"give it tokens, place {p.name} = 1, or an output arc to it",
             )
     # Bounds are costly, and a place that tokens can reach is not short of a single one.
@@ -157,7 +174,7 @@ def check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
             yield _warning(
                 "W0302",
                 f"{t.name} can never fire: {why}",
-                t.span,
+                t,
                 "check its arcs, its guard and the initial tokens",
             )
 
@@ -254,7 +271,7 @@ def _check_servers(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
                 "W0303",
                 f"{t.name} can be enabled {most} at once, and does not say how many `servers` it "
                 "has",
-                t.span,
+                t,
                 "write `servers 1` if one token is served at a time, `servers inf` if all are",
             )
 
@@ -280,7 +297,7 @@ def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
             "W0308",
             f"several clocks of {name} may run at once, and all draw from row {row}: parts of "
             "one recorded step go to different tokens",
-            t.span,
+            t,
             "let every worker be an instance of a component, with a row of its own, or write "
             "`servers 1`",
         )
@@ -296,7 +313,7 @@ def _check_skipped_columns(net: Net) -> Iterator[Diagnostic]:
                     "W0308",
                     f"only some branches of {t.name} read the same value of {row.name}: after a "
                     "step that skips it, it can belong to an earlier draw",
-                    t.span,
+                    t,
                     "read it in every branch, as in `mix(0.9: x, 0.1: scale(x, 2))`",
                 )
                 break
@@ -337,8 +354,9 @@ def _check_lags(row: str, sequence: Sequence[tuple[str, Timed]]) -> Iterator[Dia
                 "W0308",
                 f"{t.name} may draw {row} again before {late.name} has read it: overlapping "
                 "steps mix their draws, which can also change their means",
-                t.span,
+                t,
                 "give each step in flight its own draw, as in `dist x[b in 1..n] = shared(…)`",
+                late.name,
             )
 
 
@@ -354,8 +372,9 @@ def _check_repeated_columns(
                 "W0308",
                 f"{second.name} reads {row}.{column} after {first.name} and so draws a new row: "
                 "the parts of one step come from different rows",
-                second.span,
+                second,
                 "give each of the two transitions its own column",
+                first.name,
             )
 
 
@@ -445,7 +464,7 @@ def _check_sources(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
                 "W0307",
                 f"{t.name} has no input arc, so that it has one clock and not "
                 f"{'ever more' if t.servers == 'inf' else t.servers}",
-                t.span,
+                t,
                 "leave `servers` out, and give the rate of all arrivals together",
             )
 
@@ -464,7 +483,7 @@ def _check_tie_breakers(net: Net) -> Iterator[Diagnostic]:
                 "W0307",
                 f"the {clause} of {t.name} has no effect: it only breaks ties, and a continuous "
                 "delay has none",
-                t.span,
+                t,
                 "use `share` to divide a link"
                 if t.transfer
                 else "choose with immediate transitions before the delay starts",
@@ -492,9 +511,10 @@ def _check_duplicates(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
                 "W0304",
                 f"{first.name} and {t.name} are alike: both start on one token, and when one fires, "
                 "the other keeps running unless that disables or resets it",
-                t.span,
+                t,
                 "for two servers write one transition with `servers 2`; if this is meant, write "
                 f"`servers 1` for {t.name}",
+                first.name,
             )
 
 
@@ -506,7 +526,6 @@ def _check_confusion(net: Net) -> Iterator[Diagnostic]:
     candidates = list(confusions(net, with_locks=False))
     if not candidates:
         return
-    spans = {t.name: t.span for t in immediate_transitions(net)}
     triggers = _TriggerSearch(net)
     for u, v, w in candidates:
         if triggers.steps > MAX_STEPS:
@@ -518,9 +537,11 @@ def _check_confusion(net: Net) -> Iterator[Diagnostic]:
             "W0305",
             f"{u} and {v} are not in conflict, but if {u} fires first, {w} competes with {v}: "
             "confusion",
-            spans[v],
+            net.transitions[transition_index(net)[v]],
             "give one of them a higher `priority`, so that the order does not depend on their "
             "weights",
+            u,
+            w,
         )
 
 
@@ -736,6 +757,7 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
                     "W0306",
                     f"{other.name} and {t.name} race for {place} with equal delays: if they start "
                     "together, each wins with probability 1/2",
-                    t.span,
+                    t,
                     "break the tie with a `priority`, or a `weight` for each",
+                    other.name,
                 )

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import permutations, product
+from itertools import islice, product
 
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
+from spn.core.expr.symbols import conjoin
+from spn.core.formatting import join_names
+from spn.core.grouping import group_pairs
 from spn.core.net.enabling import enabling_condition
+from spn.core.net.interruptions import count_inputs
 from spn.core.net.model import (
-    INFINITE,
+    FLUSH,
     INPUT,
     OUTPUT,
     ArcKind,
+    Memory,
     Net,
     Order,
+    Timed,
     Transition,
     cached_by_net,
     find_arc_places,
@@ -25,15 +32,19 @@ from spn.core.net.model import (
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.net.token_clocks import (
     ClockedPlace,
-    chooses_tokens,
+    clocked_input,
     find_clocked_places,
     find_identity_places,
     is_ageing,
+    list_renewals,
 )
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.gradient_arcs import name_arrays
 from spn.structural.incidence import constant
 from spn.structural.proof import prove
+from spn.structural.restarts import find_restarted_clocks
+
+MAX_NAMED = 3  # transitions in a warning
 
 
 def find_distinct_tokens(net: Net) -> ClockedPlace | None:
@@ -78,6 +89,7 @@ def check_token_order(net: Net) -> Iterator[Diagnostic]:
                 span=place.span,
                 help="add `order fifo` to the place if the oldest token leaves first, or "
                 "`order random` if a random one does",
+                nodes=(place.name, *choosers),
                 severity=Severity.WARNING,
             )
 
@@ -86,8 +98,10 @@ def check_queue_weights(net: Net) -> Iterator[Diagnostic]:
     """Warn about unequal weights of transitions that fire in order of arrival."""
     if len({t.weight for t in net.transitions if t.name in find_fifo_inputs(net)}) < 2:
         return
+    reported = set()
     for t, u in list_queue_rivals(net):
-        if t.weight != u.weight and _may_meet(net, t, u):
+        if t.weight != u.weight and u.name not in reported and _may_meet(net, t, u):
+            reported.add(u.name)
             yield Diagnostic(
                 code="W0320",
                 message=f"{t.name} and {u.name} fire in order of arrival, so their weights only "
@@ -95,8 +109,57 @@ def check_queue_weights(net: Net) -> Iterator[Diagnostic]:
                 span=u.span,
                 help="remove the weights, or remove `order fifo` if the weights should choose",
                 severity=Severity.WARNING,
+                nodes=(t.name, u.name),
             )
-            return
+
+
+def check_overtaking(net: Net) -> Iterator[Diagnostic]:
+    """Warn if jobs in one queue need different amounts of a resource, so that small ones overtake."""
+    for small, big, resource in _list_overtakings(net):
+        yield Diagnostic(
+            code="W0323",
+            message=_describe_overtaking(small, big, resource),
+            span=small.span,
+            help="for strict order of arrival, let the oldest job reserve the head of the queue, as "
+            'in the cookbook\'s recipe "Strict order"; if overtaking is meant, write '
+            f"`accept W0323 : {_write_target(small)}`",
+            severity=Severity.WARNING,
+            nodes=(small.name, big.name, resource),
+        )
+
+
+def _list_overtakings(net: Net) -> Iterator[tuple[Transition, Transition, str]]:
+    """Yield each transition that can pass a waiting rival, with that rival and their resource."""
+    queues = find_fifo_inputs(net)
+    reported = set()
+    for pair in list_queue_rivals(net):
+        for small, big in (pair, pair[::-1]):
+            needed = count_inputs(big)
+            scarce = [
+                place
+                for place, count in count_inputs(small).items()
+                if count < needed.get(place, 0) and place not in queues[big.name]
+            ]
+            if not scarce or small.name in reported:
+                continue
+            is_waiting = conjoin(
+                tokens(place) >= needed.get(place, 1) for place in queues[big.name]
+            )
+            if prove(net, ~(enabling_condition(small, net) & is_waiting)) is None:
+                reported.add(small.name)
+                yield small, big, scarce[0]
+
+
+def _describe_overtaking(small: Transition, big: Transition, resource: str) -> str:
+    return (
+        f"{small.name} overtakes older jobs of {big.name} while {resource} has fewer than "
+        f"{count_inputs(big)[resource]} tokens"
+    )
+
+
+def _write_target(t: Transition) -> str:
+    """Return how an ``accept`` statement names a transition together with its replicas."""
+    return re.sub(r"(?<=[\[ ])[^][, ]+", "*", t.name) if "[" in t.name else t.name
 
 
 def check_missing_order(net: Net) -> Iterator[Diagnostic]:
@@ -120,8 +183,8 @@ def check_missing_order(net: Net) -> Iterator[Diagnostic]:
                         help=f"add `order fifo` to {place.name} if both form one queue, or "
                         "`order random` to keep the coin toss",
                         severity=Severity.WARNING,
+                        nodes=(place.name, t.name, u.name),
                     )
-                    return
 
 
 def check_timed_queues(net: Net) -> Iterator[Diagnostic]:
@@ -139,19 +202,33 @@ def check_timed_queues(net: Net) -> Iterator[Diagnostic]:
                 span=rivals[1].span,
                 help=f"let immediate transitions take {resource}, and timed ones give it back",
                 severity=Severity.WARNING,
+                nodes=(resource, *(t.name for t in rivals)),
             )
-            return
 
 
 def describe_choices(net: Net) -> Iterator[str]:
-    """Say which immediate transitions compete, and what decides between them."""
+    """Say which immediate transitions compete, what decides between them, and which clocks restart."""
     queued = {t.name for pair in list_queue_rivals(net) for t in pair}
     if names := [t.name for t in net.transitions if t.name in queued]:
-        yield f"These transitions serve in order of arrival: {name_arrays(names)}."
+        overtakings = islice(_list_overtakings(net), MAX_NAMED)
+        if exceptions := [_describe_overtaking(*overtaking) for overtaking in overtakings]:
+            yield (
+                f"These transitions serve the oldest job that fits: {name_arrays(names)}. "
+                f"That is not a strict order: {'; '.join(exceptions)}."
+            )
+        else:
+            yield f"These transitions serve in order of arrival: {name_arrays(names)}."
     for (resource, _), rivals in _group_by_resource(immediate_transitions(net)).items():
         names = [t.name for t in rivals]
         if not find_fifo_inputs(net).keys() >= set(names):
             yield f"These transitions compete for {resource} at random, by weight: {name_arrays(names)}."
+    for memory, group in group_pairs(
+        (t.memory, t.name) for t in find_restarted_clocks(net, {})
+    ).items():
+        yield (
+            "These transitions can be interrupted and started again in one instant, with "
+            f"`memory {memory}`: {name_arrays(group)}."
+        )
 
 
 def _group_by_resource(
@@ -170,53 +247,107 @@ def _group_by_resource(
     }
 
 
-def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:
-    """Warn if a queued job replaces a finished one at once, and so continues its timeout."""
-    for clocked in find_clocked_places(net):
-        place = clocked.place.name
-        for t, admit in product(clocked.per_token, immediate_transitions(net)):
-            inherited = [u.name for u in clocked.ageing if u is not t and u.name not in t.resets]
-            released = find_arc_places(t, OUTPUT)
-            needed = find_arc_places(admit, INPUT)
-            takes_next_job = needed & released and needed - released
-            if inherited and takes_next_job and place in find_arc_places(admit, OUTPUT):
-                yield Diagnostic(
-                    code="W0310",
-                    message=f"{admit.name} can refill {place} in the instant in which {t.name} "
-                    f"fires, so the new token continues the old one's clock of {inherited[0]}",
-                    span=admit.span,
-                    help=f"to start new clocks, make {admit.name} timed, with ~ det(0 s) servers 1",
-                    severity=Severity.WARNING,
-                )
-                break
+def check_surviving_clocks(net: Net) -> Iterator[Diagnostic]:
+    """Warn if a firing moves a token of a place, and it is unclear which clocks there should end."""
+    ageing = filter(is_ageing, timed_transitions(net))
+    clocks = group_pairs((place, t) for t in ageing for place in find_arc_places(t, INPUT))
+    for mover in net.transitions:
+        for place in sorted(clocks.keys() & find_arc_places(mover, INPUT, FLUSH, OUTPUT)):
+            if len(clocks[place]) == 1 and clocks[place][0] is mover:
+                continue  # a shortcut for most places
+            for check in (_check_reset, _check_self_loop, _check_departure):
+                others = (t for t in clocks[place] if t is not mover)
+                yield from check(net, mover, place, others)
 
 
-def check_abandoned_service(net: Net) -> Iterator[Diagnostic]:
+def _check_reset(
+    net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
+) -> Iterator[Diagnostic]:
+    """Warn if a transition that moves one token resets the clocks of all tokens."""
+    if not mover.resets or place in find_arc_places(mover, FLUSH):
+        return
+    for_all_tokens = set(mover.resets).difference(list_renewals(net, mover))
+    names = _name_first(t for t in clocks if t.name in for_all_tokens and clocked_input(t))
+    if names and _may_exceed(net, place, 1):
+        yield _warn_about_clocks(
+            f"{mover.name} resets {join_names(names)} for all tokens in {place}, not only for the "
+            "one that it moves",
+            "delete the `resets`, since each token gets its own clocks anyway; if all tokens "
+            "should start again",
+            mover,
+            (place, *names),
+        )
+
+
+def _check_self_loop(
+    net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
+) -> Iterator[Diagnostic]:
+    """Warn about a self-loop, which may be a retry or a heartbeat. One with ``resets`` says which."""
+    is_loop = place in find_arc_places(mover, INPUT, FLUSH) & find_arc_places(mover, OUTPUT)
+    if mover.resets or not is_loop:
+        return
+    restarting = (t for t in clocks if t.memory is not Memory.RESUME)
+    if names := _name_first(t for t in restarting if _may_stay_enabled(net, t, mover)):
+        yield _warn_about_clocks(
+            f"{mover.name} takes a token of {place} and puts it back, which does not restart "
+            f"{join_names(names)}",
+            f"for a new delay, as in a retry, add `resets {names[0]}` to {mover.name}; if the "
+            "delay should run on, as during a heartbeat",
+            mover,
+            (place, *names),
+        )
+
+
+def _check_departure(
+    net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
+) -> Iterator[Diagnostic]:
     """Warn if a job in service can leave its queue, so that the next job continues its clock."""
-    rivals = defaultdict(list)
-    for t in timed_transitions(net):
-        inputs = [a for a in t.arcs if a.kind is INPUT]
-        if (
-            len(inputs) == 1
-            and constant(inputs[0]) == 1
-            and chooses_tokens(net, t, inputs[0].place)
-        ):
-            rivals[inputs[0].place].append(t)
-    for place, group in rivals.items():
-        for t, u in permutations(group, 2):
-            is_inherited = u.servers != INFINITE and is_ageing(u) and u.name not in t.resets
-            if is_inherited and _may_exceed(net, place, 1):
-                yield Diagnostic(
-                    code="W0310",
-                    message=f"when {t.name} takes a token of {place}, the clock of {u.name} runs "
-                    "on for the next token",
-                    span=u.span,
-                    help="move the jobs in service to a place of their own by a transition with "
-                    "~ det(0 s) servers 1, and write `servers inf` on both transitions; with one "
-                    f"server, add `resets {u.name}` to {t.name} instead",
-                    severity=Severity.WARNING,
-                )
-                break
+    if not isinstance(mover, Timed) or not _consumes_one(mover, place):
+        return
+    servers = (t for t in clocks if not clocked_input(t) and t.name not in mover.resets)
+    names = _name_first(t for t in servers if _consumes_one(t, place))
+    if names and _may_exceed(net, place, 1):
+        yield _warn_about_clocks(
+            f"when {mover.name} takes a token of {place}, the delay of {join_names(names)} runs on "
+            "for the next token",
+            "let an immediate transition move the jobs in service to a place of their own, or with "
+            f"one server add `resets {names[0]}` to {mover.name}; if the delay should run on",
+            mover,
+            (place, *names),
+        )
+
+
+def _warn_about_clocks(
+    message: str, advice: str, mover: Transition, others: tuple[str, ...]
+) -> Diagnostic:
+    """Create W0310. The advice ends with the case in which the model is right as it is."""
+    return Diagnostic(
+        code="W0310",
+        message=message,
+        span=mover.span,
+        help=f"{advice}, write `accept W0310 : {_write_target(mover)}`",
+        severity=Severity.WARNING,
+        nodes=(mover.name, *others),
+    )
+
+
+def _name_first(transitions: Iterable[Transition]) -> list[str]:
+    return [t.name for t in islice(transitions, MAX_NAMED)]
+
+
+def _may_stay_enabled(net: Net, t: Transition, fired: Transition) -> bool:
+    """Return whether a transition may be enabled both before and after another one fires."""
+    reduced = find_arc_places(fired, INPUT) - find_arc_places(fired, OUTPUT)
+    contested = reduced & find_arc_places(t, INPUT, ArcKind.TEST)
+    has_tokens_left = all(may_leave_tokens(net, fired, place) for place in contested)
+    return has_tokens_left and _may_meet(net, t, fired)
+
+
+def _consumes_one(t: Transition, place: str) -> bool:
+    """Return whether a firing takes one token of a place, and puts back whatever else it takes."""
+    returned = find_arc_places(t, OUTPUT)
+    taken = [(a.place, constant(a)) for a in t.arcs if a.kind is INPUT and a.place not in returned]
+    return taken == [(place, 1)] and place not in find_arc_places(t, FLUSH)
 
 
 def may_leave_tokens(net: Net, t: Transition, place: str) -> bool:

@@ -27,7 +27,11 @@ def check_case(folder: Path, **options: float) -> None:
     """Twice the half-width has a false-alarm probability of 1e-4 per simulated value."""
     case = json.loads((folder / "case.json").read_text(encoding="utf-8"))
     given = (value.split("=") for flag, value in pairwise(case["command"]) if flag == "-p")
-    result = spn.solve(spn.load(folder / "model.spn", **dict(given)), seed=1, **options)
+    try:
+        result = spn.solve(spn.load(folder / "model.spn", **dict(given)), seed=1, **options)
+    except spn.AnalysisError as error:
+        assert "or_warning" in case and re.search(case["or_warning"], error.diagnostics[0].help)
+        return
     warnings = " ".join(note for note in map(str, result.notes) if note.startswith("warning"))
     if warnings:
         assert "or_warning" in case and re.search(case["or_warning"], warnings)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 from pathlib import Path
 from typing import Any
@@ -284,3 +285,32 @@ def test_malformed() -> None:
     for file in files:
         with pytest.raises(ModelError):
             load(file)
+
+
+@pytest.mark.parametrize(
+    ("guard", "arc"),
+    [("", '<arc kind="INHIBITOR" tail="signal" head="alarm"/>'), ('guard="#signal == 0"', "")],
+    ids=["inhibitor", "guard"],
+)
+def test_a_condition_that_fails_for_an_instant_restarts_a_clock(guard: str, arc: str) -> None:
+    """Poisson signals postpone an alarm of 2 to a mean of e^2 - 1."""
+    nodes = (
+        '<place name="signal"/><transition name="ping" type="EXP" nservers="1" delay="1"/>'
+        f'<transition name="take" type="IMM"/><transition name="alarm" type="GEN" delay="I[2]" {guard}/>'
+    )
+    arcs = '<arc kind="OUTPUT" tail="ping" head="signal"/><arc kind="INPUT" tail="signal" head="take"/>'
+    result = solve(measure_values(parse(project(arcs=arcs + arc, nodes=nodes))))
+    assert result["throughput(alarm)"] == pytest.approx(1 / math.expm1(2))
+
+
+@pytest.mark.parametrize("name", ["idle_timer_inhibitor", "failover_loses_job", "shared_chute"])
+def test_export_of_a_clock_that_greatspn_would_restart_is_lossy(name: str) -> None:
+    (loss,) = write(load(DATA / "clocks" / f"{name}.spn")).losses
+    assert "uninterrupted clocks" in loss.message
+
+
+def test_an_interruption_by_an_input_arc_survives_a_round_trip() -> None:
+    exported = write(load(DATA / "clocks" / "timeout_one.spn"))
+    assert not exported.losses
+    result = solve(measure_values(parse(exported.files[""])))
+    assert result["throughput(give_up)"] / result["throughput(send)"] == pytest.approx(math.exp(-2))

@@ -64,3 +64,16 @@ def test_multiplicities_are_rounded_down() -> None:
 def test_negated_product_is_one_of_means() -> None:
     fail = 'exponentialTransition delay="3"'
     assert solve(1, fail, 2, "-(#up * #down)") == pytest.approx(-0.6 * 0.4)
+
+
+@pytest.mark.parametrize("kind", ["immediate", "exponential"])
+def test_a_clock_that_timenet_would_continue_is_reported(kind: str) -> None:
+    arcs = [("p", "work"), ("work", "p"), ("p", "cut"), ("cut", "q"), ("q", "back"), ("back", "p")]
+    model = spn.parse(
+        '<net netclass="eDSPN"><place id="p" initialMarking="1"/><place id="q"/>'
+        f'<deterministicTransition id="work"/><exponentialTransition id="cut"/><{kind}Transition id="back"/>'
+        + "".join(f'<arc fromNode="{a}" toNode="{b}"/>' for a, b in arcs)
+        + "</net>"
+    )
+    is_reported = any("TimeNET continues" in w.message for w in model.warnings)
+    assert is_reported == (kind == "immediate")

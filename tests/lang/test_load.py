@@ -255,7 +255,7 @@ def test_fits_and_samples_use_the_resolver() -> None:
         ("samples", "d.csv", {"column": "took", "unit": "ms"}),
     ]
     assert model.fits == ("exp from 10 durations",)
-    assert [(w.code, w.message) for w in model.warnings] == [("W0402", "few durations")]
+    assert [w.message for w in model.warnings if w.code == "W0402"] == ["few durations"]
 
 
 def test_a_file_that_cannot_be_read_is_reported_where_it_is_named() -> None:

@@ -83,6 +83,25 @@ def random_net(seed: int) -> str:
     return "\n".join(lines)
 
 
+def random_interrupted_net(seed: int) -> str:
+    """Return a net in which timed transitions race for tokens that return in the same instant."""
+    rng = random.Random(seed)
+    delays = tuple(d for d in DISCRETE if d != "det(0 s)") + CONTINUOUS * (seed % 2) * 2
+    lines = [
+        f"place p0 = {rng.choice([1, 1, 2])}, p1, p2, gone",
+        "link net(capacity = 1 MB/s)",
+        "immediate back : gone -> p0",
+    ]
+    moves = [("p0", "p1"), ("p0", "gone"), ("p1", "p2"), ("p2", rng.choice(["p0", "gone"]))]
+    moves += rng.sample(
+        [("p1", "gone"), ("p0", "p2"), ("p0", "p0"), ("p2", "gone")], rng.randint(0, 1)
+    )
+    for i, (source, target) in enumerate(moves):
+        option = rng.choice(OPTIONS[:-1])
+        lines.append(f"timed t{i} : {source} -> {target} ~ {rng.choice(delays)} {option}")
+    return "\n".join(lines)
+
+
 def simulate_run(net: Net, seed: int, firings: int) -> Run:
     run = [("", initial_marking(net))]
     trajectory = Trajectory(compile_net(net), (), np.random.default_rng(seed))
@@ -116,9 +135,11 @@ def violations(net: Net, run: Run, firings: int) -> list[bool]:
     ]
 
 
-def cross_check(seed: int, runs: int = 4, firings: int = 400) -> list[bool | None]:
+def cross_check(
+    seed: int, runs: int = 4, firings: int = 400, generate=random_net
+) -> list[bool | None]:
     """Assert that verdicts and runs agree on one net, and return the verdicts."""
-    text = random_net(seed)
+    text = generate(seed)
     model = parse(text + "".join(f"\nproperty c{i} : {claim}" for i, claim in enumerate(CLAIMS)))
     net = model.net
     try:

@@ -67,6 +67,52 @@ def test_what_can_stall_training(change, holds):
     assert bool(verdict.assumptions) == ("fault" in change)
 
 
+STARVED = """units none
+param n : count = 2 in 1..1000
+for i in 1..n {{
+  place busy[i] = 1, done[i], away[i]
+  timed work[i] : busy[i] -> done[i] ~ {work}
+  timed cut[i] : busy[i] -> away[i] ~ {cut}
+  immediate finish[i] : done[i] -> busy[i]
+  immediate back[i] : away[i] -> busy[i]
+}}
+role step : finish[*]
+role compute : work[*]
+"""
+STARVED_POOL = """units none
+param n : count = 2 in 1..1000
+place busy = n, done, away
+timed work : busy -> done ~ {work} servers inf
+timed cut : busy -> away ~ {cut} servers inf
+immediate finish : done -> busy
+immediate back : away -> busy
+role step : finish
+role compute : work
+"""
+
+
+@pytest.mark.parametrize("text", [STARVED, STARVED_POOL], ids=["array", "pool"])
+@pytest.mark.parametrize("for_all", [(), "n"])
+@pytest.mark.parametrize("claim", ["progress", "survives(1)", "live"])
+@pytest.mark.parametrize("work", ["det(2)", "uniform(2, 3)"])
+def test_work_that_is_always_interrupted_is_not_proved_to_progress(text, for_all, claim, work):
+    """The work is enabled in every tangible marking, but starts again before it can finish."""
+    verdict = decide(text.format(work=work, cut="uniform(0.5, 1)"), claim, for_all)
+    assert verdict.holds is not True
+
+
+@pytest.mark.parametrize("text", [STARVED, STARVED_POOL], ids=["array", "pool"])
+def test_progress_despite_interruptions_is_not_claimed_for_any_delays(text):
+    verdict = decide(text.format(work="exp(rate = 1)", cut="exp(rate = 1)"))
+    assert verdict.holds and verdict.untimed is None
+    assert verdict.timeouts and all(name.startswith("cut") for name in verdict.timeouts)
+
+
+def test_interruptions_do_not_starve_work_that_is_resumed():
+    verdict = decide(STARVED.format(work="det(2) memory resume", cut="uniform(0.5, 1)"))
+    assert verdict.holds and verdict.untimed
+
+
 def test_a_timeout_makes_progress_depend_on_the_delays():
     text = WORKERS + "timed abort : -> ~ uniform(1, 3) resets work"
     verdict = decide(text)

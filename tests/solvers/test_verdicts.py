@@ -139,7 +139,7 @@ def test_self_loops_on_one_token_both_fire() -> None:
         "throughput(t) + throughput(u)"
     )
     assert solve(model).measures["x"].value == 2
-    (warning,) = model.warnings
+    warning = model.warnings[0]
     assert warning.code == "W0304" and "keeps running" in warning.message
 
 
@@ -228,6 +228,9 @@ property punctual : always #late == 0
 property running : deadlock_free"""
 BACK = "timed back : done -> idle ~ exp(mean = 1 s) servers 1"
 RESET = " timed tick : -> ~ exp(mean = 1 s) resets work"
+# It interrupts only the work, which can therefore lose although its delay is shorter.
+BORROW = """ place tool = 1, lent  join work : tool -> tool
+timed borrow : tool -> lent ~ exp(mean = 1 s)  immediate give_back : lent -> tool"""
 
 
 @pytest.mark.parametrize(
@@ -241,7 +244,9 @@ RESET = " timed tick : -> ~ exp(mean = 1 s) resets work"
         ("uniform(1 s, 2 s)", "det(2 s) speed 2", 1, BACK, False),
         ("uniform(1 s, 2 s)", "det(2 s) memory resume", 1, BACK, False),
         ("uniform(1 s, 2 s)", "det(2 s)", 2, BACK, False),  # the timeout keeps running
-        ("uniform(1 s, 2 s)", "det(2 s)", 1, "immediate back : done -> idle", False),
+        ("uniform(1 s, 2 s)", "det(2 s)", 1, "immediate back : done -> idle", True),
+        ("uniform(1 s, 2 s)", "det(2 s)", 2, "immediate back : done -> idle", False),
+        ("uniform(1 s, 2 s)", "det(2 s)", 1, BACK + BORROW, False),
         ("uniform(1 s, 2 s) resets timeout", "det(2 s)", 1, "immediate back : done -> idle", True),
         ("uniform(1 s, 2 s)", "det(2 s)", 1, BACK + RESET, False),
     ],

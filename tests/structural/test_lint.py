@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from pathlib import Path
 
@@ -63,7 +62,7 @@ def test_shipped_models_are_quiet(path: Path) -> None:
         ("place q capacity 1 timed t : -> q ~ exp(mean = 1 s) timed u : q -> ~ exp(mean = 1 s)", []),
         ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) timed u : q -> ~ exp(mean = 1 s) "
 "when #q == 1", []),
-        ("place a = 1, b timed t : a, flush b -> a, b ~ det(1 s) timed u : b -> ~ det(2 s)", []),
+        ("place a = 1, b timed t : a, flush b -> a, b ~ det(1 s) timed u : b -> ~ det(2 s)", [("W0310", "t")]),
         ("place a = 5, b link up(capacity = 1 MB/s) timed t : a -> b ~ 1 MB over up", []),
         # sources
         ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) servers inf timed u : q -> ~ "
@@ -215,28 +214,11 @@ def test_a_cancellation_is_not_concurrent_with_what_it_cancels() -> None:
     assert not parse(text, workers=2, layers=2, sharing="tcp").warnings
 
 
-@pytest.mark.parametrize("queue", ["", "queue, "])
-def test_a_timeout_that_outlives_its_request_is_reported(queue: str) -> None:
-    text = f"""
-        place queue capacity 3, ready = 1, waiting
-        timed arrive : -> queue ~ exp(mean = 1 s)
-        immediate send : {queue}ready -> waiting
-        timed give_up : waiting -> ready ~ det(2 s)
-        measure timed_out = throughput(give_up) / throughput(send)
-        timed reply : waiting -> ready ~ exp(mean = 1 s)
-    """
-    assert lint_warnings(text) == [("W0310", "give_up")]
-    assert not lint_warnings(text.replace("det(2 s)", "exp(mean = 2 s)"))
-    corrected = parse(text + "resets give_up")
-    assert not corrected.warnings
-    assert spn.solve(corrected)["timed_out"] == pytest.approx(math.exp(-2))
-
-
 @pytest.mark.parametrize(
     ("finish", "give_up", "codes"),
     [
         ("det(1 s) servers 1", "servers inf", ["W0310"]),
-        ("det(1 s) servers 2", "servers 2", ["W0310"]),
+        ("det(1 s) servers 2", "servers 2", ["W0310", "W0310"]),
         ("det(1 s) servers 1", "servers inf resets finish", []),
         ("exp(mean = 1 s) servers 1", "servers inf", []),
         ("det(1 s) servers inf", "servers inf", []),
@@ -248,3 +230,10 @@ def test_a_timeout_during_service_leaves_its_clock_to_the_next_job(
     text = f"""place queue order fifo  timed arrive : -> queue ~ exp(rate = 1/s)
         timed finish : queue -> ~ {finish}  timed give_up : queue -> ~ det(2.5 s) {give_up}"""
     assert [code for code, _ in lint_warnings(text)] == codes
+
+
+def test_a_timeout_during_service_is_reported_if_the_servers_are_tokens() -> None:
+    text = """place queue order fifo, agents = 2  timed arrive : -> queue ~ exp(rate = 1/s)
+        timed finish : queue, agents -> agents ~ det(1 s) servers inf
+        timed give_up : queue -> ~ det(2.5 s) servers inf"""
+    assert lint_warnings(text) == [("W0310", "give_up")]

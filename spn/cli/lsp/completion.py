@@ -310,7 +310,14 @@ def _expression(cursor: _Cursor) -> list[Proposal]:
     return _after(cursor) if cursor.complete and cursor.depth() == 0 else _values(cursor)
 
 
+def _complete_accept(cursor: _Cursor) -> list[Proposal]:
+    if cursor.last.text not in (":", ","):
+        return _keywords(help.STATEMENTS) if ":" in cursor.words() else []
+    return [*_names(cursor, Space.TRANSITION), *_names(cursor, Space.PLACE)]
+
+
 _COMPLETERS = {
+    "accept": _complete_accept,
     "param": _complete_param,
     "component": _complete_component,
     "use": _complete_use,

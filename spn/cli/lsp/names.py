@@ -260,11 +260,8 @@ class _Reader:
                 self.name(transition, (Space.TRANSITION,), region)
                 self.arcs(s, region)
                 self.each(s.over, (Space.LINK,), region)
-            case ast.Role():
-                spaces = {"size": (Space.VALUE,), "gradient": (Space.PLACE,)}
-                self.each(
-                    s.targets, spaces.get(s.name.text, (Space.TRANSITION, Space.VALUE)), region
-                )
+            case ast.Role() | ast.Accept():
+                self.each(s.targets, _list_target_spaces(s), region)
             case ast.Use():
                 self.use(s, region)
             case ast.Sweep(axes=axes):
@@ -460,3 +457,11 @@ class _Reader:
 
 def _space_of(formal: ast.Formal) -> Space:
     return _SPACES.get(kind_of_formal(formal), Space.VALUE)
+
+
+def _list_target_spaces(s: ast.Role | ast.Accept) -> tuple[Space, ...]:
+    """Return where the names after the colon of a statement are looked up."""
+    if isinstance(s, ast.Accept):
+        return Space.TRANSITION, Space.PLACE
+    spaces = {"size": (Space.VALUE,), "gradient": (Space.PLACE,)}
+    return spaces.get(s.name.text, (Space.TRANSITION, Space.VALUE))

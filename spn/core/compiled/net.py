@@ -9,6 +9,7 @@ from spn.core.compiled.clocks import Clockwork, SpeedGroup, clockwork, groups
 from spn.core.compiled.tables import Tables
 from spn.core.immutable import immutable
 from spn.core.measure import LinkRate, Reward, StampReward
+from spn.core.net.interruptions import Interruption, list_interruptions
 from spn.core.net.model import Net
 from spn.core.net.queues import find_fifo_inputs, has_shared_queue
 from spn.core.net.token_clocks import (
@@ -16,6 +17,7 @@ from spn.core.net.token_clocks import (
     find_clocked_places,
     find_identity_places,
     find_queue_places,
+    is_ageing,
 )
 from spn.kernels import NetTables
 
@@ -59,9 +61,30 @@ class CompiledNet:
         return list(places.values())
 
     @cached_property
+    def interruptions(self) -> list[Interruption]:
+        """The interruptions for which a simulation stops clocks directly after a firing.
+
+        Those of clocks that belong to tokens are left out, because such a clock stops when its token
+        leaves. A memoryless clock may as well run on, unless an observer sees when it has started.
+        """
+        owned = {t.name for place in self.token_places for t in place.per_token}
+        return [
+            x
+            for x in list_interruptions(self.net)
+            if x.transition.name not in owned and (self.has_stamps or is_ageing(x.transition))
+        ]
+
+    @cached_property
     def tables(self) -> NetTables:
         """The net in C memory."""
-        tables = Tables(self.net, self.rewards, self.groups, self.clockwork, self.token_places)
+        tables = Tables(
+            self.net,
+            self.rewards,
+            self.groups,
+            self.clockwork,
+            self.token_places,
+            self.interruptions,
+        )
         return NetTables(tables)
 
 

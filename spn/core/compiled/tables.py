@@ -32,6 +32,7 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant
 from spn.core.grouping import group_pairs, index_items
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
+from spn.core.net.interruptions import Interruption
 from spn.core.net.model import (
     INFINITE,
     INPUT,
@@ -47,7 +48,7 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.net.queues import find_fifo_inputs
-from spn.core.net.token_clocks import ClockedPlace
+from spn.core.net.token_clocks import ClockedPlace, list_renewals
 from spn.kernels import ArcType, Op, RewardType, Sampler
 
 Record = dict[str, Any]
@@ -66,6 +67,8 @@ DEFAULTS: Record = {
         ("single_clock", "keeps_work", "repeats_work", "can_tie", "factor", "latency"), 0
     ),
     **dict.fromkeys(("leaves", "arcs", "changes", "impulses", "moved_tokens", "queues"), EMPTY),
+    **dict.fromkeys(("renewals", "contested"), EMPTY),
+    "interrupts": False,
     "servers": 1,
     "scale": UNIT,
     "speed": UNIT,
@@ -99,6 +102,7 @@ class Tables:
         groups: Sequence[SpeedGroup],
         clockwork: Clockwork,
         token_places: Sequence[ClockedPlace],
+        interruptions: Sequence[Interruption],
     ) -> None:
         self.indices: list[int] = []
         self.parameters: list[float] = []
@@ -147,6 +151,7 @@ class Tables:
         self._add_programs()
         shared, watchers = self._add_conditions(immediates)
         self._add_token_places(token_places)
+        self._add_demands(interruptions)
         self._add_dependents(shared, immediates)
         counted = "transitions conditions programs leaves rewards groups components gates"
         self.size = {name: len(getattr(self, name)) for name in counted.split()} | {
@@ -461,10 +466,33 @@ class Tables:
             for column, i in enumerate(per_token):
                 self.transitions[i].update(token_place=k, token_column=column)
 
+    def _add_demands(self, interruptions: Sequence[Interruption]) -> None:
+        """List what clocks need of each contested place, and tell the transitions that take from it."""
+        self.demands: list[Record] = []
+        self.contested_places: list[Record] = []
+        contested = defaultdict[str, list[int]](list)  # by the transition that takes tokens
+        for place, group in group_pairs((x.place, x) for x in interruptions).items():
+            rows = (
+                {"transition": self._transitions[x.transition.name], "tokens": x.multiplicity}
+                for x in group
+            )
+            for taker in group[0].takers:
+                contested[taker.name].append(len(self.contested_places))
+            self.contested_places.append(
+                {"place": self._places[place], "demands": _append(self.demands, rows)}
+            )
+        for name, places in contested.items():
+            record = self.transitions[self._transitions[name]]
+            record.update(contested=_append(self.indices, places), interrupts=True)
+
     def _add_dependents(self, shared: dict[str, int], immediates: Sequence[int]) -> None:
         on_increase, on_decrease = self._enabling_places(immediates)
         for i, (t, record) in enumerate(zip(self._net.transitions, self.transitions, strict=True)):
             resets = [self._transitions[name] for name in t.resets]
+            if resets and record["token_place"] >= 0:
+                renewals = [self._transitions[name] for name in list_renewals(self._net, t)]
+                record["renewals"] = _append(self.indices, renewals)
+                resets = [k for k in resets if k not in renewals]
             readers: list[tuple[str, int]] = []
             changed_shared = []
             enables = False
@@ -483,12 +511,13 @@ class Tables:
                 moved = sorted(self._token_places[name] for name in names)
                 record["moved_tokens"] = _append(self.indices, (k for k, _ in moved))
                 readers += [("timed", u) for _, per_token in moved for u in per_token]
+                record["interrupts"] |= any(per_token for _, per_token in moved)
             dependents = self._dependents(readers)
             record.update(
                 dependents=dependents,
                 changed_shared=_append(self.indices, changed_shared),
                 resets=_append(self.indices, resets),
-                local=not (resets or changed_shared)
+                local=not (resets or changed_shared or record["interrupts"])
                 and dependents["immediates"] is dependents["speeds"] is EMPTY
                 and dependents["subexpressions"] is record["moved_tokens"] is EMPTY,
                 enables_immediate=enables,

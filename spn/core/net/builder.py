@@ -181,7 +181,7 @@ class NetBuilder:
         inhibitors: Arcs = (),
         flushes: Iterable[str] = (),
         servers: Servers | None = None,
-        memory: Memory | str = Memory.RESTART,
+        memory: Memory | str | None = None,
         speed: Operand = 1,
         scale: Operand = 1,
         when: Operand | None = None,
@@ -210,8 +210,10 @@ class NetBuilder:
             Fixed additional delay of a transfer, in seconds.
         servers : int or "inf", optional
             Maximum number of running clocks. Defaults to 1, or to "inf" for a transfer.
-        memory : {"restart", "resume", "repeat"}, default "restart"
-            Whether preempted work is resampled, continued, or repeated with the same sample.
+        memory : {"restart", "resume", "repeat"}, optional
+            Whether preempted work is resampled, continued, or repeated with the same sample. The
+            default is "restart". A result has a note if the default decides what happens to a token
+            that is replaced in the same instant.
         speed : number or expression, default 1
             Rate at which a running clock completes its work.
         scale : number or expression, default 1
@@ -235,7 +237,8 @@ class NetBuilder:
                 arcs=_all_arcs(inputs, tests, inhibitors, flushes, outputs),
                 guard=_optional(when),
                 servers=_servers(name, servers, "inf" if transfer else 1),
-                memory=_memory(name, memory),
+                memory=Memory.RESTART if memory is None else _memory(name, memory),
+                states_memory=memory is not None,
                 speed=speed_node,
                 scale=_quantity(scale),
                 transfer=transfer,

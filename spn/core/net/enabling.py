@@ -6,6 +6,9 @@ These are used for rewards and distance functions, and are tested against
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
     BinaryOp,
@@ -16,6 +19,7 @@ from spn.core.expr.nodes import (
     balanced_tree,
     call,
     conditional,
+    map_expression,
     places_of,
 )
 from spn.core.net.folding import Aggregate
@@ -87,6 +91,20 @@ def clock_count_expression(t: Timed, net: Net) -> Node:
         present = balanced_tree(BinaryOp.OR, [a > 0 for a in _inputs(t).values()])
         degree = conditional(present, degree, 1)  # An arc of multiplicity 0 is absent.
     return conditional(enabling_condition(t, net), degree, 0)
+
+
+def express_after(expression: Node, arcs: Sequence[Arc]) -> Node:
+    """Express a value after some arcs have moved their tokens, in terms of the marking before."""
+
+    def count(tokens: Tokens) -> Node:
+        own = [a for a in arcs if a.place == tokens.place]
+        terms: list[Node] = [tokens, *(-a.multiplicity for a in own if a.kind is ArcKind.INPUT)]
+        if any(a.kind is ArcKind.FLUSH for a in own):
+            terms = [as_node(0)]
+        terms += (a.multiplicity for a in own if a.kind is ArcKind.OUTPUT)
+        return balanced_tree(BinaryOp.ADD, terms)
+
+    return fold(map_expression(expression, count))
 
 
 def _inhibitor_condition(arc: Arc) -> Node:

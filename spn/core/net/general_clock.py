@@ -4,8 +4,9 @@ Phase-type distributions are expanded exactly (:mod:`spn.core.net.phase_expansio
 transition, or one that repeats its work, becomes exponential with rate 1, so that its edge weight
 in a marking equals the clock speed.
 
-The marking normally determines whether a clock exists. A clock that can be suspended or reset gets
-an extra place, which holds 2 tokens just after sampling and 1 after any later timed firing.
+The marking normally determines whether a clock exists. A clock that can be suspended, reset or
+restarted within an instant gets an extra place, which holds 2 tokens just after sampling and 1 after
+any later timed firing.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from dataclasses import replace
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import Call, Function, Tokens, as_node
 from spn.core.immutable import immutable
+from spn.core.net.interruptions import express_supplied_clocks, find_interruptible
 from spn.core.net.model import (
     Arc,
     ArcKind,
@@ -66,6 +68,7 @@ def extract_general_clocks(net: Net) -> GeneralClockNet:
     names = {t.name for t in general}
     expansion = expand(change_timed(net, names, _exponential))
     reset = {name for t in net.transitions for name in t.resets}
+    reset.update(find_interruptible(net))
     tracked = [t for t in general if t.memory is Memory.RESUME or repeats(t) or t.name in reset]
     place = {t.name: reserve_name(f"{t.name} clock", collect_names(expansion.net)) for t in tracked}
     return GeneralClockNet(
@@ -91,7 +94,8 @@ def _add_clock_places(
         _add_clock_arcs(t, origin.get(t.name, t.name), resets, place)
         for t in expansion.net.transitions
     ]
-    adjusting = [a for t in tracked for a in _adjustments(t, net, place[t.name])]
+    top_priority = 1 + max(t.priority for t in changed)
+    adjusting = [a for t in tracked for a in _adjustments(t, net, place[t.name], top_priority)]
     return replace(
         expansion.net,
         places=expansion.net.places
@@ -126,13 +130,18 @@ def _add_clock_arcs(
     return replace(t, arcs=(*t.arcs, *arcs))
 
 
-def _adjustments(t: Timed, net: Net, place: str) -> list[Immediate]:
-    """Build immediates that start a missing clock and drop a disabled restart clock."""
+def _adjustments(t: Timed, net: Net, place: str, top_priority: int) -> list[Immediate]:
+    """Build immediates that start a missing clock and drop an interrupted restart clock."""
     enabled = running_clocks(t, net) > 0
     none = Arc(kind=ArcKind.INHIBITOR, place=place)
     start = Arc(kind=ArcKind.OUTPUT, place=place, multiplicity=as_node(2))
     immediates = [Immediate(name=f"{place} starts", arcs=(none, start), guard=enabled, span=t.span)]
     if t.memory is not Memory.RESUME and not repeats(t):
-        stop = (Arc(kind=ArcKind.TEST, place=place), Arc(kind=ArcKind.FLUSH, place=place))
-        immediates.append(Immediate(name=f"{place} stops", arcs=stop, guard=~enabled, span=t.span))
+        arcs = (Arc(kind=ArcKind.TEST, place=place), Arc(kind=ArcKind.FLUSH, place=place))
+        stop = Immediate(name=f"{place} stops", arcs=arcs, guard=~enabled, span=t.span)
+        immediates.append(stop)
+        if t.name in find_interruptible(net):
+            lacks_tokens = express_supplied_clocks(t) < 1
+            name = f"{stop.name} at once"
+            immediates.append(replace(stop, name=name, guard=lacks_tokens, priority=top_priority))
     return immediates

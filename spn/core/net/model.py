@@ -131,7 +131,7 @@ class Timed:
     A clock samples its work from ``distribution`` and multiplies it by the current ``scale``. It
     completes the work at ``speed``, multiplied for a transfer by the allocated bandwidth. A
     marking-dependent ``exp(rate = f)`` is Exp(1) at speed ``f``. ``priority`` and ``weight`` only
-    break ties.
+    break ties. ``states_memory`` says whether ``memory`` was written, rather than left at its default.
     """
 
     name: str
@@ -149,6 +149,7 @@ class Timed:
     doc: str = field(default="", compare=False)
     span: Span | None = field(default=None, compare=False, repr=False)
     distribution_span: Span | None = field(default=None, compare=False, repr=False)
+    states_memory: bool = field(default=False, compare=False, repr=False)
 
     @property
     def delay_span(self) -> Span | None:
@@ -217,6 +218,15 @@ class Roles:
 ROLES = tuple(role.name for role in fields(Roles) if role.name != "absent")
 
 
+@immutable(kw_only=True, enforced=True)
+class Acceptance:
+    """The nodes for which one name in an ``accept`` statement silences the warning ``code``."""
+
+    code: str
+    nodes: tuple[str, ...]
+    span: Span
+
+
 @immutable(kw_only=True, repr=False, enforced=True)
 class Net(Unfoldable):
     """An immutable stochastic Petri net, usually created with :class:`NetBuilder`.
@@ -235,6 +245,8 @@ class Net(Unfoldable):
         The component instances of the source model. Ignored in comparisons.
     roles : Roles
         The nodes that the ``role`` statements name. Ignored in comparisons.
+    acceptances : tuple
+        The warnings that ``accept`` statements silence, with their nodes. Ignored in comparisons.
     folding : Folding or None
         Set only in ``net.folded``, where a node may stand for many replicas.
 
@@ -250,6 +262,7 @@ class Net(Unfoldable):
     transitions: tuple[Transition, ...] = ()
     instances: tuple[Instance, ...] = field(default=(), compare=False, repr=False)
     roles: Roles = field(default=Roles(), compare=False, repr=False)
+    acceptances: tuple[Acceptance, ...] = field(default=(), compare=False, repr=False)
     folding: Folding | None = field(default=None, compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 

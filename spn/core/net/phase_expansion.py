@@ -8,7 +8,8 @@ original marking.
 After the model's own immediates have fired, lower-priority immediates adjust the clock count to
 min(servers, enabling degree). Surplus clocks are stopped uniformly at random. Missing clocks are
 resumed uniformly at random or started in a phase sampled from alpha. Each expanded transition has
-its own priority level, so adjustments do not interleave.
+its own priority level, so adjustments do not interleave. If a clock's tokens can be taken and
+replaced in one instant, an immediate above all those of the model stops it as soon as they are gone.
 
 A transition that cannot be preempted needs no immediates to stop clocks. If it also has a single
 initial phase, the transitions that feed it start its clocks directly.
@@ -48,10 +49,12 @@ from spn.core.expr.nodes import (
     Number,
     Tokens,
     as_node,
+    balanced_tree,
     constant,
 )
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
+from spn.core.net.interruptions import express_supplied_clocks, find_interruptible
 from spn.core.net.model import (
     INFINITE,
     Arc,
@@ -282,6 +285,13 @@ class _Expander(ABC):
         self.resumes = t.memory is Memory.RESUME and not self.persistent
         self.reset = is_reset(net, t)
         self.clocks = running_clocks(t, net)
+        self.interruption_priority = (
+            0  # if its clocks are stopped only after the model's immediates
+        )
+        if t.name in find_interruptible(net):
+            # The priorities of the model rise by less than its number of transitions.
+            highest = max(u.priority for u in net.transitions) + len(net.transitions)
+            self.interruption_priority = highest + level
         self.completion_names: list[str] = []
         self.steps: dict[str, tuple[int, int]] = {}
         self.prepare()
@@ -381,6 +391,19 @@ class _Expander(ABC):
             span=self.t.span,
         )
 
+    def interruptions(self, stop: Immediate, running: Node) -> list[Immediate]:
+        """Build a copy of a stop that fires as soon as clocks lack their tokens, if one is needed."""
+        if not self.interruption_priority:
+            return []
+        return [
+            replace(
+                stop,
+                name=self.name(f"{stop.name} at once"),
+                guard=running > express_supplied_clocks(self.t),
+                priority=self.interruption_priority,
+            )
+        ]
+
 
 class _SingleServer(_Expander):
     """Single-server expansion; ``stage`` and ``suspended`` hold the 1-based phase or 0."""
@@ -449,10 +472,11 @@ class _SingleServer(_Expander):
             Arc(kind=ArcKind.OUTPUT, place=p, multiplicity=Tokens(self.stage))
             for p in self.suspended
         ]
-        stop = [_arc(ArcKind.TEST, self.stage), _arc(ArcKind.FLUSH, self.stage), *save_phase]
-        transitions: list[Transition] = (
-            [] if self.persistent else [self.adjustment("stops", stop, ~enabled)]
-        )
+        transitions: list[Transition] = []
+        if not self.persistent:
+            arcs = [_arc(ArcKind.TEST, self.stage), _arc(ArcKind.FLUSH, self.stage), *save_phase]
+            stop = self.adjustment("stops", arcs, ~enabled)
+            transitions += [stop, *self.interruptions(stop, ONE)]
         for p in self.suspended:
             back = Arc(kind=ArcKind.OUTPUT, place=self.stage, multiplicity=Tokens(p))
             transitions.append(
@@ -543,14 +567,9 @@ class _MultiServer(_Expander):
             runs = [self.phase[i], *self.running]
             suspended = [*self.suspended[i : i + 1], *self.held]
             if not self.persistent:
-                transitions.append(
-                    self.adjustment(
-                        f"stops in phase {i + 1}",
-                        _between(runs, suspended),
-                        more,
-                        Tokens(self.phase[i]),
-                    )
-                )
+                arcs = _between(runs, suspended)
+                stop = self.adjustment(f"stops in phase {i + 1}", arcs, more, Tokens(self.phase[i]))
+                transitions += [stop, *self.interruptions(stop, Tokens(self.running[0]))]
             if suspended:
                 transitions.append(
                     self.adjustment(
@@ -589,9 +608,8 @@ def running_clocks(t: Timed, net: Net) -> Node:
     degree = _input_degree(t)
     if t.servers != INFINITE:
         degree = Call(Function.MIN, (degree, as_node(t.servers)))
-    conditions = [*_test_conditions(t), *_capacity_conditions(t, net)]
-    for condition in reversed(conditions):
-        degree = Conditional(condition, degree, as_node(0))
+    if conditions := [*_test_conditions(t), *_capacity_conditions(t, net)]:
+        degree = Conditional(balanced_tree(BinaryOp.AND, conditions), degree, as_node(0))
     return degree if t.guard is None else Conditional(t.guard, degree, as_node(0))
 
 

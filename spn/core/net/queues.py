@@ -21,6 +21,7 @@ from spn.core.net.model import (
     Immediate,
     Net,
     Order,
+    Transition,
     cached_by_net,
     find_arc_places,
     immediate_transitions,
@@ -59,7 +60,7 @@ def list_queue_rivals(net: Net) -> Iterator[tuple[Immediate, Immediate]]:
     harmed: dict[Change, list[Immediate]] = defaultdict(list)
     helped: dict[Change, list[Immediate]] = defaultdict(list)
     for t in immediate_transitions(net):
-        for place, gains in _list_disabling_changes(net, t):
+        for place, gains in list_disabling_changes(net, t):
             harmed[place, gains].append(t)
             helped[place, not gains].append(t)
     sources: dict[str, list[Immediate]] = defaultdict(list)  # whose cascades have a transition
@@ -67,7 +68,7 @@ def list_queue_rivals(net: Net) -> Iterator[tuple[Immediate, Immediate]]:
     for t in (t for t in immediate_transitions(net) if t.name in inputs):
         cascade = _find_cascade(t, helped)
         victims = {
-            v.name for u in cascade for c in _list_changes(u) for v in harmed[c] if v is not u
+            v.name for u in cascade for c in list_changes(u) for v in harmed[c] if v is not u
         }
         earlier = chain(*(threats[u.name] for u in cascade), *(sources[name] for name in victims))
         rivals = {u.name: u for u in earlier if u.priority == t.priority}
@@ -83,18 +84,19 @@ def _find_cascade(t: Immediate, helped: dict[Change, list[Immediate]]) -> list[I
     cascade = [t]
     names = {t.name}
     for member in cascade:  # grows during the loop
-        for u in chain(*(helped[change] for change in _list_changes(member))):
+        for u in chain(*(helped[change] for change in list_changes(member))):
             if u.name not in names and u.priority >= t.priority:
                 names.add(u.name)
                 cascade.append(u)
     return cascade
 
 
-def _list_changes(t: Immediate) -> set[Change]:
+def list_changes(t: Transition) -> set[Change]:
+    """Return the changes that a firing may make."""
     return {(a.place, a.kind is OUTPUT) for a in t.arcs if a.kind in (INPUT, OUTPUT, FLUSH)}
 
 
-def _list_disabling_changes(net: Net, t: Immediate) -> set[Change]:
+def list_disabling_changes(net: Net, t: Immediate) -> set[Change]:
     """Return the changes that can disable a transition, or alter its weight or its effect."""
     read = find_arc_places(t, FLUSH).union(*map(places_of, list_expressions(t)))
     changes = {(place, gains) for place in read for gains in (True, False)}

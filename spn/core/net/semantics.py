@@ -238,6 +238,16 @@ def enabling_degree(r: Rules, t: int, m: Marking) -> int:
     return 1 if degree is None else degree
 
 
+def count_supplied_clocks(r: Rules, t: int, m: Marking) -> float:
+    """Return how many clocks of a transition have their input tokens in a vanishing marking.
+
+    Any further clocks are interrupted. Only input arcs with a constant multiplicity count, and the
+    result is infinite if there are none.
+    """
+    inputs = r.transitions[t].inputs
+    return min((m[a.place] // a.constant for a in inputs if a.constant), default=math.inf)
+
+
 def _input_degree(r: Rules, tr: TransitionRules, m: Marking) -> int | None:
     """Return the degree allowed by the input arcs, or None if there are none."""
     degree: int | None = None

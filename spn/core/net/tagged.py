@@ -40,8 +40,8 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
 
     After each firing of ``first``, a top-priority immediate tags the token with probability 1/2.
     ``held`` counts the tokens in transit, which ``second`` removes in FIFO order. The behaviour
-    of that token is preserved: vanishing markings do not affect clocks, and the new arc of ``second``
-    has multiplicity 0 unless a token is tagged.
+    of that token is preserved: the added immediates move no token of the model, and the new arc of
+    ``second`` has multiplicity 0 unless a token is tagged.
     """
     taken = collect_names(net)
     brought, free, ahead, follow, skip = (

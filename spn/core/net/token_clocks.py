@@ -24,9 +24,11 @@ from spn.core.net.model import (
     Timed,
     Transition,
     cached_by_net,
+    find_arc_places,
     immediate_transitions,
     place_index,
     timed_transitions,
+    transition_index,
 )
 from spn.core.net.queues import find_fifo_inputs
 
@@ -54,12 +56,12 @@ class ClockedPlace:
     is_queue: bool = False
 
     def needs_identity(self, net: Net) -> bool:
-        """Return whether stopping a random clock in the next tangible marking could be wrong.
+        """Return whether it could be wrong to stop a random clock when a token leaves.
 
         It is right if each token has one ageing clock and random tokens leave, as when exponential
         replies race against a constant timeout.
         """
-        if len(self.ageing) > 1:
+        if len(self.ageing) > 1 or any(list_renewals(net, t) for t in self.per_token):
             return True
         if self.choosers and self.place.order is Order.FIFO:
             return True
@@ -86,12 +88,14 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
     found = []
     for name, own in per_token.items():
         consumers = neighbours[INPUT, name]
-        if len(consumers) < 2 or not (ageing := tuple(filter(is_ageing, own))):
+        has_renewals = any(list_renewals(net, t) for t in own)
+        if len(consumers) < 2 and not has_renewals:
             continue
-        if _has_single_token(net, name, neighbours):
+        ageing = tuple(filter(is_ageing, own))
+        if not ageing or _has_single_token(net, name, neighbours):
             continue
         choosers = [t for t in consumers if not clocked_input(t) and chooses_tokens(net, t, name)]
-        if len(own) > 1 or choosers:
+        if len(own) > 1 or choosers or has_renewals:
             place = net.places[place_index(net)[name]]
             found.append(ClockedPlace(place, tuple(own), ageing, tuple(choosers)))
     return tuple(found)
@@ -111,6 +115,22 @@ def find_queue_places(net: Net) -> list[ClockedPlace]:
         own = tuple(per_token[place.name])
         queues.append(ClockedPlace(place, own, tuple(filter(is_ageing, own)), (), is_queue=True))
     return queues
+
+
+def list_renewals(net: Net, t: Transition) -> list[str]:
+    """Name the transitions that `t` resets for its own token only.
+
+    For example, ``retry : calling -> calling … servers inf resets reply`` draws a new reply time for
+    one call. Memoryless clocks are left out, since it makes no difference which of them are reset.
+    """
+    if not t.resets:
+        return []
+    place = clocked_input(t)
+    if place not in find_arc_places(t, OUTPUT) - find_arc_places(t, FLUSH):
+        return []
+    reset = (net.transitions[transition_index(net)[name]] for name in t.resets)
+    per_token = (u for u in reset if isinstance(u, Timed) and clocked_input(u) == place)
+    return [u.name for u in per_token if is_ageing(u)]
 
 
 def _group_per_token(net: Net) -> dict[str, list[Timed]]:

@@ -90,6 +90,7 @@ from spn.io.formats.plain import (
     scale_of,
     without_tests,
 )
+from spn.io.formats.restarts import add_restarts, find_greatspn_restarts
 from spn.io.formats.xml import Element
 from spn.io.formats.xml import parse as parse_xml
 
@@ -130,6 +131,7 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
                 page.span,
                 f"reads only {net.get('name')}",
             )
+    add_restarts(reader, after_removal=False)
     return reader.build(net.get("name") or title, net.span.source, net.span)
 
 
@@ -492,7 +494,11 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     return ExportedModel(
         files={"": text},
         warnings=(*omission_warnings(model, NAME), *rename_warnings(names, NAME)),
-        losses=(*clock_losses(net, NAME), *describe_loss(NAME, "several servers", single)),
+        losses=(
+            *clock_losses(net, NAME),
+            *describe_loss(NAME, "several servers", single),
+            *describe_loss(NAME, "uninterrupted clocks", find_greatspn_restarts(net)),
+        ),
     )
 
 

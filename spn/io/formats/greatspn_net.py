@@ -29,6 +29,7 @@ from spn.io.formats.arithmetic import parse
 from spn.io.formats.choice import Choice
 from spn.io.formats.greatspn import distribution, local_rate
 from spn.io.formats.importer import Importer, exponential, require_integer
+from spn.io.formats.restarts import add_restarts
 
 MAX_INTEGER = 2**63 - 1
 MAX_NODES = 100_000  # per kind of node
@@ -47,6 +48,7 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
     reader = _Reader(_Scanner(data, name), choice)
     reader.transitions += reader.read_net()
     reader.read_results()
+    add_restarts(reader, after_removal=False)
     return reader.build(title, reader.words.source)
 
 

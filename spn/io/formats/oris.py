@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
@@ -26,24 +26,13 @@ from typing import Any
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, ModelError, SemanticsError, make_error
-from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import (
-    ONE,
-    Conditional,
-    Exact,
-    Node,
-    Number,
-    Tokens,
-    constant,
-    map_expression,
-    places_of,
-)
+from spn.core.expr.nodes import ONE, Exact, Number, Tokens, constant
 from spn.core.grouping import group_pairs
 from spn.core.model import Model
 from spn.core.net import semantics
+from spn.core.net.enabling import express_after
 from spn.core.net.model import (
     Arc,
     ArcKind,
@@ -55,17 +44,17 @@ from spn.core.net.model import (
     immediate_transitions,
     initial_marking,
 )
-from spn.io.formats.arithmetic import ZERO, number, parse, total
+from spn.io.formats.arithmetic import number, parse
 from spn.io.formats.choice import Choice
 from spn.io.formats.importer import (
     Importer,
-    enabling_condition,
     exponential,
     index_by,
     make_arcs,
     require_integer,
     truncated_exponential,
 )
+from spn.io.formats.restarts import add_restarts
 from spn.io.formats.xml import Element
 from spn.io.formats.xml import parse as parse_xml
 
@@ -98,7 +87,7 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
     reader = _Reader(entities, choice)
     reader.read_nodes()
     reader.admit_ties(reader.build(title, root.span.source).net)
-    reader.add_restarts()
+    add_restarts(reader, after_removal=True)
     return reader.build(title, root.span.source, entities.span)
 
 
@@ -145,47 +134,6 @@ class _Reader(Importer):
                 values = {name: getattr(t, name) for name in t.__dataclass_fields__}
                 self.transitions[i] = Timed(distribution=distribution("det", 0), **values)
 
-    def add_restarts(self) -> None:
-        """Restart the clocks that a firing disables only for an instant.
-
-        ORIS tests enabling after the removal of tokens and in vanishing markings, whereas a net
-        here tests it in tangible markings. Where the two can differ, the firing marks an auxiliary
-        place, and an immediate transition of the highest priority resets the clock.
-        """
-        original = tuple(self.transitions)
-        instant = {(a.kind, a.place) for t in original if isinstance(t, Immediate) for a in t.arcs}
-        priority = 1 + max((t.priority for t in original), default=0)
-        for clock in original:
-            if (
-                isinstance(clock, Immediate)
-                or isinstance(clock.distribution, Exponential)
-                or not clock.distribution.mean()
-            ):
-                continue
-            flag = f"{clock.name}.interrupted"
-            causes = [i for i, t in enumerate(original) if _may_interrupt(t, clock, instant)]
-            for i in causes:
-                t = self.transitions[i]
-                removed = [a for a in t.arcs if a.kind is ArcKind.INPUT]
-                enabled = enabling_condition(clock)
-                interrupted = enabled & ~(_after(enabled, removed) & _after(enabled, t.arcs))
-                arc = Arc(
-                    kind=ArcKind.OUTPUT,
-                    place=flag,
-                    multiplicity=Conditional(interrupted, ONE, ZERO),
-                )
-                self.transitions[i] = replace(t, arcs=(*t.arcs, arc))
-            if causes:
-                self.places.append(Place(name=flag))
-                self.transitions.append(
-                    Immediate(
-                        name=f"{clock.name}.restart",
-                        arcs=(Arc(kind=ArcKind.INPUT, place=flag),),
-                        priority=priority,
-                        resets=(clock.name,),
-                    )
-                )
-
     # --- transitions
 
     def _apply_update(self, e: Element, arcs: list[Arc]) -> tuple[Arc, ...]:
@@ -195,7 +143,7 @@ class _Reader(Importer):
         values = {}
         for assignment in filter(str.strip, re.split(r";|,(?=\s*\w+\s*=[^=])", text)):
             place, _, value = assignment.partition("=")
-            values[place.strip()] = _after(parse(value, self.names, what, e.span), arcs)
+            values[place.strip()] = express_after(parse(value, self.names, what, e.span), arcs)
         return (
             *(a for a in arcs if a.kind is not ArcKind.OUTPUT or a.place not in values),
             *(Arc(kind=ArcKind.FLUSH, place=place, span=e.span) for place in values),
@@ -344,22 +292,6 @@ def _name(e: Element) -> str:
     return _property(e, "0.default.name", "name") or e.attributes.get("uuid", "")
 
 
-def _after(expression: Node, arcs: Sequence[Arc]) -> Node:
-    """Express a value after ``arcs`` have moved their tokens in terms of the marking before."""
-
-    def count(tokens: Tokens) -> Node:
-        moved = {
-            k: [a.multiplicity for a in arcs if (a.place, a.kind) == (tokens.place, k)]
-            for k in ArcKind
-        }
-        remaining = (
-            ZERO if moved[ArcKind.FLUSH] else total([tokens, *(-n for n in moved[ArcKind.INPUT])])
-        )
-        return total([remaining, *moved[ArcKind.OUTPUT]])
-
-    return fold(map_expression(expression, count))
-
-
 def _find_tie(net: Net) -> Timed | None:
     """Return a deterministic transition that may compete with an immediate one, or None.
 
@@ -390,21 +322,6 @@ def _find_tie(net: Net) -> Timed | None:
             pending[-1:] = set(successors.values()) - seen
             seen.update(successors.values())
     return constant[rivals[0]] if rivals and pending else None
-
-
-def _may_interrupt(t: Transition, clock: Timed, instant: set[tuple[ArcKind, str]]) -> bool:
-    """Return whether ``t`` may disable ``clock`` and it may be enabled again before time passes."""
-    if t is clock or clock.name in t.resets:
-        return False
-    own = {(a.kind, a.place) for a in t.arcs if a.kind is not ArcKind.INHIBITOR}
-    for arc in clock.arcs:
-        removal = {(ArcKind.INPUT, arc.place), (ArcKind.FLUSH, arc.place)}
-        addition = (ArcKind.OUTPUT, arc.place)
-        if arc.kind is ArcKind.INPUT and removal & own and addition in own | instant:
-            return True
-        if arc.kind is ArcKind.INHIBITOR and addition in own and removal & instant:
-            return True
-    return clock.guard is not None and any(place in places_of(clock.guard) for _, place in own)
 
 
 def _expolynomial(timing: Element) -> Distribution | None:

@@ -30,12 +30,23 @@ from spn.core.expr.nodes import (
 )
 from spn.core.measure import Average, Throughput
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    Place,
+    Timed,
+    Transition,
+)
 from spn.io.formats.arithmetic import ZERO, number, parse, split_call
 from spn.io.formats.choice import Choice
 from spn.io.formats.importer import Importer, element_error, exponential, index_by, make_arcs
 from spn.io.formats.xml import Element
 from spn.io.formats.xml import parse as parse_xml
+from spn.structural.restarts import find_restarted_clocks
 
 _ELEMENTS = (
     "place|(exponential|immediate|deterministic|general)Transition|arc|inhibit|definition|measure"
@@ -89,6 +100,15 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
     for label, e in index_by("name", root.all("measure")).items():
         text = e.get("expression")
         reader.add_measure(label, text, e.span, convert=None if "{" in text else _average_terms)
+    net = Net(places=tuple(reader.places), transitions=tuple(reader.transitions))
+    for t in find_restarted_clocks(net, {}):
+        reader.warn(
+            f"{t.name} starts a new delay if its token is taken and replaced in one instant, whereas "
+            "TimeNET continues the old one, so the results may differ",
+            t.span,
+            help="to continue the delay, export the net to a .spn file, and let the transition that "
+            "takes the token put it back itself",
+        )
     return reader.build(title, root.span.source, root.span)
 
 

@@ -604,7 +604,7 @@ class _UntimedExpander(Expander):
     evaluator: SymbolicEvaluator
 
     def _expand_statement(self, s: ast.Statement, frame: Frame) -> None:
-        if not isinstance(s, ast.Link | ast.Dist | ast.Expect | ast.Sweep):
+        if not isinstance(s, ast.Link | ast.Dist | ast.Expect | ast.Sweep | ast.Accept):
             super()._expand_statement(s, frame)
 
     def _pass_value(

@@ -20,6 +20,7 @@ from pygments.token import (
 from spn.core.distributions.families import FAMILIES
 from spn.core.expr.units import UNITS
 from spn.lang.syntax.keywords import (
+    ACCEPT,
     CLAIMS,
     CLAUSES,
     COMBINATORS,
@@ -71,6 +72,7 @@ class SpnLexer(RegexLexer):  # type: ignore[misc]  # Pygments has no types
             (_words(("if",), r"(?=\s*\()"), Name.Builtin),
             (_words(CALLED, r"(?=\s*\()"), Name.Builtin),
             (_words(STATEMENTS | CONTINUED), Keyword.Declaration),
+            (ACCEPT, Keyword.Declaration),
             (_words(CLAUSES), Keyword),
             (_words(CONSTANTS), Keyword.Constant),
             (_words(OPERATORS - set(CONSTANTS)), Operator.Word),

@@ -32,6 +32,7 @@ from spn.core.expr import nodes
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension, base_unit
 from spn.core.expr.nodes import ONE, Exact
 from spn.core.expr.units import TIME_WORDS, UNITS
+from spn.core.grouping import group_pairs
 from spn.core.measure import (
     DISCARDED,
     STALENESS,
@@ -104,6 +105,7 @@ def model_text(model: Model) -> str:
     statements += [_place(p) for p in net.places]
     statements += [_transition(t, units) for t in net.transitions]
     statements += _roles(net.roles)
+    statements += _acceptances(net)
     statements += [_measure(m, units) for m in model.measures]
     statements += [_property(p) for p in model.properties]
     statements += [_expectation(e, units) for e in model.expectations if not e.where]
@@ -225,7 +227,7 @@ def _common(t: Transition) -> list[ast.Clause]:
 
 def _of_timed(t: Timed, units: _Units) -> list[ast.Clause]:
     clauses = [_servers(t.servers)] if t.transfer is None or t.servers != "inf" else []
-    if t.memory is not Memory.RESTART:
+    if t.states_memory or t.memory is not Memory.RESTART:
         clauses.append(_clause("memory", names=(t.memory.value,)))
     clauses += [
         _clause(word, expression(x))
@@ -247,6 +249,12 @@ def _servers(servers: Servers) -> ast.Clause:
 
 
 # --- roles, measures and properties ---------------------------------------------------------------
+
+
+def _acceptances(net: Net) -> Iterator[ast.Accept]:
+    accepted = group_pairs((x.code, node) for x in net.acceptances for node in x.nodes)
+    for code, targets in accepted.items():
+        yield ast.Accept(code=_name(code), targets=tuple(map(_name, targets)), span=_SPAN)
 
 
 def _roles(roles: Roles) -> Iterator[ast.Role]:

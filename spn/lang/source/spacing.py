@@ -133,7 +133,7 @@ class _Spacing:
         token = self.tokens[at]
         if token.kind != "word":
             return False
-        if token.text in RESERVED:
+        if token.text in RESERVED or (at == 0 and token.text == "accept"):
             return token.text not in ("true", "false") and not (
                 token.text == "if" and self._is_call(at)
             )

@@ -406,6 +406,7 @@ RULES: dict[type, Rule] = {
     ast.Require: lambda s: f"require {write(s.condition)} : {write(s.message)}",
     ast.Traits: lambda s: f"traits {_list(s.words)}",
     ast.Role: lambda s: f"role {write(s.name)} : {_list(s.targets)}",
+    ast.Accept: lambda s: f"accept {write(s.code)} : {_list(s.targets)}",
     ast.Dist: lambda s: f"dist {write(s.name)}{_index(s.index)} = {write(s.distribution)}",
     ast.Link: lambda s: f"link {write(s.name)}{_index(s.index)}({_list(s.arguments)})",
     ast.Place: _place,

@@ -316,6 +316,14 @@ class Role(Statement):
 
 
 @immutable(kw_only=True)
+class Accept(Statement):
+    """``accept code : target, target``."""
+
+    code: Name
+    targets: tuple[Name, ...]
+
+
+@immutable(kw_only=True)
 class Dist(Statement):
     """``dist name = distribution``."""
 
@@ -696,7 +704,7 @@ def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912 (one c
             ]
         case Join(transition=transition, arcs=arcs, clauses=clauses):
             roots = [*_paths((transition, *statement.over)), *_of_arcs(arcs), *_of_clauses(clauses)]
-        case Role(targets=targets):
+        case Role(targets=targets) | Accept(targets=targets):
             roots = [*_paths(targets)]
         case Component(formals=formals):
             roots = [e for f in formals for e in (f.type, f.default)]

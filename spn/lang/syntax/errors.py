@@ -87,11 +87,11 @@ class ErrorContext:
     @property
     def at_boundary(self) -> bool:
         """Whether the token starts a statement or clause, or ends a block or the file."""
-        words = STATEMENTS | CONTINUED | AFTER_ARCS
         return (
             self.token.kind == "end"
             or self.token.text == "}"
-            or (self.token.kind == "word" and self.token.text in words)
+            or self.token.is_statement_keyword
+            or self.token.text in CONTINUED | AFTER_ARCS
         )
 
     def at(self, token: Tok) -> Span:
@@ -124,7 +124,7 @@ def explain(
     depth = sum(map(marks.count, "([")) - sum(map(marks.count, ")]"))
     if (
         begins_statement(ahead, depth)
-        and ahead.text in STATEMENTS
+        and ahead.is_statement_keyword
         and ahead.start > begin
         and problem.code != "E0106"
     ):
@@ -730,7 +730,7 @@ def _run(m: ErrorContext, start: int) -> str:
 def _comma(m: ErrorContext) -> Diagnostic | None:
     """Diagnose a trailing or missing comma."""
     if m.last.text == "," and (m.at_boundary or m.token.text in ("->", "~", ")", "]")):
-        ends = m.token.text in STATEMENTS or m.token.kind == "end"
+        ends = m.token.is_statement_keyword or m.token.kind == "end"
         help = (
             "remove it: a statement begins with its keyword, without a comma"
             if ends
@@ -1115,6 +1115,9 @@ def _no_statement(m: ErrorContext, word: Tok, near: str | None) -> Diagnostic:
 
 
 _STATEMENT_WORDS = {
+    **dict.fromkeys(
+        ("accept", "allow", "ignore"), "`accept CODE : NAME`, as in `accept W0310 : beat`"
+    ),
     "transition": "timed or immediate",
     "trans": "timed or immediate",
     "var": "param",
@@ -1234,7 +1237,7 @@ def _describe_expected(expected: frozenset[str]) -> str:
         for n in expected
         if n not in _OPERATORS
         and n.lower() not in STATEMENTS
-        and n not in ("$END", "COMMENT", "SPACE")
+        and n not in ("ACCEPT", "$END", "COMMENT", "SPACE")
     ]
     clauses = [n for n in names if n.lower() in AFTER_ARCS]
     if len(clauses) > 3:

@@ -32,6 +32,9 @@ OPERATORS = frozenset({"in", "and", "or", "not", "mod", "div", "true", "false"})
 
 RESERVED = STATEMENTS | CONTINUED | CLAUSES | OPERATORS
 
+# `accept` is a common name, so it begins a statement only if a code follows, as in the grammar.
+ACCEPT = r"accept(?=\s+(?:[A-Z]\d+\b|\w+\s*:))"
+
 TIMED_ONLY = frozenset({"servers", "memory", "speed", "scaled"})
 TRANSFER_ONLY = frozenset({"share", "cap", "latency"})
 AFTER_ARCS = (

@@ -338,6 +338,11 @@ class _Builder(lark.Transformer[Token, Any]):
         span = self._between(keyword, targets[-1])
         return ast.Role(name=self._name(name), targets=targets, span=span, doc=self._doc(keyword))
 
+    def accept(self, parts: list[Part]) -> ast.Accept:
+        keyword, code, targets = parts
+        span = self._between(keyword, targets[-1])
+        return ast.Accept(code=self._name(code), targets=targets, span=span, doc=self._doc(keyword))
+
     def default(self, parts: list[Part]) -> tuple[str, ast.Expr]:
         return "default", parts[0]
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from spn.core.immutable import immutable
-from spn.lang.syntax.keywords import CONTINUED, STATEMENTS
+from spn.lang.syntax.keywords import ACCEPT, CONTINUED, STATEMENTS
 
 _TOKEN = re.compile(
     r"""(?P<skip>\s+|//[^\n]*|/\*[\s\S]*?\*/)
@@ -18,6 +18,7 @@ _TOKEN = re.compile(
     |(?P<mark>->|\.\.|==|!=|<=|>=|[\s\S])""",
     re.VERBOSE,
 )
+_ACCEPT = re.compile(ACCEPT)
 
 
 @immutable()
@@ -28,6 +29,7 @@ class Tok:
     text: str
     start: int
     first: bool = False  # on its line
+    is_statement_keyword: bool = False
 
     @property
     def end(self) -> int:
@@ -47,7 +49,8 @@ def tokens(text: str, start: int) -> Iterator[Tok]:
         if kind == "skip":
             fresh = fresh or "\n" in match.group()
             continue
-        yield Tok(kind, match.group(), match.start(), fresh)
+        is_keyword = match.group() in STATEMENTS or bool(_ACCEPT.match(text, match.start()))
+        yield Tok(kind, match.group(), match.start(), fresh, is_keyword)
         fresh = False
     yield Tok("end", "", len(text), True)
 
@@ -56,11 +59,8 @@ def begins_statement(token: Tok, depth: int) -> bool:
     """Return whether a token starts a statement; in brackets it must start a line."""
     if token.text == "if":  # in an expression too
         return token.first
-    return (
-        token.kind == "word"
-        and token.text in STATEMENTS | CONTINUED
-        and (depth == 0 or token.first)
-    )
+    is_keyword = token.is_statement_keyword or token.text in CONTINUED
+    return is_keyword and (depth == 0 or token.first)
 
 
 def depth_after(token: Tok, depth: int) -> int:
@@ -121,7 +121,7 @@ def open_braces(text: str, end: int) -> list[Brace]:
             break
         if token.kind == "word" and token.text in CONTINUED:
             otherwise = closed
-        elif token.kind == "word" and (token.text in STATEMENTS) and (depth == 0 or token.first):
+        elif token.is_statement_keyword and (depth == 0 or token.first):
             last = token.start
             otherwise = None
         elif token.kind == "mark" and token.text == "{":

@@ -106,7 +106,7 @@ class JobTracker:
     def _leaves_clocks(self, t: Transition, place: str) -> bool:
         """Return whether a token that `t` takes from a place may have a clock that has not expired.
 
-        Such a clock continues if a token enters the place in the same instant.
+        Such a clock continues if `t` also puts a token into the place.
         """
         for clocked in self._compiled.token_places:
             if clocked.place.name == place:

@@ -10,9 +10,10 @@ speed group. The group tracks the work attained per clock since it was last idle
 stores the attained work at which it expires. A change of rate thus touches no clock. This is the
 virtual time of fair queueing (Demers, Keshav and Shenker, SIGCOMM 1989).
 
-After each firing and its immediate successors, the timed transitions are updated in the order of
-the net: surplus clocks stop and missing ones start. A choice among two or more transitions, clocks,
-mixture components or rows of a joint distribution uses one uniform number.
+A firing at once stops the clocks whose tokens it takes, if others may replace these tokens. In the
+next tangible marking, the timed transitions are updated in the order of the net: surplus clocks stop
+and missing ones start. A choice among two or more transitions, clocks, mixture components or rows of
+a joint distribution uses one uniform number.
 
 docs/theory/semantics.md states the rules for ties, latencies and vanishing initial markings.
 """
@@ -36,10 +37,12 @@ from spn.core.distributions.leaves import draw_leaf
 from spn.core.distributions.random import Random, Source, seeds_of
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
+from spn.core.grouping import group_pairs
 from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Order, Timed, initial_marking, transition_index
 from spn.core.net.queues import find_fifo_inputs
+from spn.core.net.token_clocks import list_renewals
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import (
@@ -95,8 +98,8 @@ class SuspendedClock:
 class TokenList:
     """The individual tokens of a place, numbered from 1 in order of arrival.
 
-    ``departed`` holds those that have left since the last tangible marking. ``entries`` lists
-    them and the present ones, the oldest first, each with the number of the firing that brought it.
+    ``departed`` holds those that the current firing has taken. ``entries`` lists them
+    and the present ones, the oldest first, each with the number of the firing that brought it.
     """
 
     place: int
@@ -125,7 +128,7 @@ class TokenList:
         return next(entry for entry in self.entries if entry[0] not in self.departed)
 
     def forget_departed(self) -> None:
-        """End the instant in which departed tokens can come back."""
+        """End the firing in which departed tokens can come back."""
         self.entries = [entry for entry in self.entries if entry[0] not in self.departed]
         self.departed.clear()
 
@@ -224,6 +227,11 @@ class Trajectory:
             self.token_lists.append(TokenList(place, fifo, bool(clocked.ageing)))
             for t in clocked.per_token:
                 self.stations[transition_index(compiled.net)[t.name]].token_list = k
+        by_place = group_pairs((x.place, x) for x in compiled.interruptions).values()
+        # By transition: the interruptions that its firing can cause.
+        self.interruptions = group_pairs(
+            (taker.name, x) for group in by_place for x in group for taker in x.takers
+        )
         component = {g: k for k, x in enumerate(components(compiled.groups)) for g in x}
         self.speed_groups = [
             SpeedGroupState(members=g.members, component=component[i], transfer=bool(g.links))
@@ -524,10 +532,11 @@ class Trajectory:
         if self.token_lists:
             self.token_moves += 1
             self._match_tokens(semantics.token_flow(self.rules, t, before)[1])
-        names = self.rules.transitions[t].transition.resets
-        reset.update(
-            i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names
-        )
+            self._release_departed_tokens()
+        self._reset_clocks(t, reset)
+        for x in self.interruptions.get(self.rules.net.transitions[t].name, ()):
+            supplied = self.marking[self.rules.places[x.place]] // x.multiplicity
+            self._limit_clocks(self._get_station(x.transition.name), supplied)
         self._at_instant.append(t)
         if len(self._at_instant) > self._limit:
             raise zero_time_loop(
@@ -538,6 +547,33 @@ class Trajectory:
             self.meter.fired(t, before)
             if self.on_firing is not None:
                 self.on_firing(t, self.marking, self.time)
+
+    def _get_station(self, name: str) -> TransitionClocks:
+        return self.stations[transition_index(self.rules.net)[name]]
+
+    def _reset_clocks(self, t: int, reset: set[int]) -> None:
+        """Discard the clocks that a self-loop resets for its token, and add the others to `reset`."""
+        transition = self.rules.net.transitions[t]
+        renewals = []
+        if t in self.stations and self.stations[t].token_list is not None:
+            renewals = list_renewals(self.rules.net, transition)
+        for name in transition.resets:
+            s = self._get_station(name)
+            if name in renewals:
+                assert self.expired is not None
+                n_suspended = len(s.suspended)
+                self._release(s, self.expired.token)
+                del s.suspended[n_suspended:]
+            else:
+                reset.add(s.index)
+
+    def _release_departed_tokens(self) -> None:
+        """Stop the clocks of the tokens that a firing has taken and not put back."""
+        for tokens, clocked in zip(self.token_lists, self.compiled.token_places, strict=True):
+            for token in tokens.departed:
+                for t in clocked.per_token:
+                    self._release(self._get_station(t.name), token)
+            tokens.forget_departed()
 
     def _match_tokens(self, produced: dict[int, int]) -> None:
         """Remove or add individual tokens until there are as many as the marking says."""
@@ -584,24 +620,14 @@ class Trajectory:
                 raise too_many_clocks_error(s.transition, needed[t])
             if s.token_list is not None:
                 self._align_with_tokens(s, self.token_lists[s.token_list], needed[t])
-            while len(s.running) > needed[t]:
-                # No number is drawn if all clocks have to stop.
-                self._stop_one(s, self._pick(len(s.running)) if needed[t] else len(s.running) - 1)
+            self._limit_clocks(s, needed[t])
             while len(s.running) < needed[t]:
                 self._start_one(s)
-        for tokens in self.token_lists:
-            tokens.forget_departed()
         self._update_rates()
         self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
 
     def _align_with_tokens(self, s: TransitionClocks, tokens: TokenList, count: int) -> None:
-        """Stop the clocks of departed tokens, and run one for ``count`` tokens: all or none."""
-        for token in tokens.departed:
-            owners = [c.token for c in s.running]
-            if token in owners:
-                self._stop_one(s, owners.index(token))
-            elif token in s.held:
-                s.suspended.append(s.held.pop(token))
+        """Run one clock for each of ``count`` tokens, which are all tokens of the place or none."""
         while len(s.running) > count:
             token = s.running[-1].token
             self._stop_one(s, len(s.running) - 1)
@@ -655,6 +681,20 @@ class Trajectory:
             s.running.pop()
         s.suspended.clear()
         s.held.clear()
+
+    def _limit_clocks(self, s: TransitionClocks, count: int) -> None:
+        """Stop random clocks until at most ``count`` are running."""
+        while len(s.running) > count:
+            # No number is drawn if all clocks have to stop.
+            self._stop_one(s, self._pick(len(s.running)) if count else len(s.running) - 1)
+
+    def _release(self, s: TransitionClocks, token: int) -> None:
+        """Take a token's clock from it. Work that the memory policy keeps can go to any token."""
+        owners = [c.token for c in s.running]
+        if token in owners:
+            self._stop_one(s, owners.index(token))
+        elif token in s.held:
+            s.suspended.append(s.held.pop(token))
 
     def _stop_one(self, s: TransitionClocks, which: int) -> None:
         """Preempt a running clock."""

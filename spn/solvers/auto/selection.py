@@ -172,7 +172,7 @@ def solve(
         result = add_properties(solve_measures(model, method, options), model, options)
     if model.has_free_sweep:
         result = result.with_notes(Note("sweeps are evaluated by spn.sweep"))
-    return result.with_warnings(model.warnings)
+    return result.with_model_notes(model)
 
 
 def solve_measures(model: Model, method: str | Solver, options: Options) -> Result | None:

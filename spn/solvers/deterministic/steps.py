@@ -19,6 +19,7 @@ from spn.core.expr.nodes import Exact, exact
 from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking, transition_index
 from spn.solvers.deterministic.sharing import link_rates
 
@@ -104,6 +105,7 @@ class Steps:
         self.place = index_items(self.timed)
         self.atoms = {t: self._atoms(self._transition(t)) for t in self.timed}
         self.number = transition_index(net)
+        self._interruptible = [self.number[name] for name in find_interruptible(net)]
         self._needed: dict[Marking, tuple[int, ...]] = {}
 
     def first(self) -> State:
@@ -244,6 +246,8 @@ class Steps:
         choices = semantics.enabled_immediates(self.rules, s.marking)
         if not choices:
             return Departure(ZERO, tuple(self._update_clocks(s)), {})
+        if interrupted := self.list_interrupted(s):
+            return Departure(ZERO, tuple(self._interrupt(interrupted[0], s)), {})
         weighted = [(t, self._rational(w)) for t, w in choices]
         total = sum(w for _, w in weighted)
         branches = []
@@ -256,6 +260,21 @@ class Steps:
             )
             branches.append(Branch(w / total, state, t if s.kind == SETTLING else None))
         return Departure(ZERO, tuple(branches), {})
+
+    def list_interrupted(self, s: State) -> list[int]:
+        """Return the transitions that must stop a clock before the next immediate one fires."""
+        return [
+            t
+            for t in self._interruptible
+            if len(s.clocks[self.place[t]].running)
+            > semantics.count_supplied_clocks(self.rules, t, s.marking)
+        ]
+
+    def _interrupt(self, t: int, s: State) -> Iterable[Branch]:
+        """Stop a random clock of a transition."""
+        k = self.place[t]
+        for p, own in self._stop_clock(t, s.clocks[k]):
+            yield Branch(p, s._replace(clocks=(*s.clocks[:k], own, *s.clocks[k + 1 :])))
 
     def needed(self, m: Marking) -> tuple[int, ...]:
         """Return the number of running clocks of each timed transition."""

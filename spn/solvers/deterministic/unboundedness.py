@@ -45,12 +45,14 @@ def repeatable_from(steps: Steps, path: Sequence[State]) -> tuple[int, int] | No
     """Find positions (start, end) on a timed run whose steps can repeat for ever and add tokens.
 
     The clocks must be equal at both ends, and the added tokens must not enable an immediate
-    transition or start a clock anywhere in between.
+    transition, start a clock or prevent an interruption anywhere in between.
     """
     r = steps.rules
 
     def activity(s: State) -> object:
-        return semantics.enabled_immediates(r, s.marking) or steps.needed(s.marking)
+        if immediates := semantics.enabled_immediates(r, s.marking):
+            return immediates, steps.list_interrupted(s)
+        return steps.needed(s.marking)
 
     tangible = [k for k, s in enumerate(path) if s.kind == TANGIBLE]
     for start in reversed(tangible[:-1]):

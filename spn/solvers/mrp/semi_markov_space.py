@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.arrays import Floats, Ints, split_by_label
+from spn.core.arrays import Floats, Ints
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.expr.nodes import as_node, constant
@@ -20,13 +20,14 @@ from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.bounded_search import settle, visit_markings
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import Net, Timed, timed_transitions, transition_index
 from spn.solvers.mrp.race import Race, Runner
 from spn.statespace.batch import ClockCounter
 from spn.statespace.explore import state_space_of
 from spn.statespace.graph import explore_graph
+from spn.statespace.interruptions import find_survivals
 from spn.statespace.space import Limits, StateSpace
-from spn.statespace.vanishing import passages
 
 CODE = "E0683"
 
@@ -96,7 +97,7 @@ class _ProcessBuilder:
                 running = semantics.running_clocks(r, k, m)
                 if running > 1:
                     raise self._several(t, np.array(m))
-                if not running:
+                if not running or t.name in find_interruptible(self.net):
                     continue
                 for fired, after in firings:
                     if (
@@ -112,37 +113,23 @@ class _ProcessBuilder:
     def check_firings(self) -> Ints:
         """Check that no general clock outlives a timed firing, and return the source of each."""
         graph = self.graph
-        passing = passages(
-            semantics.rules(self.plain), graph, np.zeros((len(graph.source), 0)), self.limits.memory
-        )
-        source = self.number[graph.source[self.timed]]
-        arcs, targets, probabilities = passing.list_outcomes(graph.target[self.timed])
-        ends = [
-            (self.number[targets[at]], probabilities[at])
-            for at in split_by_label(arcs, len(source))
-        ]
-        self._fresh(source, ends)
-        return source
-
-    def _fresh(self, source: Ints, ends: Sequence[tuple[Ints, Floats]]) -> None:
-        """Raise unless every firing resamples all general clocks."""
-        tangible = np.flatnonzero(~self.graph.vanishing)
-        rows = np.asarray(self.graph.markings[tangible])
+        tangible = np.flatnonzero(~graph.vanishing)
+        rows = np.asarray(graph.markings[tangible])
         clocks = ClockCounter(self.net)
-        running = {t.name: clocks.running(self.index[t.name], rows) for t in self.general}
+        source = self.number[graph.source[self.timed]]
+        fired = graph.transition[self.timed]
         for t in self.general:
-            on = running[t.name]
-            if (on > 1).any():
-                raise self._several(t, rows[int(np.flatnonzero(on > 1)[0])])
-            for arc, i, (targets, _) in zip(
-                self.timed.tolist(), source.tolist(), ends, strict=True
-            ):
-                if (
-                    self.graph.transition[arc] != self.index[t.name]
-                    and on[i]
-                    and (on[targets] > 0).any()
-                ):
-                    raise self._outlives(t, int(self.graph.transition[arc]), rows[i])
+            counts = clocks.running(self.index[t.name], rows)
+            if (counts > 1).any():
+                raise self._several(t, rows[np.argmax(counts > 1)])
+            running = np.zeros(len(graph.vanishing), dtype=bool)
+            running[tangible] = counts > 0
+            survives = find_survivals(self.net, graph, t, running)[graph.target[self.timed]]
+            outlives = (fired != self.index[t.name]) & (counts[source] > 0) & survives
+            if outlives.any():
+                first = np.argmax(outlives)
+                raise self._outlives(t, int(fired[first]), rows[source[first]])
+        return source
 
     def _several(self, t: Timed, marking: Ints) -> AnalysisError:
         return self._error(t, f"several clocks of {t.name} run", marking)

@@ -44,6 +44,7 @@ from spn.core.net.general_clock import (
     general_transitions,
     repeats,
 )
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import Net, Timed, name_tokens, timed_transitions
 from spn.core.net.phase_expansion import skeleton
 from spn.core.note import Note, note_not_converged
@@ -102,7 +103,8 @@ class MRPSolver(ctmc.ChainSolver):
         if self.algorithm == "semi-markov":
             return [*reasons, *semi_markov.check(model)]
         # With one clock, `memory repeat` (E0611) is supported.
-        return [*(d for d in reasons if d.code != "E0611"), *_check_queries(model)]
+        reasons = [d for d in reasons if d.code != "E0611"]
+        return [*reasons, *_check_repetitions(model.net), *_check_queries(model)]
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         """Explore the regenerative process and report its number of markings."""
@@ -175,6 +177,19 @@ def _check_transition(t: Timed) -> Iterator[Diagnostic]:
             if t.distribution.mean()
             else "use an immediate transition",
         )
+
+
+def _check_repetitions(net: Net) -> Iterator[Diagnostic]:
+    """Reject work that is repeated without a pause, since no state would show the interruption."""
+    for t in timed_transitions(net):
+        if repeats(t) and t.name in find_interruptible(net):
+            yield Diagnostic(
+                code="E0611",
+                message=f"{t.name} has memory repeat, and may be interrupted and started again in "
+                "the same instant",
+                span=t.span,
+                help="simulate the net",
+            )
 
 
 def _check_queries(model: Model) -> Iterator[Diagnostic]:

@@ -16,9 +16,11 @@ import numpy as np
 from spn.core import budget
 from spn.core.arrays import Flags
 from spn.core.expr.nodes import ONE
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import OUTPUT, Net, Timed, timed_transitions
 from spn.statespace.components import strong_components
+from spn.statespace.interruptions import find_shortages
 from spn.statespace.space import Graph
 from spn.structural.incidence import incidence
 from spn.structural.lp import solve_program
@@ -56,7 +58,10 @@ def _may_avoid(net: Net, graph: Graph, avoided: int) -> bool:
     for i, t in enumerate(net.transitions):
         if isinstance(t, Timed) and t.servers == 1:
             enabled = np.bincount(component[graph.transition == i], minlength=count)
-            can_stay &= fires[:, i] | (enabled < tangible)
+            may_stop = enabled < tangible
+            if t.name in find_interruptible(net):
+                may_stop[label[find_shortages(net, graph, t)]] = True
+            can_stay &= fires[:, i] | may_stop
     return any(_may_keep_up(net, row) for row in np.unique(fires[can_stay], axis=0))
 
 

@@ -32,6 +32,7 @@ from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant, exact, has_power
 from spn.core.net import semantics
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
     Marking,
@@ -55,6 +56,7 @@ from spn.solvers.verification.extremes import (
     favour_windows,
 )
 from spn.solvers.verification.fairness import preserves_liveness
+from spn.statespace.interruptions import find_shortages, find_survivals
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import (
     COMPILE_WORK,
@@ -132,7 +134,7 @@ def find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
     """Yield (b, a) if, with probability 1, transition a ends each clock of b before it expires.
 
     The single clock of a must run whenever one of b does, and be shorter. Its firing must disable
-    or reset b, and nothing may reset a alone.
+    or reset b, and nothing may reset or interrupt a alone.
     """
     index = transition_index(net)
     ranges = [(t, r) for t in timed_transitions(net) if (r := _delay_range(t))]
@@ -142,13 +144,11 @@ def find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
         running[graph.source[graph.transition == index[b.name]]] = True
         if not winners or b.memory is not Memory.RESTART or not running.any():
             continue
-        survives = running.copy()  # a clock of b outlasts the vanishing markings on the way
-        passing = graph.vanishing[graph.source]
-        while (new := passing & survives[graph.target] & ~survives[graph.source]).any():
-            budget.spend(10 + len(graph.source) // 100)
-            survives[graph.source[new]] = True
+        survives = find_survivals(net, graph, b, running)
         for a in winners:
             budget.spend(10 + len(graph.source) // 100)
+            if a.name in find_interruptible(net) and survives[find_shortages(net, graph, a)].any():
+                continue
             races = (graph.transition == index[a.name]) & running[graph.source]
             if (
                 len(np.unique(graph.source[races])) == running.sum()

@@ -7,33 +7,22 @@ requires that nothing else happens to its replica meanwhile, except that the wor
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
 from spn.core import budget
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import ONE, Atom, BinaryOp, Node, Number, as_node, constant, walk
+from spn.core.expr.nodes import Atom, BinaryOp, Node, Number, as_node, constant, walk
 from spn.core.measure import Average, Throughput, Utilisation, list_atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.enabling import clock_count_expression
 from spn.core.net.folding import Aggregate, ReplicaClass, assume_equal_markings
+from spn.core.net.interruptions import find_interruptible
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import (
-    INPUT,
-    OUTPUT,
-    ArcKind,
-    Immediate,
-    Memory,
-    Net,
-    Timed,
-    Transition,
-    count_nodes,
-    immediate_transitions,
-    timed_transitions,
-)
+from spn.core.net.model import INPUT, Memory, Net, Timed, Transition, count_nodes, timed_transitions
 from spn.core.net.queues import has_shared_queue
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.replicas.counts import Folder, NotFoldableError, combine
@@ -142,6 +131,7 @@ def count_replicas(model: Model, counter_type: type[ClassCounter]) -> Model:
         counter = counter_type(model.net, replicas)
         keeps_order &= counter.keeps_order()
         net = counter.build_net()
+        counter.check_interruptions(net)
         budget.spend(COUNTING_WORK * (len(net.places) + len(net.transitions)))
         transitions = tuple(map(counter.finish, net.transitions))
         properties = tuple(
@@ -198,21 +188,25 @@ class ClassCounter(Folder):
                     raise NotFoldableError(f"{u.name} changes a replica during {t.name}")
 
     def _check_cancellations(self, t: Timed) -> None:
-        """Check that cancelled work cannot start again in the same instant and keep its clock."""
+        """Check that no firing both cancels and starts work, which the counts would not show."""
         running = self.moves[t.name].keys()
         for u in (u for u in self.touching if t.name not in u.resets):
-            immediates = [
-                self.moves[x.name] for x in _list_unblocked(u, self.net) if x.name in self.moves
-            ]
             own = self.moves[u.name]
             cancels = any(own[s].after != s for s in running & own.keys())
-            reached = [move.after for move in own.values()] if cancels else []
-            for s in reached:  # grows during the loop
-                reached += {moves[s].after for moves in immediates if s in moves}.difference(
-                    reached
-                )
-            if any(s in self.moves[clock.name] for s in reached for clock in self.clocks):
+            reached = {move.after for move in own.values()}
+            if cancels and any(reached & self.moves[clock.name].keys() for clock in self.clocks):
                 raise NotFoldableError(f"{u.name} interrupts {t.name} for no time")
+
+    def check_interruptions(self, counted: Net) -> None:
+        """Reject a shared clock that may be interrupted within an instant, in either net.
+
+        Counting turns tests of the replicas into input arcs, and some input arcs into guards, so the
+        two nets would not agree on when that happens.
+        """
+        timed = (t for t in self.touching if isinstance(t, Timed))
+        for t in timed:
+            if t.name in find_interruptible(self.net) or t.name in find_interruptible(counted):
+                raise NotFoldableError(f"{t.name} may be interrupted for no time")
 
     def finish(self, t: Transition) -> Transition:
         """Let a transition reset the copies of those that it names, and drop its empty arcs."""
@@ -268,14 +262,3 @@ def _check_transition(t: Transition, owners: Mapping[str, ReplicaClass]) -> None
         is_shared = any(c.row not in owners for c in columns_of(t.distribution))
         if not isinstance(t.scale, Number) or is_shared:
             raise NotFoldableError(f"the work of {t.name} depends on others")
-
-
-def _list_unblocked(t: Transition, net: Net) -> Iterator[Immediate]:
-    """Yield the immediate transitions that the outputs of `t` do not inhibit until time passes."""
-    immediates = immediate_transitions(net)
-    held = {a.place for a in t.arcs if a.kind is OUTPUT and a.multiplicity == ONE}
-    held -= {a.place for u in immediates for a in u.arcs if a.kind in (INPUT, ArcKind.FLUSH)}
-    for u in immediates:
-        inhibitors = (a for a in u.arcs if a.kind is ArcKind.INHIBITOR and a.multiplicity == ONE)
-        if held.isdisjoint(a.place for a in inhibitors):
-            yield u

@@ -261,7 +261,7 @@ def test_no_hover_outside_names() -> None:
 
 
 def test_every_word_of_the_language_is_explained() -> None:
-    assert set(help.STATEMENTS) == STATEMENTS
+    assert set(help.STATEMENTS) == STATEMENTS | {"accept"}
     assert set(help.CLAUSES) == AFTER_ARCS | {"flush", "capacity", "order"}
     assert set(help.CLAIMS) == set(CLAIMS)
     assert set(help.MEASURES) == set(MEASURES)

@@ -402,10 +402,8 @@ def test_the_skeleton_reaches_the_same_markings():
     assert {tuple(m) for m in explore(skeleton(net)).markings.tolist()} == expanded
 
 
-def test_immediates_of_the_model_come_before_all_adjustments():
-    """The clock sees only what is enabled before and after: a job that leaves and comes back by
-    immediates keeps its work.
-    """
+def test_a_job_that_leaves_and_returns_at_once_starts_again():
+    """An attempt succeeds if four phases of rate 4 end before an interruption of rate 100."""
     b = NetBuilder()
     for place, k in (("job", 1), ("tick", 1), ("x", 0), ("y", 0)):
         b.place(place, k)
@@ -413,4 +411,5 @@ def test_immediates_of_the_model_come_before_all_adjustments():
     b.timed("blink", "tick", "x", rate=100)
     b.immediate("off", ["x", "job"], "y", priority=1)
     b.immediate("on", "y", ["job", "tick"], priority=3)
-    assert exact(model(b, x=X("work")))["x"] == pytest.approx(1, rel=1e-10)
+    success = (4 / 104) ** 4
+    assert exact(model(b, x=X("work")))["x"] == pytest.approx(100 * success / (1 - success))

@@ -50,10 +50,14 @@ def assert_simulates(model, expected):
             + "timed shock : p -> idle ~ weibull(shape = 0.5, scale = 4)  servers inf",
             math.exp(-1 / 8 - 1 / 2),
         ),
-        (REPLY.format("uniform(0, 2)") + "timed beat : p -> p ~ det(0.3)  servers inf", 0.5),
         (
-            """place tried  timed try : p -> tried ~ det(0.3)  servers inf
-            immediate again : tried -> p  weight 4  immediate done : tried -> idle""",
+            REPLY.format("uniform(0, 2)")
+            + "timed beat : p -> p ~ det(0.3)  servers inf  accept W0310 : beat",
+            0.5,
+        ),
+        (
+            """timed again : p -> p ~ det(0.3)  servers inf  weight 4  resets done
+            timed done : p -> idle ~ det(0.3)  servers inf""",
             0.8**3,
         ),
     ],
@@ -153,7 +157,7 @@ def test_unstated_order_is_reported():
         ("timed crash : p, flush p -> #p*idle ~ det(5)  servers 1", {}),
         ("timed crash : #p*p -> #p*idle ~ det(5)  servers 1", {}),
         ("immediate batch : 3*p -> 3*idle", {}),
-        ("timed look : p -> p ~ det(5)  servers 1", {}),
+        ("timed look : p -> p ~ det(5)  servers 1  accept W0310 : look", {}),
         (OUTAGES + "immediate drop : p, ?down -> idle", {}),
     ],
 )

@@ -1,0 +1,85 @@
+"""The ``accept`` statement, by which a file silences one warning for the nodes that it names."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+
+from spn.core.errors import Diagnostic, Severity
+from spn.core.grouping import group_pairs
+from spn.core.net.model import Acceptance
+from spn.core.source import Source
+from spn.lang.evaluate import Frame
+from spn.lang.names import Names
+from spn.lang.scope import EvaluationError, Kind, Report, Scope
+from spn.lang.syntax import ast
+
+# The warnings that are about places or transitions.
+ACCEPTABLE = (
+    "W0201",
+    *(f"W{number:04}" for number in range(301, 311)),
+    *(f"W{number:04}" for number in range(320, 324)),
+)
+
+
+def check_acceptance(statement: ast.Accept, scope: Scope, report: Report) -> None:
+    """Check that a statement names a warning about nodes, and that these nodes are declared."""
+    code = statement.code.text
+    if re.fullmatch(r"E\d{4}", code):
+        message = f"{code} is the code of an error, and errors cannot be accepted"
+        help = f"`spn check --explain {code}` shows how to repair it"
+        report.error("E0237", message, statement.code.span, help=help)
+    elif code not in ACCEPTABLE:
+        message = f"{code} is not the code of a warning about places or transitions"
+        help = "the warnings that can be accepted are W0201, W0301 to W0310, and W0320 to W0323"
+        report.error("E0237", message, statement.code.span, help=help)
+    for target in statement.targets:
+        scope.find(_get_kind(target, scope), target, report, stars=True)
+
+
+def _get_kind(target: ast.Name, scope: Scope) -> Kind:
+    is_place = scope.leads_to(Kind.PLACE, target) and not scope.leads_to(Kind.TRANSITION, target)
+    return Kind.PLACE if is_place else Kind.TRANSITION
+
+
+def resolve_acceptances(
+    statements: Iterable[tuple[ast.Accept, Frame]], names: Names
+) -> Iterator[Acceptance]:
+    """Yield the full names for each target. All nodes must have been declared."""
+    for statement, frame in statements:
+        names.report.instance = frame
+        for target in statement.targets:
+            try:
+                nodes = names.resolve_all(_get_kind(target, frame.scope), target, frame)
+            except EvaluationError:
+                names.report.has_skipped = True
+            else:
+                yield Acceptance(code=statement.code.text, nodes=tuple(nodes), span=target.span)
+
+
+def drop_accepted(
+    warnings: Iterable[Diagnostic], acceptances: Sequence[Acceptance]
+) -> list[Diagnostic]:
+    """Return the warnings that are not accepted for any of their nodes."""
+    accepted = {(x.code, node) for x in acceptances for node in x.nodes}
+    return [w for w in warnings if accepted.isdisjoint((w.code, node) for node in w.nodes)]
+
+
+def warn_unmatched(
+    warnings: Iterable[Diagnostic], acceptances: Sequence[Acceptance], source: Source
+) -> Iterator[Diagnostic]:
+    """Warn about the names in a file's own ``accept`` statements that silence nothing.
+
+    In a loop or a component, one copy of the statement is enough to justify it.
+    """
+    raised = {(w.code, node) for w in warnings for node in w.nodes}
+    own = (x for x in acceptances if x.span.source is source)
+    for (code, span), copies in group_pairs(((x.code, x.span), x) for x in own).items():
+        if raised.isdisjoint((code, node) for x in copies for node in x.nodes):
+            yield Diagnostic(
+                code="W0205",
+                message=f"there is no warning {code} about {span.text} to accept",
+                span=span,
+                help="remove the name, or correct it or the code",
+                severity=Severity.WARNING,
+            )
