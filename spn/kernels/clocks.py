@@ -260,14 +260,17 @@ def update_token_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> v
 @exceptval(check=False)
 def interrupt_clocks(sim: pointer[Simulation], fired: pointer[Transition]) -> void:
     """Stop the clocks whose tokens a firing has taken, before other tokens can replace these."""
+    if sim.clock_rates != NULL:  # The direct method has no clocks.
+        return
     net = address(sim.net)
+    interrupter = net.interrupters + fired.interrupter
     for k in net.indices[fired.moved_tokens.begin : fired.moved_tokens.end]:
         release_departed_tokens(sim, k)
-    for t in net.indices[fired.renewals.begin : fired.renewals.end]:
+    for t in net.indices[interrupter.renewals.begin : interrupter.renewals.end]:
         n_suspended = sim.transitions[t].n_suspended
         release_token_clock(sim, t, sim.expired_token)
         sim.transitions[t].n_suspended = n_suspended  # A reset discards the work.
-    for k in net.indices[fired.contested.begin : fired.contested.end]:
+    for k in net.indices[interrupter.contested.begin : interrupter.contested.end]:
         contested = net.contested_places + k
         tokens = sim.context.marking[contested.place]
         for i in range(contested.demands.begin, contested.demands.end):

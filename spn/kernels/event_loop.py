@@ -22,7 +22,7 @@ from cython.cimports.libc.math import INFINITY, fabs
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import TIME_SLICE, Index, Status, wall_time
 from cython.cimports.spn.kernels.state import Firing, Simulation
-from cython.cimports.spn.kernels.tables import RewardType, Transition
+from cython.cimports.spn.kernels.tables import RewardType
 
 from spn.kernels.clocks import (
     expire_clock,
@@ -127,19 +127,10 @@ def process_event(sim: pointer[Simulation], horizon: double) -> void:
             span_size(averages),
         )
     else:
-        follow_firing(sim, transition)
+        propagate(sim, transition)
+        if transition.interrupter >= 0:
+            interrupt_clocks(sim, transition)
         sim.state.settled = False
-
-
-@cfunc
-@inline
-@nogil
-@exceptval(check=False)
-def follow_firing(sim: pointer[Simulation], transition: pointer[Transition]) -> void:
-    """Do what cannot wait until the marking is tangible. The direct method has no clocks to stop."""
-    propagate(sim, transition)
-    if transition.interrupts and sim.clock_rates == NULL:
-        interrupt_clocks(sim, transition)
 
 
 @cfunc
@@ -215,7 +206,10 @@ def settle(sim: pointer[Simulation]) -> void:
             if t < 0:
                 sim.status = Status.UNDEFINED
             elif fire(sim, t):
-                follow_firing(sim, sim.net.transitions + t)
+                transition = sim.net.transitions + t
+                propagate(sim, transition)
+                if transition.interrupter >= 0:
+                    interrupt_clocks(sim, transition)
         if sim.status != Status.RUNNING:
             return
     if sim.clock_rates == NULL and state.n_stale_timed > 1:  # clocks draw in the order of the net

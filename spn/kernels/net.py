@@ -58,6 +58,7 @@ class NetTables:
         load_table(arena, tables.shared_places, address(net.shared_places))
         load_table(arena, tables.gates, address(net.gates))
         load_table(arena, tables.token_places, address(net.token_places))
+        load_table(arena, tables.interrupters, address(net.interrupters))
         load_table(arena, tables.contested_places, address(net.contested_places))
         load_table(arena, tables.demands, address(net.demands))
         load_table(arena, tables.groups, address(net.groups))

@@ -77,7 +77,7 @@ cdef struct Dependents:  # what to update after a change of the marking; ascendi
     Span speeds  # groups
     Span subexpressions  # programs
 
-cdef struct Transition:
+cdef struct Transition:  # At 256 bytes it is indexed by a shift. A larger one costs 2 % of the speed.
     # enabling
     Span conditions  # those on shared places come last
     int guard
@@ -104,9 +104,9 @@ cdef struct Transition:
     int member  # position in its group
     double latency  # ticks
     Quantity speed
-    char interrupts  # it has `contested` places, or moves tokens that own clocks
     char can_tie  # some values of its work have a positive probability
     # rarely used
+    int interrupter  # if it takes from contested places, or takes tokens that own clocks
     int n_private  # conditions on unshared places
     Span changed_shared  # shared places
     Span resets
@@ -124,6 +124,8 @@ cdef struct Transition:
     int token_column  # position in TokenPlace.per_token
     Span moved_tokens  # token places
     Span queues  # the token places whose oldest token decides whether it is its turn
+
+cdef struct Interrupter:  # a transition that can stop the clocks of others directly after its firing
     Span renewals  # the transitions that it resets for its own token only
     Span contested  # the contested places from which it takes tokens
 
@@ -199,6 +201,7 @@ cdef struct Net:
     SharedPlace* shared_places
     Gate* gates
     TokenPlace* token_places
+    Interrupter* interrupters
     ContestedPlace* contested_places
     Demand* demands
     Group* groups
@@ -219,6 +222,7 @@ ctypedef fused Record:
     SharedPlace
     Gate
     TokenPlace
+    Interrupter
     ContestedPlace
     Demand
     Group

@@ -269,11 +269,13 @@ def _check_reset(
     for_all_tokens = set(mover.resets).difference(list_renewals(net, mover))
     names = _name_first(t for t in clocks if t.name in for_all_tokens and clocked_input(t))
     if names and _may_exceed(net, place, 1):
+        repair = "delete the `resets`, since each token gets its own clocks anyway"
+        if place in find_arc_places(mover, INPUT) & find_arc_places(mover, OUTPUT):
+            repair = f"for one token only, make {mover.name} timed, with `servers inf` and no other input"
         yield _warn_about_clocks(
             f"{mover.name} resets {join_names(names)} for all tokens in {place}, not only for the "
             "one that it moves",
-            "delete the `resets`, since each token gets its own clocks anyway; if all tokens "
-            "should start again",
+            f"{repair}; if all tokens should start again",
             mover,
             (place, *names),
         )
@@ -288,10 +290,11 @@ def _check_self_loop(
         return
     restarting = (t for t in clocks if t.memory is not Memory.RESUME)
     if names := _name_first(t for t in restarting if _may_stay_enabled(net, t, mover)):
+        clauses = " or ".join(f"`resets {name}`" for name in names)
         yield _warn_about_clocks(
             f"{mover.name} takes a token of {place} and puts it back, which does not restart "
             f"{join_names(names)}",
-            f"for a new delay, as in a retry, add `resets {names[0]}` to {mover.name}; if the "
+            f"for a new delay, as in a retry, add {clauses} to {mover.name}; if the "
             "delay should run on, as during a heartbeat",
             mover,
             (place, *names),

@@ -186,7 +186,7 @@ def compute_measures(task: Task, report: Report) -> Panel:
     """Solve the model, and show how each value differs from the one before the last edit."""
     (revision,) = task.revisions
     model = _add_default_measures(_load(revision))
-    result = _solve(model, report, **_read_options(revision))
+    result = _solve(model, report, **_read_options(revision)).with_notes(*model.notes)
     _values, *classes = result.measure_blocks()
     values = _tabulate(result.measures, "value", revision.previous)
     notes = list(result.list_notes())

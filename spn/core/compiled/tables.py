@@ -34,6 +34,7 @@ from spn.core.grouping import group_pairs, index_items
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.interruptions import Interruption
 from spn.core.net.model import (
+    FLUSH,
     INFINITE,
     INPUT,
     OUTPUT,
@@ -62,13 +63,11 @@ NO_DEPENDENTS = dict.fromkeys(
 # The fields that an immediate transition with constant arcs does not need.
 DEFAULTS: Record = {
     **dict.fromkeys(("group", "ordinal", "member", "gate", "sole_input"), -1),
-    **dict.fromkeys(("token_place", "token_column"), -1),
+    **dict.fromkeys(("token_place", "token_column", "interrupter"), -1),
     **dict.fromkeys(
         ("single_clock", "keeps_work", "repeats_work", "can_tie", "factor", "latency"), 0
     ),
     **dict.fromkeys(("leaves", "arcs", "changes", "impulses", "moved_tokens", "queues"), EMPTY),
-    **dict.fromkeys(("renewals", "contested"), EMPTY),
-    "interrupts": False,
     "servers": 1,
     "scale": UNIT,
     "speed": UNIT,
@@ -467,31 +466,42 @@ class Tables:
                 self.transitions[i].update(token_place=k, token_column=column)
 
     def _add_demands(self, interruptions: Sequence[Interruption]) -> None:
-        """List what clocks need of each contested place, and tell the transitions that take from it."""
+        """List what clocks need of each contested place, and the transitions that take from it."""
         self.demands: list[Record] = []
         self.contested_places: list[Record] = []
-        contested = defaultdict[str, list[int]](list)  # by the transition that takes tokens
+        self.interrupters: list[Record] = []
+        self._contested = defaultdict[str, list[int]](list)  # by the transition that takes tokens
         for place, group in group_pairs((x.place, x) for x in interruptions).items():
             rows = (
                 {"transition": self._transitions[x.transition.name], "tokens": x.multiplicity}
                 for x in group
             )
             for taker in group[0].takers:
-                contested[taker.name].append(len(self.contested_places))
+                # Without a flush, a firing leaves the tokens that its own other clocks need.
+                is_alone = all(x.transition is taker for x in group)
+                if not is_alone or place in find_arc_places(taker, FLUSH):
+                    self._contested[taker.name].append(len(self.contested_places))
             self.contested_places.append(
                 {"place": self._places[place], "demands": _append(self.demands, rows)}
             )
-        for name, places in contested.items():
-            record = self.transitions[self._transitions[name]]
-            record.update(contested=_append(self.indices, places), interrupts=True)
+
+    def _add_interrupter(self, t: Transition, renewals: Sequence[int]) -> int:
+        """Add the clocks that a firing stops at once, and return the index of the new row."""
+        self.interrupters.append(
+            {
+                "renewals": _append(self.indices, renewals),
+                "contested": _append(self.indices, self._contested[t.name]),
+            }
+        )
+        return len(self.interrupters) - 1
 
     def _add_dependents(self, shared: dict[str, int], immediates: Sequence[int]) -> None:
         on_increase, on_decrease = self._enabling_places(immediates)
         for i, (t, record) in enumerate(zip(self._net.transitions, self.transitions, strict=True)):
             resets = [self._transitions[name] for name in t.resets]
+            renewals = []
             if resets and record["token_place"] >= 0:
                 renewals = [self._transitions[name] for name in list_renewals(self._net, t)]
-                record["renewals"] = _append(self.indices, renewals)
                 resets = [k for k in resets if k not in renewals]
             readers: list[tuple[str, int]] = []
             changed_shared = []
@@ -506,18 +516,22 @@ class Tables:
                 if p in on_decrease:
                     enables |= k is None or k < 0
             readers += [("timed", k) for k in (i, *resets) if self.transitions[k]["ordinal"] >= 0]
+            interrupts = t.name in self._contested
             if self._token_places:
                 names = self._token_places.keys() & {arc.place for arc in t.arcs}
                 moved = sorted(self._token_places[name] for name in names)
                 record["moved_tokens"] = _append(self.indices, (k for k, _ in moved))
                 readers += [("timed", u) for _, per_token in moved for u in per_token]
-                record["interrupts"] |= any(per_token for _, per_token in moved)
+                taken = names & find_arc_places(t, INPUT, FLUSH)
+                interrupts |= any(self._token_places[name][1] for name in taken)
+            if interrupts:
+                record["interrupter"] = self._add_interrupter(t, renewals)
             dependents = self._dependents(readers)
             record.update(
                 dependents=dependents,
                 changed_shared=_append(self.indices, changed_shared),
                 resets=_append(self.indices, resets),
-                local=not (resets or changed_shared or record["interrupts"])
+                local=not (resets or changed_shared or interrupts)
                 and dependents["immediates"] is dependents["speeds"] is EMPTY
                 and dependents["subexpressions"] is record["moved_tokens"] is EMPTY,
                 enables_immediate=enables,
