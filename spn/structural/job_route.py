@@ -40,9 +40,9 @@ from spn.core.net.model import (
     is_reset,
 )
 from spn.core.net.phase_expansion import is_persistent
-from spn.core.net.token_clocks import chooses_tokens, clocked_input, is_ageing
+from spn.core.net.token_clocks import chooses_tokens, clocked_input, find_clocked_places, is_ageing
 from spn.structural.gradient_arcs import collect_arcs
-from spn.structural.token_identity import may_leave_tokens
+from spn.structural.token_identity import OWN_PLACES, may_leave_tokens, serves_several
 from spn.structural.token_path import NoTokenPathError, find_token_path
 
 ONE_JOB_AT_A_TIME = (
@@ -280,6 +280,7 @@ class JobRoute:
                 "clock; jobs in service need a place of their own",
             )
         if place.order is Order.FIFO:
+            self._check_overtaken_clocks(name, t)
             return
         advice = f"add `order fifo` to {name} if the oldest job is meant"
         has_other_exits = len(self.takers[name]) > 1
@@ -314,6 +315,16 @@ class JobRoute:
             return
         if may_leave_tokens(self.net, t, name):
             raise UnsupportedError(reason, advice)
+
+    def _check_overtaken_clocks(self, place: str, t: Transition) -> None:
+        """Check that the job which a server finishes is the oldest, whose own clocks then stop."""
+        for clocked in (x for x in find_clocked_places(self.net) if x.place.name == place):
+            if isinstance(t, Timed) and t in clocked.choosers and serves_several(self.net, t):
+                raise UnsupportedError(
+                    f"any of the servers of {t.name} may finish first, but the clock of "
+                    f"{clocked.ageing[0].name} stops for the oldest job in {place}",
+                    OWN_PLACES,
+                )
 
     def _is_abandonment(self, t: Transition, place: str) -> bool:
         """Return whether one clock stands for those of all jobs that may leave a queue unserved.

@@ -62,8 +62,8 @@ def note_clock_defaults(net: Net, restored: Mapping[str, Set[str]]) -> tuple[Not
         verb = "starts" if len(get_arrays(names)) == 1 else "start"
         message = (
             f"{name_arrays(names)} {verb} a new delay if a token is taken and replaced in one "
-            "instant; write `memory restart` to confirm, or `memory resume` to pass the rest of "
-            "the delay on to the next token"
+            "instant; write `memory restart` to confirm, or `memory resume` to pass the rest on to "
+            'any next token (for a deadline across retries, see "Back-off" in the cookbook)'
         )
         notes.append(Note(message, NoteKind.CLOCK_DEFAULT, subjects=tuple(names)))
     for t, places in _list_momentary_conditions(net):

@@ -45,6 +45,10 @@ from spn.structural.proof import prove
 from spn.structural.restarts import find_restarted_clocks
 
 MAX_NAMED = 3  # transitions in a warning
+OWN_PLACES = (
+    "let an immediate transition move the jobs in service to a place of their own, or for one "
+    'timeout over queue and service, see "Deadline in a queue" in the cookbook'
+)
 
 
 def find_distinct_tokens(net: Net) -> ClockedPlace | None:
@@ -207,7 +211,7 @@ def check_timed_queues(net: Net) -> Iterator[Diagnostic]:
 
 
 def describe_choices(net: Net) -> Iterator[str]:
-    """Say which immediate transitions compete, what decides between them, and which clocks restart."""
+    """Say what decides between competing immediate transitions, and which clocks restart."""
     queued = {t.name for pair in list_queue_rivals(net) for t in pair}
     if names := [t.name for t in net.transitions if t.name in queued]:
         overtakings = islice(_list_overtakings(net), MAX_NAMED)
@@ -258,6 +262,7 @@ def check_surviving_clocks(net: Net) -> Iterator[Diagnostic]:
             for check in (_check_reset, _check_self_loop, _check_departure):
                 others = (t for t in clocks[place] if t is not mover)
                 yield from check(net, mover, place, others)
+    yield from _check_unowned_clocks(net)
 
 
 def _check_reset(
@@ -267,11 +272,14 @@ def _check_reset(
     if not mover.resets or place in find_arc_places(mover, FLUSH):
         return
     for_all_tokens = set(mover.resets).difference(list_renewals(net, mover))
-    names = _name_first(t for t in clocks if t.name in for_all_tokens and clocked_input(t))
+    affected = [t for t in clocks if t.name in for_all_tokens and clocked_input(t)]
+    names = _name_first(affected)
     if names and _may_exceed(net, place, 1):
         repair = "delete the `resets`, since each token gets its own clocks anyway"
         if place in find_arc_places(mover, INPUT) & find_arc_places(mover, OUTPUT):
-            repair = f"for one token only, make {mover.name} timed, with `servers inf` and no other input"
+            repair = f"for one token, give {mover.name} a delay, `servers inf` and no other input"
+        if any(t.memory is not Memory.RESTART for t in affected):
+            repair = "for one token, give each token its own places, in a `for` loop"
         yield _warn_about_clocks(
             f"{mover.name} resets {join_names(names)} for all tokens in {place}, not only for the "
             "one that it moves",
@@ -294,8 +302,8 @@ def _check_self_loop(
         yield _warn_about_clocks(
             f"{mover.name} takes a token of {place} and puts it back, which does not restart "
             f"{join_names(names)}",
-            f"for a new delay, as in a retry, add {clauses} to {mover.name}; if the "
-            "delay should run on, as during a heartbeat",
+            f"if the delay should start again, as for a retry or a watchdog, add {clauses} to "
+            f"{mover.name}; if it should run on",
             mover,
             (place, *names),
         )
@@ -313,11 +321,48 @@ def _check_departure(
         yield _warn_about_clocks(
             f"when {mover.name} takes a token of {place}, the delay of {join_names(names)} runs on "
             "for the next token",
-            "let an immediate transition move the jobs in service to a place of their own, or with "
-            f"one server add `resets {names[0]}` to {mover.name}; if the delay should run on",
+            f"with one server, add `resets {names[0]}` to {mover.name}; with several, {OWN_PLACES}; "
+            "if the delay should run on",
             mover,
             (place, *names),
         )
+
+
+def _check_unowned_clocks(net: Net) -> Iterator[Diagnostic]:
+    """Warn if one of several servers finishes, and stops the timeout of some other job.
+
+    With ``servers 4``, any of four jobs may finish first, but the oldest token leaves a fifo place.
+    """
+    for clocked in find_clocked_places(net):
+        place = clocked.place
+        for t in clocked.choosers:
+            if not isinstance(t, Timed) or not serves_several(net, t):
+                continue
+            # A random token suits memoryless servers, and `_check_departure` reports plain pools.
+            is_covered = is_ageing(t) and _consumes_one(t, place.name)
+            if (
+                place.order is None
+                or is_covered
+                or (place.order is Order.RANDOM and not is_ageing(t))
+            ):
+                continue
+            names = _name_first(clocked.ageing)
+            removed = "the oldest" if place.order is Order.FIFO else "a random"
+            yield _warn_about_clocks(
+                f"{t.name} serves several tokens of {place.name} at once, but whichever it finishes, "
+                f"it stops {join_names(names)} for {removed} token",
+                f"{OWN_PLACES}; if {removed} token should leave",
+                t,
+                (place.name, *names),
+            )
+
+
+def serves_several(net: Net, t: Timed) -> bool:
+    """Return whether a transition may run several clocks at once."""
+    inputs = count_inputs(t)
+    if t.servers == 1 or not inputs:
+        return False
+    return all(_may_exceed(net, place, 2 * count - 1) for place, count in inputs.items())
 
 
 def _warn_about_clocks(

@@ -323,3 +323,32 @@ def test_abandonment_at_one_rate_has_markings_but_no_waiting_times(order, delay)
     for name in ("mean", "p90"):
         failure = result.measures[name].failure
         assert failure.code == "E0626" and "`servers inf`" in failure.help
+
+
+POOL = """place pending order fifo
+timed send : -> pending ~ exp(rate = 10/s)
+timed serve : pending -> ~ exp(mean = 500 ms) servers 100
+timed timeout : pending -> ~ det(1 s) servers inf
+measure p99 = quantile(0.99, time from send to serve)"""
+
+
+def test_servers_that_cancel_the_timeout_of_another_job_are_reported():
+    model = spn.parse(POOL)
+    (warning,) = model.warnings
+    assert warning.code == "W0310" and "for the oldest token" in warning.message
+    with pytest.raises(spn.AnalysisError, match=r"(?s)E0626.*Deadline in a queue"):
+        spn.solve(model)
+    per_token = spn.parse(POOL.replace("servers 100", "servers inf"))
+    assert not per_token.warnings
+    p99 = -0.5 * math.log(1 + 0.99 * math.expm1(-2))
+    assert_close(spn.solve(per_token, seed=1), "p99", p99)
+
+
+@pytest.mark.parametrize("order", ["fifo", "random"])
+def test_a_second_input_that_detaches_clocks_from_their_tokens_is_reported(order):
+    model = spn.parse(f"""place calling order {order}, pausing, open
+        timed request : -> calling, open ~ exp(rate = 20/s)
+        timed reply : calling, open -> ~ lognormal(mean = 100 ms, cv = 2) servers inf
+        timed timeout : calling -> pausing ~ det(200 ms) servers inf
+        timed retry : pausing -> calling ~ det(50 ms) servers inf""")
+    assert [warning.code for warning in model.warnings] == ["W0310"]

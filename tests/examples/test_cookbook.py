@@ -106,6 +106,24 @@ def simulate_strict_order(gpus, jobs=400_000):
     return np.mean(means), 2 * stats.sem(means)
 
 
+def simulate_queue_deadline(clients, threads, calls=400_000):
+    """Return the share of calls that time out, and its half-width. The oldest call is served first."""
+    rng = random.Random(1)
+    free_at = [0.0] * threads
+    next_calls = sorted(rng.expovariate(1) for _ in range(clients))
+    is_late = []
+    for _ in range(calls):
+        arrival = heapq.heappop(next_calls)
+        deadline = arrival + 0.5
+        done = max(arrival, free_at[0]) + rng.expovariate(4)
+        end = min(done, deadline)
+        heapq.heapreplace(free_at, max(free_at[0], end))
+        heapq.heappush(next_calls, end + rng.expovariate(1))
+        is_late.append(done > deadline)
+    means = [batch.mean() for batch in np.array_split(is_late, 40)]
+    return np.mean(means), 2 * stats.sem(means)
+
+
 MEAN_LIFE = integrate.quad(lambda t: math.exp(-((t / 1000) ** 3)), 0, 800)[0]
 IDLE_WEIGHT = 1 / erlang_b(30, 30) - 1  # of the calls that find an agent, per lost call
 # By recipe: the edits that enlarge it, and the right values in base units.
@@ -166,7 +184,7 @@ SCALED = {
         {"available": 180, "after_2_min": -180 * math.expm1(-2 / 0.9)},
     ),
 }
-WITH_OWN_TEST = {"strict_order", "shifts", "interrupted_work"}
+WITH_OWN_TEST = {"strict_order", "queue_deadline", "shifts", "interrupted_work"}
 
 
 def solve_recipe(name, edits):
@@ -208,6 +226,17 @@ def test_strict_order_on_more_gpus():
     wait, half_width = simulate_strict_order(gpus=8)
     estimate = result.measures["small_wait"]
     assert abs(estimate.value - wait * HOUR) <= 2 * math.hypot(estimate.error, half_width * HOUR)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("clients", "threads"), [(20, 4), (60, 10)])
+def test_deadline_in_a_queue_with_more_clients(clients, threads):
+    edits = {"count = 20": f"count = {clients}", "count = 4": f"count = {threads}"}
+    result = solve_recipe("queue_deadline", edits)
+    share, half_width = simulate_queue_deadline(clients, threads)
+    estimate = result.measures["timed_out"]
+    assert abs(estimate.value - share) <= 2 * math.hypot(estimate.error, half_width)
+    assert result["p90"] < 0.5
 
 
 @pytest.mark.heavy

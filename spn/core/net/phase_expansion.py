@@ -285,9 +285,7 @@ class _Expander(ABC):
         self.resumes = t.memory is Memory.RESUME and not self.persistent
         self.reset = is_reset(net, t)
         self.clocks = running_clocks(t, net)
-        self.interruption_priority = (
-            0  # if its clocks are stopped only after the model's immediates
-        )
+        self.interruption_priority = 0  # stays 0 if the clocks can wait for a tangible marking
         if t.name in find_interruptible(net):
             # The priorities of the model rise by less than its number of transitions.
             highest = max(u.priority for u in net.transitions) + len(net.transitions)

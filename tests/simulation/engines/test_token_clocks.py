@@ -150,7 +150,7 @@ def test_unstated_order_is_reported():
 @pytest.mark.parametrize(
     ("others", "options"),
     [
-        (SERVER, {"order": "order fifo"}),
+        (SERVER.replace("servers 2", "servers 1"), {"order": "order fifo"}),
         (SERVER, {"order": "order random"}),
         (SERVER, {"n": 1}),
         (SERVER, {"timeout": "exp(mean = 1)"}),
