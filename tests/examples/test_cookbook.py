@@ -106,11 +106,14 @@ def simulate_strict_order(gpus, jobs=400_000):
     return np.mean(means), 2 * stats.sem(means)
 
 
-def simulate_queue_deadline(clients, threads, calls=400_000):
-    """Return the share of calls that time out, and its half-width. The oldest call is served first."""
+def simulate_queue_deadline(clients, threads, rate=1, calls=400_000):
+    """Return the share of calls that time out, and its half-width. The oldest call is served first.
+
+    With `clients` None, calls arrive at the given rate however many are open.
+    """
     rng = random.Random(1)
     free_at = [0.0] * threads
-    next_calls = sorted(rng.expovariate(1) for _ in range(clients))
+    next_calls = sorted(rng.expovariate(rate) for _ in range(clients or 1))
     is_late = []
     for _ in range(calls):
         arrival = heapq.heappop(next_calls)
@@ -118,7 +121,7 @@ def simulate_queue_deadline(clients, threads, calls=400_000):
         done = max(arrival, free_at[0]) + rng.expovariate(4)
         end = min(done, deadline)
         heapq.heapreplace(free_at, max(free_at[0], end))
-        heapq.heappush(next_calls, end + rng.expovariate(1))
+        heapq.heappush(next_calls, (end if clients else arrival) + rng.expovariate(rate))
         is_late.append(done > deadline)
     means = [batch.mean() for batch in np.array_split(is_late, 40)]
     return np.mean(means), 2 * stats.sem(means)
@@ -195,6 +198,11 @@ def solve_recipe(name, edits):
     return solve_quietly(text)
 
 
+def read_fragment(recipe):
+    cookbook = (ROOT / "docs/cookbook.md").read_text(encoding="utf-8")
+    return re.search(rf"## {recipe}.*?```spn fragment\n(.*?)```", cookbook, re.DOTALL)[1]
+
+
 def solve_quietly(text):
     model = spn.parse(text)
     assert not model.warnings and not model.notes
@@ -240,12 +248,19 @@ def test_deadline_in_a_queue_with_more_clients(clients, threads):
 
 
 @pytest.mark.heavy
+def test_deadline_in_a_queue_with_open_arrivals():
+    text = re.sub(r"  timed call.*\n", "", list_recipes()["basics/queue_deadline.spn"])
+    estimate = solve_quietly(text + read_fragment("Deadline in a queue")).measures["timed_out"]
+    share, half_width = simulate_queue_deadline(None, 4, rate=12)
+    assert abs(estimate.value - share) <= 2 * math.hypot(estimate.error, half_width)
+
+
+@pytest.mark.heavy
 def test_shifts_with_more_agents():
     result = solve_recipe("shifts", {"3, 2)": "12, 9)", "20/h": "120/h"})
     assert_close(result.measures["wait"], compute_shift_wait(12, 9, rate=2) * MINUTE)
 
 
 def test_interrupted_work_on_several_machines():
-    cookbook = (ROOT / "docs/cookbook.md").read_text(encoding="utf-8")
-    text = re.search(r"## Interrupted work.*?```spn fragment\n(.*?)```", cookbook, re.DOTALL)[1]
+    text = read_fragment("Interrupted work")
     assert_close(solve_quietly(text).measures["job_time"], 11 * HOUR)
