@@ -250,6 +250,9 @@ def test_deadline_in_a_queue_with_more_clients(clients, threads):
 @pytest.mark.heavy
 def test_deadline_in_a_queue_with_open_arrivals():
     text = re.sub(r"  timed call.*\n", "", list_recipes()["basics/queue_deadline.spn"])
+    text = text.replace(
+        "det(500 ms)", "det(500 ms) memory restart"
+    )  # A slot can be reused at once.
     estimate = solve_quietly(text + read_fragment("Deadline in a queue")).measures["timed_out"]
     share, half_width = simulate_queue_deadline(None, 4, rate=12)
     assert abs(estimate.value - share) <= 2 * math.hypot(estimate.error, half_width)
