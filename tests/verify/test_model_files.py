@@ -25,7 +25,7 @@ ROUNDING = 1e-9  # of a deterministic cycle, whose interval has no width
 # tolerance at all
 LIMIT = 1e-5
 # No exact method follows the order of their jobs. Their expectations are closed forms instead.
-SIMULATED_ONLY = {"rework", "service_level", "shared_queue"}
+SIMULATED_ONLY = {"queue_deadline", "rework", "service_level", "shared_queue", "strict_order"}
 
 
 @pytest.mark.parametrize("path", [f for f in FILES if f.stem != "kanban4"], ids=name)
