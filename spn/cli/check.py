@@ -102,10 +102,10 @@ class Check(ModelCommand):
 
 def _describe_inferences(model: Model) -> Iterator[str | Note]:
     """Say what was taken for gradients and for jobs, and who is served first."""
-    from spn.structural.gradient_flow import describe_gradients
+    from spn.routes.gradients.description import describe_gradients
+    from spn.routes.jobs.delays import describe_job_routes
+    from spn.structural.lint.queues import describe_choices
     from spn.structural.replicas.tokens import is_large
-    from spn.structural.token_delay import describe_job_routes
-    from spn.structural.token_identity import describe_choices
 
     yield from describe_gradients(model)
     if is_large(model.net):

@@ -25,7 +25,7 @@ from spn.cli.inputs import (
 from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_note, status
 from spn.core import budget
 from spn.core.display import format_json
-from spn.core.errors import DataError, ModelError, make_error, suggest
+from spn.core.errors import OPEN_QUESTION, DataError, Diagnostic, ModelError, make_error, suggest
 from spn.core.files import writable, write
 from spn.core.note import Note
 from spn.core.shell import format_command
@@ -227,9 +227,13 @@ class ModelCommand(Command):
             )
             model = model if self.sweeps(model) else check_overrides(model, is_tested=is_tested)
         if warn:
-            print_diagnostics(*model.warnings)
+            print_diagnostics(*filter(self.shows_at_once, model.warnings))
             self._printed |= set(map(Note.from_warning, model.warnings))
         return model
+
+    def shows_at_once(self, warning: Diagnostic) -> bool:
+        """Return whether a warning about a model is printed as soon as the model is loaded."""
+        return True
 
     def sweeps(self, model: Model) -> bool:
         """Return whether the command runs a sweep, which checks the overrides at all its points."""
@@ -280,6 +284,10 @@ class AnalysisCommand(ModelCommand):
     def time_limit(self) -> float | None:
         return self.max_seconds
 
+    def shows_at_once(self, warning: Diagnostic) -> bool:
+        """Leave a question about gradients to the error of the measures that need its answer."""
+        return warning.code != OPEN_QUESTION
+
     def run(self) -> int:
         if self.json:
             self.reject("with --json", "verbose")
@@ -321,8 +329,8 @@ class AnalysisCommand(ModelCommand):
     def describe_inputs(self, model: Model) -> Iterator[str | Note]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
         from spn.core.training import describe_layers
-        from spn.structural.gradient_flow import describe_gradients
-        from spn.structural.token_delay import describe_job_routes
+        from spn.routes.gradients.description import describe_gradients
+        from spn.routes.jobs.delays import describe_job_routes
 
         yield from describe_layers({model.name: model})
         yield from (f"Fitted {fit}." for fit in model.fits)

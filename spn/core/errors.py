@@ -17,6 +17,7 @@ from spn.core.source import Span, line_at, position
 MAX_LINE_LENGTH = 400  # characters of a source line that a message shows
 MAX_REASONS = 100  # why a method does not apply; a large net can have one for each transition
 
+OPEN_QUESTION = "W0313"  # the warning that asks which tokens are gradients
 MAX_LISTED_NAMES = 20  # as alternatives to an unknown one
 
 

@@ -30,6 +30,7 @@ from spn.core.expr.nodes import (
 from spn.core.immutable import immutable
 from spn.core.net.folding import Unfoldable
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
+from spn.core.net.names import name_alternatives
 from spn.core.source import Span
 
 # The name of the mean staleness as a measure, and of one gradient's staleness within P, E and quantile.
@@ -181,17 +182,21 @@ class Passage(Atom):
 @reject_numbers
 @immutable(enforced=True)
 class Delay(Atom):
-    """Long-run delay of a token between firings of ``first`` and ``second``.
+    """Long-run delay of a job, from a firing of one of the ``starts`` to one of the ``ends``.
 
     The default statistic is the mean. ``within`` selects P(delay <= within), and ``quantile``
-    selects a quantile. :mod:`spn.structural.job_route` explains how tokens are followed.
+    selects a quantile. :mod:`spn.routes.jobs` explains how jobs are followed.
     """
 
-    first: str
-    second: str
+    starts: tuple[str, ...]
+    ends: tuple[str, ...]
     quantile: Exact | None = None
     within: Exact | None = None
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
+
+    def describe_ends(self) -> str:
+        """Return the words that follow "time from", such as "arrive to finish[*] or give_up"."""
+        return f"{name_alternatives(self.starts)} to {name_alternatives(self.ends)}"
 
 
 @reject_numbers
@@ -211,7 +216,7 @@ class Staleness(Atom):
     """Mean of an expression over the applied gradients, or a ``quantile`` of their staleness.
 
     In ``value``, the variable ``Tokens(STALENESS)`` is the number of updates between the read of a
-    gradient and the update that applies it. See :mod:`spn.structural.gradient_flow`.
+    gradient and the update that applies it. See :mod:`spn.routes.gradients`.
     """
 
     value: Node = Tokens(STALENESS)
@@ -262,6 +267,8 @@ class Measure(Unfoldable):
         Size of the display unit in base units.
     doc : str, optional
         Description.
+    is_supplementary : bool, default False
+        Whether a simulation may end before this measure is precise, unless ``precise_for`` names it.
 
     Examples
     --------
@@ -274,6 +281,7 @@ class Measure(Unfoldable):
     unit: str = ""
     unit_factor: Exact = 1.0
     doc: str = field(default="", compare=False)
+    is_supplementary: bool = field(default=False, compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 
 

@@ -137,7 +137,7 @@ class Model(NotebookDisplay):
     warnings : tuple of Diagnostic
         Problems that do not invalidate the model. They are repeated in the notes of its results.
     notes : tuple of Note
-        Remarks on defaults that may decide its results, which repeat them.
+        Remarks for its results, on discarded gradients and on defaults that may decide the values.
     overrides : tuple
         The given values. An analysis warns (W0202) about those that have no effect.
     definition : Definition or None
@@ -147,6 +147,8 @@ class Model(NotebookDisplay):
     fixed_fits : tuple of str
         The given values that were fitted to data which the model does not read, and
         ``recorded_steps`` if the file declares it. They cannot be resampled.
+    has_bundled_net : bool
+        Whether the model differs from a bundled one at most in its parameters.
     figures : dict of int to Figure
         How the file of another tool draws each node and arc, by the start of its span.
 
@@ -179,6 +181,7 @@ class Model(NotebookDisplay):
     definition: Definition | None = field(default=None, compare=False, repr=False)
     overridable: tuple[str, ...] = field(default=(), compare=False, repr=False)
     fixed_fits: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    has_bundled_net: bool = field(default=False, compare=False, repr=False)
     figures: Mapping[int, Figure] = field(default_factory=dict, compare=False, repr=False)
     _original: tuple[object, ...] = field(default=(), compare=False, repr=False)
 

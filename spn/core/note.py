@@ -39,6 +39,7 @@ class NoteKind(StrEnum):
     NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
     SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
     OTHER_EXITS = auto()  # A delay is that of only those jobs that reach its end.
+    DISCARDS = auto()  # Some gradients are never applied.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
     ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.
     UNRELIABLE_INTERVAL = auto()  # A few episodes dominate an estimate.
@@ -72,8 +73,8 @@ class Note:
     effect : float or None
         In a prediction, the fraction of the step time that is at stake, if that is known.
     shares : tuple of float
-        For ``OTHER_EXITS``, the fraction of the jobs that reach the end, for each point of a table.
-        Their range replaces ``{shares}`` in the message.
+        For ``OTHER_EXITS``, the fraction of the jobs that reach the end, and for ``DISCARDS`` that
+        of the discarded gradients, for each point of a table. Their range replaces ``{shares}`` in the message.
     scope : str
         In a table, the points that it concerns; empty if it concerns all of them.
 
@@ -109,7 +110,10 @@ class Note:
         if self.shares:
             ends = dict.fromkeys(map(_format_share, (min(self.shares), max(self.shares))))
             text = text.replace("{shares}", f"{' to '.join(ends)} %")
-        return f"{text} ({self.scope})" if self.scope else text
+        if not self.scope:
+            return text
+        first_line, *other_lines = text.split("\n")
+        return "\n".join([f"{first_line} ({self.scope})", *other_lines])
 
     def headline(self) -> str:
         """Format the note as commands print it, after a label such as ``note:``."""
@@ -138,6 +142,8 @@ class Note:
 
 def _format_share(share: float) -> str:
     """Format a fraction between 0 and 1 in percent, with two digits of it and of the rest."""
+    if share >= 1:
+        return "100"
     decimals = -1 - math.floor(math.log10(min(share, 1 - share)))
     return f"{100 * share:.{decimals}f}"
 

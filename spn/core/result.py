@@ -42,6 +42,7 @@ MAX_REASON = 70  # characters in the table of properties
 # The default absolute half-width of probabilities, utilisations and mean token counts, by
 # judgement. Without it, P(#q >= 4) = 0.0001 in a queue at load 0.1 would run for long: ten
 # million firings give only ± 5 %.
+ROUNDED_ZERO = 1e-9  # A share that is computed as 1 - a / b may be this large although a equals b.
 NEAR_ZERO = 0.001
 
 
@@ -579,7 +580,13 @@ class Result(Tabular):
 
     def with_model_notes(self, model: Model) -> Result:
         """Return the result with the warnings and notes about its model, once each."""
-        return self.with_notes(*map(Note.from_warning, model.warnings), *model.notes)
+        notes = list(map(Note.from_warning, model.warnings))
+        for note in model.notes:
+            if note.kind is not NoteKind.DISCARDS:
+                notes.append(note)
+            elif (share := self.measures.get(note.measures[0])) and share.low > ROUNDED_ZERO:
+                notes.append(replace(note, shares=(share.value,)))
+        return self.with_notes(*notes)
 
     def statistics(self) -> str:
         """Format the scalar details and the residual."""

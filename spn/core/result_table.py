@@ -501,7 +501,9 @@ def _identify_notes(row: Row) -> Iterator[tuple[Hashable, Note]]:
     identified by its code, its subject and its position among those that share them.
     """
     if row.result is None:
-        failure = Note(f"failed: {_reason(row)}", NoteKind.MISSING_POINT)
+        advice = row.error.diagnostics[0].help if row.error else ""
+        message = "; ".join(filter(None, (_reason(row), advice)))
+        failure = Note(f"failed: {message}", NoteKind.MISSING_POINT)
         yield failure, failure
         return
     seen = Counter[Hashable]()

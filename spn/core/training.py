@@ -1,8 +1,9 @@
 """The names that have a meaning in a model of training, and in no other.
 
 A model is one *of training* if it has a ``role`` or a ``traits`` statement, of its own or from an
-import. In any other model, such as a pool of threads whose size is called ``workers``, a name is only
-a label. Code outside :mod:`spn.sgd` therefore looks these names up only through this module.
+import. ``role signal`` does not count, since it also serves jobs. In any other model, such as a pool
+of threads whose size is called ``workers``, a name is only a label. Code outside :mod:`spn.sgd`
+therefore looks these names up only through this module.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ EXAMPLES = "examples"  # per second
 
 def is_training(model: Model) -> bool:
     """Return whether a model or one of its imports declares a role or a trait."""
-    return bool(model.traits) or model.net.compact.roles != Roles()
+    roles = model.net.compact.roles
+    return bool(model.traits) or roles != Roles(signal=roles.signal)
 
 
 def find_parameter(model: Model, name: str) -> Parameter | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import partial
 from typing import Any
@@ -21,10 +21,11 @@ from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.leaders import add_leaders
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.runner import Context, Point, describe_unused, run
-from spn.experiments.staleness import add_staleness
+from spn.experiments.staleness import add_staleness, fill_discarded
 from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.lang.overrides import Params, Setting
+from spn.routes.gradients.description import describe_gradients
 from spn.solvers import Solver
 
 
@@ -168,7 +169,7 @@ def run_comparison(
                     table, points, method, context, analyses.uncertainty, derive
                 )
                 caveats.append("these conclusions ignore the input uncertainty shown in the table")
-            table = analyses.add_staleness(table, points, context)
+            table = fill_discarded(analyses.add_staleness(table, points, context), points)
             if preview is not None:
                 preview(_add_caveats(table, caveats))
             if not table.interrupted:
@@ -178,7 +179,7 @@ def run_comparison(
     table = _add_caveats(table, caveats)
     table = replace(
         table,
-        appendix=(*table.appendix, *training.describe_layers(loaded)),
+        appendix=(*table.appendix, *training.describe_layers(loaded), *_describe_routes(loaded)),
         call=describe_call(table),
     )
     return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
@@ -223,6 +224,14 @@ def _describe_differences(models: Mapping[str, Model], grid: Grid) -> list[str]:
     return [f"the models differ in {join_names(differing)}"] if differing else []
 
 
+def _describe_routes(models: Mapping[str, Model]) -> Iterator[str]:
+    """Yield the route of the gradients in each of the user's own mechanisms."""
+    for name, model in models.items():
+        for sentence in describe_gradients(model, is_brief=True):
+            if isinstance(sentence, str):
+                yield f"In {name}, {sentence[0].lower()}{sentence[1:]}"
+
+
 def _describe_sweeps(models: Mapping[str, Model]) -> list[str]:
     swept = [name for name, model in models.items() if model.sweeps]
     return [f"the sweep statements of {join_names(swept)} are not evaluated"] if swept else []
@@ -257,4 +266,7 @@ def _select_measure(
         replace(p, measures=[*names, *priced[p.coordinates[MODEL]]], properties=analyses.properties)
         for p in points
     ]
+    if name in (training.STEPS, training.STEP_TIME, training.EXAMPLES):
+        # The speed of a mechanism misleads without the share of the work that it throws away.
+        points = [replace(point, keeps_discards=True) for point in points]
     return points, name, TIME in dimensions[name]

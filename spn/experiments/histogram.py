@@ -32,7 +32,7 @@ from spn.simulation.estimators.transient import mean_of
 from spn.simulation.run import resolve_seed, simulate
 from spn.solvers import Simulation, solve
 from spn.solvers.auto.methods import AUTO
-from spn.structural.growth import find_limit, note_growth
+from spn.statespace.growth import find_limit, note_growth
 
 DEFAULT_BINS = 40
 PRECISION = 0.002  # target half-width of the confidence interval of each probability
@@ -158,7 +158,7 @@ def _reject_divergence(average: Average, text: str, result: Result, model: Model
     """Raise AnalysisError if the expression grows without bound, and so ends in the last bin."""
     growing = result.growing_places
     if growing and find_limit(average, model.net, growing) in (math.inf, -math.inf):
-        message = f"{text} has no distribution: {note_growth(growing, ())}"
+        message = f"{text} has no distribution: {note_growth(model.net, growing, ())}"
         raise make_error(AnalysisError, "E0628", message)
 
 

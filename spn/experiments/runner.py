@@ -31,7 +31,7 @@ from spn.core.formatting import common_unit
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
 from spn.core.model import Model, Override, Parameter, describe_overrides, with_default_measures
-from spn.core.note import Note
+from spn.core.note import Note, NoteKind
 from spn.core.provenance import canonical, digest, digest_net
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
@@ -42,6 +42,7 @@ from spn.experiments.pool import LocalPool, can_start_workers
 from spn.io.loading import ModelSource, load
 from spn.lang.dependencies import list_effective
 from spn.lang.overrides import Params
+from spn.routes.gradients.flow import find_obstacle
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types
@@ -49,7 +50,6 @@ from spn.simulation.streams import fresh_seed
 from spn.solvers import Simulation, Solver, solve
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.selection import resolve_method
-from spn.structural.gradient_flow import explain_missing_staleness
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 STALENESS_COLUMNS = {STALENESS_P99: "quantile(0.99, staleness)", DISCARDED: "P(discarded)"}
@@ -83,6 +83,8 @@ class Point:
         Solver options for this point, unless the experiment sets them.
     needs_all_measures : bool
         Whether the whole point fails if one of its measures cannot be computed.
+    keeps_discards : bool
+        Whether to compute the discarded share beside `measures`, if the model has such a measure.
     """
 
     coordinates: Coordinates
@@ -95,6 +97,7 @@ class Point:
     variant: str = ""
     options: Mapping[str, Any] = field(default_factory=dict)
     needs_all_measures: bool = True
+    keeps_discards: bool = False
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -115,26 +118,36 @@ class Point:
             raise make_error(AnalysisError, "E0705", message, help="leave it out to select all")
         for name in self.measures or ():
             if name not in declared:
-                message = f"{model.name} has no measure {name}"
-                if name == STALENESS:
-                    help = explain_missing_staleness(model.net)
-                elif "," in name:
-                    help = (
-                        "a comparison uses one measure. For a table of all measures, add a `sweep` "
-                        "statement to the model, and solve it"
-                    )
-                elif STALENESS in declared:
-                    help = suggest(name, [*declared, *STALENESS_COLUMNS])
-                else:
-                    help = suggest(name, declared)
-                raise make_error(ModelError, "E0201", message, help=help)
-        return replace(model, measures=tuple(declared[n] for n in self.measures or declared))
+                raise _explain_missing_measure(model, name)
+        names = list(self.measures or declared)
+        if self.keeps_discards:
+            shares = [
+                n for note in model.notes if note.kind is NoteKind.DISCARDS for n in note.measures
+            ]
+            names += [name for name in shares if name in declared and name not in names]
+        return replace(model, measures=tuple(declared[name] for name in names))
 
     def with_params(self, values: Params) -> Point:
         """Return the point at other parameter values, which also become its coordinates."""
         return replace(
             self, coordinates={**self.coordinates, **values}, params={**self.params, **values}
         )
+
+
+def _explain_missing_measure(model: Model, name: str) -> SpnError:
+    declared = model.measure_names
+    if name == STALENESS and (obstacle := find_obstacle(model.net.compact)):
+        help = f"gradients cannot be followed, because {obstacle}"
+    elif "," in name:
+        help = (
+            "a comparison uses one measure. For a table of all measures, add a `sweep` statement to "
+            "the model, and solve it"
+        )
+    elif STALENESS in declared:
+        help = suggest(name, [*declared, *STALENESS_COLUMNS])
+    else:
+        help = suggest(name, declared)
+    return make_error(ModelError, "E0201", f"{model.name} has no measure {name}", help=help)
 
 
 def _add_expressions(model: Model, names: Sequence[str]) -> Model:

@@ -9,15 +9,15 @@ from dataclasses import replace
 from spn.core.errors import RunInterruptedError, SpnError
 from spn.core.expr.nodes import constant
 from spn.core.expr.symbols import UnsupportedError
-from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
+from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99, follows_gradients
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result import NEAR_ZERO, Estimate, Result
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.runner import Context, Point, run
+from spn.routes.gradients.flow import find_obstacle, trace_gradients
+from spn.routes.gradients.paths import Gradients
 from spn.simulation.estimators.staleness import list_staleness_measures
-from spn.structural.gradient_flow import GradientFlow, explain_missing_staleness
-from spn.structural.gradients import Gradients
 
 # The options of a comparison that also apply to the runs that follow gradients.
 SHARED_OPTIONS = ("precision", "confidence", "max_firings")
@@ -45,10 +45,12 @@ def add_staleness(
     notes = []
     pending = {}
     for k, model in models.items():
-        if obstacle := explain_missing_staleness(model.net):
+        if obstacle := find_obstacle(model.net.compact):
             name = rows[k].coordinates[MODEL]
-            notes.append(f"{name} has no distribution of staleness: {obstacle}")
-            if any(m.name == STALENESS for m in model.measures):
+            notes.append(
+                f"{name} has no distribution of staleness: gradients cannot be followed, because {obstacle}"
+            )
+            if any(m.name == STALENESS and not follows_gradients(m) for m in model.measures):
                 pending[k] = replace(points[k], measures=[STALENESS])
         elif _derive_constant_mean(model) == 0:
             rows[k] = _add_columns(rows[k], model, _describe_fresh(model))
@@ -64,6 +66,23 @@ def add_staleness(
     if STALENESS_P99 not in table.measures:
         return table
     return replace(table, appendix=(*table.appendix, LEGEND))
+
+
+def fill_discarded(table: ResultTable, points: Sequence[Point]) -> ResultTable:
+    """If some rows have a discarded share, give it the value 0 in those that cannot discard."""
+    if DISCARDED not in table.measures or len(table.rows) != len(points):
+        return table
+    rows = list(table.rows)
+    for k, row in enumerate(rows):
+        if row.result and DISCARDED not in row.measures and _never_discards(points[k].load()):
+            zero = Estimate(value=0.0, method=METHOD).in_unit_of(table.measures[DISCARDED])
+            rows[k] = row.with_measures({DISCARDED: zero})
+    return replace(table, rows=tuple(rows))
+
+
+def _never_discards(model: Model) -> bool:
+    net = model.net.compact
+    return not (find_obstacle(net) or trace_gradients(net).discards.are_possible)
 
 
 def _derive_constant_mean(model: Model) -> float | None:
@@ -133,7 +152,7 @@ def _list_exact_values(model: Model, estimates: Mapping[str, Estimate]) -> dict[
     exact = {}
     if (mean := _derive_constant_mean(model)) is not None:
         exact[STALENESS] = Estimate(value=mean, method=METHOD)
-    if not GradientFlow(model.net.compact).may_discard:
+    if _never_discards(model):
         share = estimates[DISCARDED]
         exact[DISCARDED] = Estimate(
             value=0.0, method=METHOD, unit=share.unit, unit_factor=share.unit_factor

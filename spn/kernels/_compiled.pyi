@@ -32,6 +32,7 @@ from spn.kernels.splitting import Splitter as Splitter
 from spn.kernels.stamps import Carrier as Carrier
 from spn.kernels.stamps import Move as Move
 from spn.kernels.stamps import Parameters as Parameters
+from spn.kernels.stamps import RepeatedGradientError as RepeatedGradientError
 from spn.kernels.stamps import Rule as Rule
 from spn.kernels.stamps import StampObserver as StampObserver
 from spn.kernels.stamps import TokenQueue as TokenQueue

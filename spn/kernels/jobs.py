@@ -1,6 +1,6 @@
 """Follows jobs through the log of a run, and records how long they take.
 
-:mod:`spn.structural.job_route` explains the rules, and decides which places hold jobs. A firing
+:mod:`spn.routes.jobs.route` explains the rules, and decides which places hold jobs. A firing
 takes only about 30 ns, so jobs are entries of a pool rather than Python objects. They are numbered
 from 1, and an entry is reused when no token refers to it. A token that stands for several jobs
 refers to a linked list in the same pool. Initial tokens, and those from other entries, are jobs

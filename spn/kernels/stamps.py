@@ -1,6 +1,6 @@
 """Follows gradients through the log of a run, and counts how stale they are when applied.
 
-:mod:`spn.structural.gradient_flow` explains stamps, and decides which arcs pass them on. Here each
+:mod:`spn.routes.gradients.stamps` explains stamps, and decides which arcs pass them on. Here each
 token of a carrier place is the frozenset of its stamps. Tokens that have the same stamps usually
 share one set, so most firings only move a reference.
 """
@@ -17,6 +17,10 @@ from spn.kernels.net import NetTables
 from spn.kernels.observer import Observer
 
 NO_STAMPS = declare(object, frozenset())
+
+
+class RepeatedGradientError(Exception):
+    """The update whose index is the argument has taken a gradient that was applied before."""
 
 
 @final
@@ -102,7 +106,7 @@ class Read:
 
     start: int64_t
     worker: Index
-    entered: tuple[Any, ...]  # the gradient places that it has been in
+    applied_at: int64_t  # the number of the firing that last applied it
     applied_to: tuple[Any, ...]  # the Parameters that have applied it; (None,) if it is only a copy
 
 
@@ -219,8 +223,6 @@ class StampObserver(Observer):
     taken: TokenQueue  # the tokens with stamps that the current firing has taken
     n_reads: int64_t
     n_applied_reads: int64_t
-    # Whether a gradient was noticed only in its gradient place, so that others may have been missed.
-    has_late_starts = declare(bint, visibility="readonly")
     counts: list[int]  # of the applied gradients, by staleness
 
     def __init__(
@@ -276,7 +278,7 @@ class StampObserver(Observer):
         self.take_inputs(rule, firing)
         stamps = self.taken.merge()
         if len(rule.updated) > 0:
-            stamps = self.apply_gradients(stamps, rule.updated)
+            stamps = self.apply_gradients(stamps, rule.updated, firing)
         if rule.worker >= 0:
             start = firing.origin if rule.is_timed else self.firings
             stamps = self.create_stamp(start, rule.worker, rule.starts_gradient)
@@ -305,7 +307,6 @@ class StampObserver(Observer):
         read: Read = Read.__new__(Read)
         read.start = start
         read.worker = worker
-        read.entered = ()
         read.applied_to = () if is_gradient else (None,)
         self.n_reads += is_gradient
         return frozenset((read,))
@@ -323,19 +324,10 @@ class StampObserver(Observer):
     def put_tokens(self, place: Carrier, stamps: Any, count: int64_t) -> void:
         """Add tokens to a place. A gradient place finishes their stamps."""
         if count > 0 and place.parameters is not None:
-            # If all reads of a token have given a gradient already, the token is a further one.
-            for stamp in stamps:
-                if type(stamp) is not Read or place not in cast(Read, stamp).entered:
-                    break
-            else:
-                stamps = self.start_gradient(stamps)
-                self.has_late_starts |= stamps is not NO_STAMPS
             finished = []
             for stamp in stamps:
                 read = get_read(stamp)
                 if place.worker < 0 or place.worker == read.worker:
-                    if place not in read.entered:
-                        read.entered += (place,)
                     gradient: Gradient = Gradient.__new__(Gradient)
                     gradient.read = read
                     gradient.parameters = place.parameters
@@ -410,8 +402,13 @@ class StampObserver(Observer):
         return self.read_multiplicity(move.place.index, arc_type, firing)
 
     @cfunc
-    def apply_gradients(self, stamps: Any, updated: list[Parameters]) -> Any:
-        """Count the finished gradients that an update takes, and return the unfinished ones."""
+    def apply_gradients(
+        self, stamps: Any, updated: list[Parameters], firing: pointer[Firing]
+    ) -> Any:
+        """Count the finished gradients that an update takes, and return the unfinished ones.
+
+        Raises RepeatedGradientError if an earlier firing has applied one to the same parameters.
+        """
         parameters: Parameters
         unfinished = []
         for stamp in stamps:
@@ -420,14 +417,20 @@ class StampObserver(Observer):
                 continue
             read = cast(Gradient, stamp).read
             parameters = cast(Gradient, stamp).parameters
-            if parameters in updated and parameters not in read.applied_to:
-                if not read.applied_to:
-                    self.n_applied_reads += 1
-                read.applied_to += (parameters,)
-                staleness: Index = parameters.count_updates(read.start)
-                while len(self.counts) <= staleness:
-                    self.counts.append(0)
-                self.counts[staleness] += 1
+            if parameters not in updated:
+                continue
+            if parameters in read.applied_to:
+                if read.applied_at != self.firings:
+                    raise RepeatedGradientError(firing.transition)
+                continue
+            if not read.applied_to:
+                self.n_applied_reads += 1
+            read.applied_to += (parameters,)
+            read.applied_at = self.firings
+            staleness: Index = parameters.count_updates(read.start)
+            while len(self.counts) <= staleness:
+                self.counts.append(0)
+            self.counts[staleness] += 1
         for parameters in updated:
             parameters.updates.append(self.firings)
         return frozenset(unfinished) if unfinished else NO_STAMPS

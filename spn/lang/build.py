@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property, reduce
@@ -19,11 +18,10 @@ from typing import Any, Self
 from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Exponential
-from spn.core.errors import Diagnostic, ModelError, Severity
+from spn.core.errors import Diagnostic, ModelError
 from spn.core.expr.dimensions import NUMBER, base_unit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, children, constant
-from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import (
     STALENESS,
     Delay,
@@ -75,9 +73,8 @@ from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 from spn.lang.syntax.parse import parse
 from spn.lang.template import check_file
 from spn.lang.unused import warn_isolated
-from spn.structural.gradient_flow import GradientFlow
-from spn.structural.gradients import Gradients
-from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
+from spn.routes.gradients.measures import GradientMeasures
+from spn.structural.lint.checks import SourceHints, check_dead_nodes, lint_net
 from spn.structural.restarts import note_clock_defaults, reset_restarted_clocks
 
 MAX_TOKENS = 2**53
@@ -152,7 +149,6 @@ class Builder:
         self.explicit_servers: set[str] = set()  # transitions with an explicit server count
         self.varying: set[str] = set()  # places whose initial tokens are computed
         self._restored: dict[str, set[str]] = {}  # places, by the transition that resets them
-        self._gradient_warnings: list[Diagnostic] = []
 
     def run(self) -> Self:
         """Expand and evaluate all valid statements. A folded run may end early to split a class."""
@@ -168,11 +164,13 @@ class Builder:
                 self.transitions = reset_restarted_clocks(
                     self.places, self.transitions, self._restored
                 )
-            self._derive_staleness()
+            self._prepare_gradients()
             derived = len(self.measures)
             self._add_all(x for x in elements if isinstance(x.statement, QUERIES))
             # The first measure is the main one, which must be a declared one.
             self.measures = self.measures[derived:] + self.measures[:derived]
+            if self.evaluator.gradients:
+                self.measures += self.evaluator.gradients.supplement(self.measures)
             if is_complete:
                 self.evaluator.names.verify()
         except ModelTooLargeError:
@@ -190,55 +188,32 @@ class Builder:
             except EvaluationError:
                 self.report.has_skipped = True
 
-    def _derive_staleness(self) -> None:
+    def _prepare_gradients(self) -> None:
         """Prepare the measures about gradients, and add the mean staleness if the roles give it."""
-        if self.report.errors:
-            return
-        self.evaluator.trace_gradients = lambda: self._gradient_flow
-        if not self.expander.roles.gradient:
-            return
         names = self.evaluator.names
-        names.verify()
+        has_gradients = bool(self.expander.roles.gradient)
+        if has_gradients and not self.report.errors:
+            names.verify()
         if self.report.errors:
-            self.evaluator.trace_gradients = None
             return
+        gradients = GradientMeasures(self._net, is_bundled=self.source.template.has_bundled_net)
+        self.evaluator.gradients = gradients
         statement = self.scope.derived_measure
-        try:
-            body = self._derive_mean_staleness()
-        except UnsupportedError as error:
-            if statement is not None:
-                self._report_missing_staleness(statement, error.reason, error.advice)
+        if statement is None or not has_gradients:
             return
-        if statement is not None:
-            names.declared[Kind.MEASURE, STALENESS] = statement
-            self.evaluator.measures[STALENESS] = body
-            self.measures.append(
-                Measure(name=STALENESS, body=body, doc=STALENESS_DOC, span=statement.span)
-            )
-
-    def _derive_mean_staleness(self) -> Node:
-        """Return the mean by Little's law, which every solver can use, or else from stamps."""
-        with suppress(UnsupportedError):
-            # In a folded measure, a sum of averages is a multiple of one replica's average.
-            return assume_equal_markings(Gradients(self._net()).derive_mean())
-        # Little's law holds only if nothing is discarded, so only now can `applied` matter.
-        self.evaluator.count_applied = self._gradient_flow.count_applied
-        return Staleness()
-
-    def _report_missing_staleness(self, statement: ast.Measure, reason: str, advice: str) -> None:
-        if (Kind.MEASURE, STALENESS) in self.scope.used:
-            message = f"gradients cannot be followed, because {reason}"
-            self.report.error("E0433", message, statement.span, help=advice)
-            return
-        self._gradient_warnings = [
-            Diagnostic(
-                code="W0312",
-                message=f"staleness and discarded gradients are not measured, because {reason}",
-                span=statement.span,
-                severity=Severity.WARNING,
-                help=advice,
-            )
-        ]
+        is_used = (Kind.MEASURE, STALENESS) in self.scope.used
+        body = gradients.mean_staleness
+        if body is None:
+            if not is_used:
+                return
+            if self.evaluator.partition:  # Perhaps they can be followed in the whole net.
+                raise NotSymmetricError
+            body = Staleness()
+        names.declared[Kind.MEASURE, STALENESS] = statement
+        self.evaluator.measures[STALENESS] = body
+        self.measures.append(
+            Measure(name=STALENESS, body=body, doc=STALENESS_DOC, span=statement.span)
+        )
 
     def _add(self, element: Element) -> None:
         """Build one element."""
@@ -566,7 +541,7 @@ class Builder:
 
     def model(self) -> Model:
         """Return the model, or raise ModelError with all collected errors."""
-        net = self._net()
+        net = self._net
         self.report.errors.extend(
             deduplicate(d for d in check_net(net) if d.code.startswith("E04"))
         )
@@ -587,6 +562,7 @@ class Builder:
             fits=tuple(dict.fromkeys(self.distributions.fits)),
             source=self.file.source,
             overridable=names(self.file),
+            has_bundled_net=self.source.template.has_bundled_net,
         )
 
     def _restrict_properties(self, net: Net) -> tuple[Property, ...]:
@@ -596,6 +572,7 @@ class Builder:
             properties[name] = replace(properties[name], conditions=(condition,))
         return tuple(properties.values())
 
+    @cached_property
     def _net(self) -> Net:
         folding = None
         if partition := self.evaluator.partition:
@@ -627,23 +604,23 @@ class Builder:
         is_examined = net.folding and self.source.template.has_bundled_net
         lint = check_dead_nodes if is_examined else lint_net
         hints = SourceHints(servers=self.explicit_servers, varying=varying)
+        gradients = self.evaluator.gradients
+        assert gradients is not None
+        statement = self.scope.derived_measure
         found = (
             *warn_isolated(self.file, net),
             *self.source.template.warnings,
             *lint(net, hints),
             *self.distributions.warnings,
-            *self._gradient_warnings,
+            *gradients.list_warnings(self.measures, statement.span if statement else None),
         )
         warnings = drop_accepted(found, net.acceptances)
         # With other values, such as a single client, an accepted warning may rightly be absent.
         if not is_examined and not self.source.given:
             warnings += warn_unmatched(found, net.acceptances, self.file.source)
         notes = () if is_examined else note_clock_defaults(net, self._restored)
+        notes += gradients.note_discards(self.measures)
         return replace(model, warnings=tuple(deduplicate(warnings)), notes=notes)
-
-    @cached_property
-    def _gradient_flow(self) -> GradientFlow:
-        return GradientFlow(self._net())
 
     def _position(self, d: Diagnostic) -> tuple[bool, int]:
         """Return a sort key that lists diagnostics in source order, with imports last."""

@@ -189,8 +189,8 @@ def _fold_ranges(source: Instantiation, partition: Partition) -> tuple[Builder, 
         replicas = sum(c.count for c in partition.classes)
         # The errors of the whole net name a particular replica, which is clearer. That net is not
         # built if it is too large (E0431). With many replicas, it is built only for a missing
-        # element (E0430) or gradients that cannot be followed (E0433).
-        if "E0431" in codes or (replicas > SMALL_NET and codes.isdisjoint({"E0430", "E0433"})):
+        # element (E0430).
+        if "E0431" in codes or (replicas > SMALL_NET and "E0430" not in codes):
             raise
         return None
 
@@ -273,6 +273,9 @@ class _Unfolding:
         """Return the measure, property or expectation at a position in the whole model."""
         parts = getattr(self._unfold(is_explicit), kind)
         if position == len(parts):  # Only a measure that follows from roles can be missing.
-            message = "the mean staleness does not follow from the roles of the single replicas"
-            raise make_error(ModelError, "E0433", message, help="define it: measure staleness = …")
+            message = (
+                "a measure about gradients does not follow from the roles of the single replicas"
+            )
+            help = "define `measure staleness` and `measure discarded` yourself"
+            raise make_error(ModelError, "E0433", message, help=help)
         return parts[position]

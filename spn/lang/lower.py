@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -26,11 +26,12 @@ from spn.lang.arithmetic import to_exact, to_scalar
 from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, Value, check_type
 from spn.lang.infer import is_about_staleness, is_discarded_share
 from spn.lang.names import Names
-from spn.lang.replicas import Partition
+from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
-from spn.structural.gradient_flow import GradientFlow
+from spn.routes.gradients.measures import GradientMeasures
+from spn.routes.gradients.roles import check_roles
 
 MAX_NESTED_FORMULAS = 40
 TARGETS = {
@@ -49,9 +50,8 @@ class Lowering(Evaluator):
         self.measures: dict[str, Node] = {}
         self.frames: dict[str, Frame] = {}  # of the file and of each instance, by prefix
         self._open_formulas = 0
-        # The builder sets these once the net is complete, since they are derived from it.
-        self.trace_gradients: Callable[[], GradientFlow] | None = None
-        self.count_applied: Callable[[Node], Node] = lambda rate: rate
+        # The builder sets this once the net is complete, unless the net has errors.
+        self.gradients: GradientMeasures | None = None
         self._rules |= {
             ast.Marking: self._marking,
             ast.Timed: self._transient,
@@ -183,7 +183,7 @@ class Lowering(Evaluator):
             return atom(self.find_target(node, frame), span=node.span)
         argument = node.arguments[-1]
         if name == "applied":
-            return self.count_applied(self._tree(argument.value, frame))
+            return self._count_applied(self._tree(argument.value, frame), node)
         if isinstance(argument.value, ast.Before):
             first = self._tree(argument.value.first, frame)
             second = self._tree(argument.value.second, frame)
@@ -205,15 +205,25 @@ class Lowering(Evaluator):
             return Average(value, given, span=node.span)
         return Quantile(level, value, given, span=node.span)
 
-    def _require_gradients(self, node: ast.Call) -> GradientFlow:
-        """Return the ways of the gradients for a measure that needs them, or report why not."""
-        if self.trace_gradients is None:  # The net has errors, which are already reported.
+    def _count_applied(self, rate: Node, node: ast.Call) -> Node:
+        try:
+            return self.gradients.count_applied(rate) if self.gradients else rate
+        except UnsupportedError as error:
+            raise InvalidValueError("E0433", error.reason, node.span, error.advice) from None
+
+    def _require_gradients(self, node: ast.Call) -> GradientMeasures:
+        """Check that the roles allow a measure about gradients, and return what supplies it."""
+        gradients = self.gradients
+        if gradients is None:  # The net has errors, which are already reported.
             raise EvaluationError
         try:
-            return self.trace_gradients()
+            check_roles(gradients.net.roles)
         except UnsupportedError as error:
             message = f"gradients cannot be followed, because {error.reason}"
             raise InvalidValueError("E0433", message, node.span, error.advice) from None
+        if self.partition and not (gradients.is_followed or gradients.is_unclear):
+            raise NotSymmetricError  # Perhaps they can be followed in the whole net.
+        return gradients
 
     def _passage(
         self, node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, frame: Frame
@@ -221,12 +231,26 @@ class Lowering(Evaluator):
         """Return the mean, probability or quantile of a passage time or token delay."""
         within = None if time.bound is None else self._constant(time.bound, frame)
         if isinstance(time, ast.FromTo):
-            first = self.names.resolve(Kind.TRANSITION, time.first, frame)
-            second = self.names.resolve(Kind.TRANSITION, time.second, frame)
-            query: Node = Delay(first, second, level, within, span=node.span)
+            starts = self._resolve_alternatives(time.starts, frame)
+            ends = self._resolve_alternatives(time.ends, frame)
+            query: Node = Delay(starts, ends, level, within, span=node.span)
         else:
             query = Passage(self._tree(time.condition, frame), within, level, span=node.span)
         return Binary(BinaryOp.SUB, ONE, query, span=node.span) if time.op is BinaryOp.GT else query
+
+    def _resolve_alternatives(self, names: Sequence[ast.Name], frame: Frame) -> tuple[str, ...]:
+        """Return the transitions at one end of a token delay."""
+        found: list[str] = []
+        for name in names:
+            has_wildcard = any(type(i) is ast.Star for step in name.path for i in step.indices)
+            if has_wildcard and self.partition:  # A job can end at any replica, not only at one.
+                raise NotSymmetricError
+            found += self.names.resolve_all(Kind.TRANSITION, name, frame)
+        if not found:
+            raise InvalidValueError(
+                "E0430", f"no transition matches {names[0].span.text}", names[0].span
+            )
+        return tuple(dict.fromkeys(found))
 
     def _transient(self, node: ast.Timed, frame: Frame) -> Node:
         start = None if node.start is None else self._constant(node.start, frame)

@@ -167,9 +167,8 @@ class QueryChecker(Inference):
     def _time(self, node: ast.Call, time: ast.Until | ast.FromTo) -> bool:
         """Check the transitions or condition of a passage time."""
         if isinstance(time, ast.FromTo):
-            resolved = [
-                self.scope.use(Kind.TRANSITION, t, self.report) for t in (time.first, time.second)
-            ]
+            names = (*time.starts, *time.ends)
+            resolved = [self.scope.use(Kind.TRANSITION, t, self.report, stars=True) for t in names]
             return all(resolved)
         return self.condition(
             time.condition, Context(f"the inside of {node.function.text}(…)", markings=True)

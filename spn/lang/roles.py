@@ -1,4 +1,4 @@
-"""The ``role`` statement, which says what the parts of a net mean for training."""
+"""The ``role`` statement, which says what the parts of a net mean for training and for jobs."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def _check_size(role: ast.Role, scope: Scope, report: Report) -> None:
 
 def get_target_kind(role: str, target: ast.Name, scope: Scope) -> Kind:
     """Return whether a name in a role stands for places, transitions or a distribution."""
-    if role == "gradient":
+    if role in ("gradient", "signal"):
         return Kind.PLACE
     symbol = scope.values.get(target.text)
     is_distribution = symbol is not None and symbol.kind is Kind.DIST

@@ -1,7 +1,7 @@
 """Limits on the staleness of every gradient, for any delays.
 
 A gradient is a token that travels on a *route* from a read to a gradient place
-(:mod:`spn.structural.gradients`). An update that fires meanwhile *overtakes* it, and its staleness
+(:mod:`spn.routes.gradients.paths`). An update that fires meanwhile *overtakes* it, and its staleness
 is the number of such updates. Tokens have no age, so ``max_staleness(b)`` is reduced to conditions
 on markings, which :mod:`spn.proofs.prover` proves. Each of four arguments is sufficient:
 
@@ -45,7 +45,7 @@ from spn.proofs.versions import (
     guess_age_invariants,
     may_track_age,
 )
-from spn.structural.gradients import FRESH, Gradients, Route
+from spn.routes.gradients.paths import FRESH, Gradients, Route
 
 _COUNTED = "the state equation limits the updates between a read and the use of its gradient"
 _STAMPED = f"every update raises #{VERSION}, and a read copies it to its worker's #{STAMP}"

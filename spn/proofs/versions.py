@@ -27,7 +27,7 @@ from spn.core.expr.symbols import ZERO, find_places, simplify, walk_all
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, Place, timed_transitions
 from spn.lang.parametric.symbolic import ParametricNet
 from spn.proofs.prover import MAX_PAIRS, Prover
-from spn.structural.gradients import Gradients, Route
+from spn.routes.gradients.paths import Gradients, Route
 
 # The brackets keep these names apart from all names in a model file.
 VERSION = "<version>"

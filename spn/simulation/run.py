@@ -37,6 +37,7 @@ from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
+from spn.routes.jobs.delays import expand_mean_delays, is_mean
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
@@ -63,12 +64,11 @@ from spn.simulation.options import SimulationOptions, check_engine, check_option
 from spn.simulation.replicas import copy_replicas
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
+from spn.statespace.growth import apply_growth
 from spn.structural.cyclic_counters import wrap_cyclic_counters
-from spn.structural.growth import apply_growth
-from spn.structural.lint import lint_built_model
+from spn.structural.lint.checks import lint_built_model
 from spn.structural.replicas.counts import NotFoldableError
 from spn.structural.replicas.tokens import average_over_replicas, is_marked_graph
-from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
 @strict_keywords
@@ -222,6 +222,8 @@ def _read_options(
     if given["precision"] is None and given["absolute"] is None:
         given.update(precision=PRECISION, default_tolerance=True)
     names = _validate_measure_names(model, precise_for)
+    if names is None and any(m.is_supplementary for m in model.measures):
+        names = tuple(m.name for m in model.measures if not m.is_supplementary) or None
     options = SimulationOptions(precise_for=names, confidence=confidence, **given)
     check_options(options)
     return options, notes

@@ -14,6 +14,7 @@ from spn.core.compiled import compile_net
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Reward
 from spn.core.net.model import Marking, Net, with_marking
+from spn.routes.gradients.flow import explain_obstacle, trace_gradients
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle, slower
@@ -23,7 +24,6 @@ from spn.simulation.engines.stamps import StampRewards
 from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
 from spn.simulation.record import BatchBoundary, RunLog, observe
-from spn.structural.gradient_flow import GradientFlow
 
 T = TypeVar("T")
 EngineChoice = Literal["auto", "python", "compiled"]
@@ -69,7 +69,9 @@ class Simulator:
             if engine == "python":
                 message = "the python engine does not follow gradients, as staleness requires"
                 raise make_error(AnalysisError, "E0705", message, help="use the default engine")
-            self.stamps = stamps or StampRewards(GradientFlow(net), self.rewards)
+            if stamps is None and (diagnostic := explain_obstacle(net)):
+                raise AnalysisError(diagnostic)
+            self.stamps = stamps or StampRewards(trace_gradients(net), self.rewards)
             obstruction = "gradients are followed"  # The direct method has no clocks to rank.
         elif engine == "python":
             obstruction = "reference engine"

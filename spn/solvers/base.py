@@ -24,10 +24,10 @@ from spn.core.note import Note, NoteKind, merge_notes, note_undefined
 from spn.core.provenance import provenance
 from spn.core.result import Result
 from spn.proofs.constant_measures import substitute_constant_averages
+from spn.routes.jobs.delays import expand_mean_delays
 from spn.solvers.joint import check_independence
 from spn.statespace.properties import qualify_growth
 from spn.statespace.space import Limits
-from spn.structural.token_delay import expand_mean_delays
 
 
 @dataclass(frozen=True, kw_only=True)

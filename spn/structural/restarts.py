@@ -37,10 +37,10 @@ from spn.core.net.model import (
     is_reset,
     timed_transitions,
 )
+from spn.core.net.names import get_arrays, name_arrays
 from spn.core.net.queues import Change, list_changes, list_disabling_changes
 from spn.core.net.token_clocks import is_ageing
 from spn.core.note import Note, NoteKind
-from spn.structural.gradient_arcs import get_arrays, name_arrays
 from spn.structural.proof import prove
 
 T = TypeVar("T", bound=Transition | Arc)

@@ -7,12 +7,27 @@ their growth is no sign that a simulation has yet to settle.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Collection, Iterable, Iterator, Set
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import COMPARISONS, Binary, Node, Tokens, children, places_of
 from spn.core.net.components import list_expressions
-from spn.core.net.model import FLUSH, OUTPUT, Net, Transition
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, Net, Transition
+
+COUNT_AGES = (
+    "a version number may grow only if it is copied as it is, as in `flush seen -> #version*seen`, "
+    "and compared with such copies; otherwise count the updates since each read in a place that the "
+    "read empties"
+)
+
+
+def are_version_numbers(net: Net, places: Collection[str]) -> bool:
+    """Return whether some growing places are counters that transitions read, and not queues."""
+    transitions = net.unfold().transitions
+    if any(arc.kind is INPUT and arc.place in places for t in transitions for arc in t.arcs):
+        return False
+    expressions = (x for t in transitions for x in list_expressions(t))
+    return any(not places_of(x).isdisjoint(places) for x in expressions)
 
 
 def find_version_counters(net: Net, measured: Iterable[Node]) -> set[str]:

@@ -226,7 +226,8 @@ def test_an_export_keeps_a_stated_memory(tmp_path):
     ["rewritten/k_batch_sync_pool", "rewritten/backup_workers_drain", "mechanisms/deadline"],
 )
 def test_no_note_if_the_cancelled_work_must_wait_or_is_reset(path):
-    assert not spn.load(DATA / f"{path}.spn").notes
+    notes = spn.load(DATA / f"{path}.spn").notes
+    assert spn.NoteKind.CLOCK_DEFAULT not in [note.kind for note in notes]
 
 
 def test_no_note_about_a_condition_that_also_fails_for_some_time():

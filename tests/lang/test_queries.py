@@ -51,8 +51,8 @@ A, B = Average(Tokens("a")), Average(Binary(BinaryOp.GT, Tokens("b"), Number(Fra
         ("quantile(0.99, time until #b > 0)", Passage(B.value, quantile=Fraction(99, 100))),
         ("quantile(0.9, #a | t)", Quantile(Fraction(9, 10), Tokens("a"), "t")),
         ("quantile(0.9, #a)", Quantile(Fraction(9, 10), Tokens("a"))),
-        ("E(time from t to u)", Delay("t", "u")),
-        ("quantile(0.5, time from t to u)", Delay("t", "u", Fraction(1, 2))),
+        ("E(time from t to u)", Delay(("t",), ("u",))),
+        ("quantile(0.5, time from t to u)", Delay(("t",), ("u",), Fraction(1, 2))),
     ],
 )
 def test_queries_are_elaborated(text: str, atom: object) -> None:

@@ -12,6 +12,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from tests.oracles.answers import parse_with_answers
+
 DELAYS = {  # each with the mean m
     "exp(mean = {m})": lambda rng, m: rng.expovariate(1 / m),
     "uniform(0.5 * {m}, 1.5 * {m})": lambda rng, m: rng.uniform(0.5 * m, 1.5 * m),
@@ -138,6 +140,13 @@ def write_model(m):
         role gradient : received{every}
         role update : update{"" if m.rejection else every}
         """
+
+
+def load_model(m, queries):
+    """Return the model with some measures or properties, after answering its questions."""
+    start = "fetch" if m.read in ("immediate", "timed") else "start"
+    signals = ("waiting", "rejected", "ready", "alarm")
+    return parse_with_answers(write_model(m) + queries, signals=signals, starts=[start])
 
 
 class Cluster:

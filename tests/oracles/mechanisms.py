@@ -8,6 +8,7 @@ fires when no further update can pass that gradient, so ``#age[i]`` is then its 
 import random
 
 WORKERS = "for i in 1..n"
+SIGNALS = ("active0", "active1", "active2", "length", "waiting")  # places without gradients
 
 
 def draw_delay(rng, mean):

@@ -1,9 +1,11 @@
 """Mean and maximum staleness, as they follow from roles."""
 
 import random
+import re
 from dataclasses import replace
-from itertools import product
+from itertools import count, islice, product
 from pathlib import Path
+from statistics import fmean
 
 import pytest
 
@@ -24,6 +26,7 @@ timed upload : trained -> buffered, idle ~ exp(mean = 1 s)  servers inf
 immediate aggregate : k*buffered ->
 role read : train  role gradient : buffered  role update : aggregate
 """
+ONE_DEVICE = BUFFERED.replace("3 s)  servers inf", "3 s)  servers 1")
 IN_TURN = """import "library/server.spn"
 place turn[i in 1..workers] = if(i == 1, 1, 0)
 timed t[i in 1..workers] : received[i], turn[i] -> worker[i].idle, turn[i mod workers + 1] ~ updating
@@ -85,8 +88,7 @@ def test_mean_of_groups(replies):
 def test_a_timed_read_starts_after_an_immediate_update():
     assert prove_limit(BUFFERED, 0, n=1)
     assert not prove_limit(BUFFERED, 0, n=2)
-    one_device = BUFFERED.replace("3 s)  servers inf", "3 s)  servers 1")
-    assert "make the read immediate" in prove_limit(one_device, 0).reason
+    assert "make the read immediate" in prove_limit(ONE_DEVICE, 100).reason
 
 
 @pytest.mark.parametrize(
@@ -103,7 +105,54 @@ def test_a_limit_that_is_one_too_low_is_refuted(file, limit, params):
 
 
 def test_tokens_without_identity_are_not_guessed_about():
-    assert "tokens have no age" in prove_limit(FLAT, 4).reason
+    assert prove_limit(FLAT, 100).holds is None
+
+
+def sample_flat(rng):
+    """Yield the staleness of each gradient in FLAT, from version numbers."""
+    training = [0] * 5  # the version that each worker has read
+    done = []
+    for version in count():
+        while not done or rng.random() < len(training) / (len(training) + 1):
+            done.append(training.pop(rng.randrange(len(training))))
+        yield version - done.pop(0)
+        training.append(version + 1)
+
+
+def sample_one_device(rng):
+    """Yield the same for ONE_DEVICE, where 4 workers take turns to train for 3 s and upload for 1 s."""
+    training = 0  # the version that the device has read, or None
+    uploading = []
+    for version in count():
+        while training is not None and rng.random() < 1 / (1 + 3 * len(uploading)):
+            uploading.append(training)
+            training = version if len(uploading) < 4 else None
+        yield version - uploading.pop(rng.randrange(len(uploading)))
+        if training is None:
+            training = version + 1
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("text", "limit", "sample"),
+    [(FLAT, 4, sample_flat), (ONE_DEVICE, 0, sample_one_device)],
+    ids=["flat", "one device"],
+)
+def test_a_false_limit_is_refuted_by_a_simulated_run(text, limit, sample):
+    """The shares may differ by 0.02, which is over 5 standard errors of their difference."""
+    verdict = prove_limit(text, limit)
+    assert verdict.holds is False
+    counts = re.match(r"in a simulated run, (\S+) of (\S+) ", verdict.reason)
+    n_older, n_applied = (int(number.replace(",", "")) for number in counts.groups())
+    expected = fmean(x > limit for x in islice(sample(random.Random(1)), 100_000))
+    assert n_older / n_applied == pytest.approx(expected, abs=0.02)
+
+
+def test_an_open_question_leaves_a_limit_undecided():
+    text = (OWN / "rejected.spn").read_text().replace("role signal", "//")
+    for limit in (0, 1):
+        verdict = prove_limit(text, limit, workers=2)
+        assert verdict.holds is None and "buffer and waiting" in verdict.reason
 
 
 def test_two_levels_of_servers_need_a_declared_update():
@@ -112,7 +161,9 @@ def test_two_levels_of_servers_need_a_declared_update():
     timed add[g in 1..2] : received[2 * g - 1], received[2 * g] -> sum_of[g] ~ updating
     timed optimize : sum_of[*] -> worker[*].idle ~ updating
     """
-    assert "feeds the update optimize" in prove_limit(text, 0).reason
+    # If `add` only sums gradients, the limit holds, so a simulated run must not refute it.
+    verdict = prove_limit(text, 0)
+    assert verdict.holds is None and "feeds the update optimize" in verdict.reason
     assert prove_limit(text + "role update : optimize", 0)
 
 

@@ -10,7 +10,7 @@ import pytest
 import spn
 from spn.cli.watch.panels import compute_measures
 from spn.cli.watch.tasks import Revision, Task
-from spn.structural.gradient_flow import describe_gradients
+from spn.routes.gradients.description import describe_gradients
 from spn.viz.report import model_blocks
 from tests.datasets import DATA
 from tests.oracles.aged_workers import (
@@ -20,9 +20,10 @@ from tests.oracles.aged_workers import (
     REJECTIONS,
     Mechanism,
     draw_mechanism,
+    load_model,
     simulate_cluster,
-    write_model,
 )
+from tests.oracles.answers import parse_with_answers
 
 STATISTICS = """
 measure mean = E(staleness)
@@ -41,7 +42,7 @@ def get_error(result, name):
 
 
 def compare_with_cluster(mechanism):
-    result = simulate(spn.parse(write_model(mechanism) + STATISTICS))
+    result = simulate(load_model(mechanism, STATISTICS))
     expected = simulate_cluster(mechanism, seed=1)
     expected["staleness"] = expected["mean"]  # by Little's law, if it applies
     for name, (value, error) in expected.items():
@@ -75,10 +76,10 @@ def test_random_mechanisms_agree_with_an_independent_simulation(first):
 @pytest.mark.parametrize("rejection", REJECTIONS)
 def test_limits_of_a_server_that_rejects(rejection):
     """For arbitrary delays, a gradient can be passed by any number of updates."""
-    text = write_model(Mechanism(2, False, UNIFORM, "immediate", rejection=rejection, limit=2))
+    mechanism = Mechanism(2, False, UNIFORM, "immediate", rejection=rejection, limit=2)
     claims = "property valid : max_staleness(2)  property invalid : max_staleness(1)"
-    verdicts = spn.prove(spn.parse(text + claims))
-    expected = (None, None) if rejection == "weight" else (True, False)
+    verdicts = spn.prove(load_model(mechanism, claims))
+    expected = (None, False) if rejection == "weight" else (True, False)
     assert (verdicts["valid"].holds, verdicts["invalid"].holds) == expected
 
 
@@ -158,11 +159,21 @@ immediate absorb[i] : received[i] -> idle[i]"""
 
 @pytest.mark.parametrize(
     ("body", "position"),
-    [(LOOP, 2), (COUNTED.format(1), 1.5), (COUNTED.format(2), 2), (LOCAL_STEPS, 1)],
+    [
+        (LOOP, 2),
+        (COUNTED.format(1) + "  role start : fetch[i], again[i]", 1.5),
+        (COUNTED.format(2), 2),
+        (LOCAL_STEPS, 1),
+    ],
 )
 def test_steps_that_share_a_read(body, position):
     """Each push takes as long as 3 updates, so the k-th push of a read has the staleness 3 k - 1."""
-    result = simulate(spn.parse(WORKER.format(body) + STATISTICS))
+    model = parse_with_answers(
+        WORKER.format(body) + STATISTICS,
+        signals=["spare"],
+        starts={"fetch", "again"} if "again" in body else {"fetch"},
+    )
+    result = simulate(model)
     assert abs(result["mean"] - (3 * position - 1)) <= 5 * get_error(result, "mean")
     assert result["lost"] == 0
 
@@ -206,24 +217,6 @@ def test_the_diagram_highlights_the_route():
         spn.draw("basics/mm1k.spn", route=True)
 
 
-PERIODIC = """units none
-place idle = 3, received, first, second
-timed train : idle -> received ~ exp(mean = 1)  servers inf
-immediate accept : received -> first  weight 3
-immediate reject : received -> second
-timed optimize : flush first, flush second -> (#first + #second)*idle ~ det(1)
-role read : train  role update : optimize
-"""
-
-
-def test_a_role_decides_between_two_readings():
-    (warning,) = spn.parse(PERIODIC + "role gradient : received").warnings
-    assert warning.code == "W0312" and "first and second, give `role gradient`" in warning.help
-    for places, lost in (("first", 0.25), ("first, second", 0)):
-        result = simulate(spn.parse(f"{PERIODIC} role gradient : {places} {STATISTICS}"))
-        assert abs(result["lost"] - lost) <= 5 * get_error(result, "lost")
-
-
 ABSORB = "immediate absorb[i] : received[i] -> idle[i]\n"
 
 
@@ -239,7 +232,8 @@ ABSORB = "immediate absorb[i] : received[i] -> idle[i]\n"
         (
             ABSORB
             + """timed fetch[i] : flush spare[i] -> spare[i] ~ det(1)
-            timed train[i] : idle[i], ?spare[i] -> received[i] ~ exp(mean = 1)""",
+            timed train[i] : idle[i], ?spare[i] -> received[i] ~ exp(mean = 1)
+            role start : train[i]""",
             "may be replaced while",
         ),
         (
@@ -249,7 +243,10 @@ ABSORB = "immediate absorb[i] : received[i] -> idle[i]\n"
             timed fail[i] : busy[i] -> idle[i] ~ exp(mean = 1)""",
             "belong to no token",
         ),
-        (LOOP + "timed fail[i] : busy[i] -> idle[i] ~ exp(mean = 1)", "cannot be counted"),
+        (
+            COUNTED.format(1),
+            "absorb took a gradient from received that an earlier update had applied",
+        ),
     ],
 )
 def test_unclear_mechanisms_are_refused(body, reason):
@@ -320,7 +317,7 @@ def test_finished_gradients_age_in_their_queue():
         place serving
         timed optimize : serving, flush ready1, flush ready2 -> #ready1*ready2, (#ready2 + 1)*idle ~ exp(mean = 1)
         immediate second : ready2, !serving -> serving
-        role read : start  role gradient : ready0  role update : optimize"""
+        role read : start  role start : train  role gradient : ready0  role update : optimize"""
         + STATISTICS
     )
     result = spn.simulate(model, seed=1, max_firings=3e4)
@@ -335,14 +332,20 @@ def test_moving_a_part_of_a_pool_is_refused():
 
 
 def test_means_that_disagree_are_an_error():
-    """Little's law counts both tokens of a step, and the stamps only the one that is applied first."""
+    """Little's law counts each token of the slow worker, and the stamps count its step once."""
     model = spn.parse(
         """units none
-        place idle = 2, received
-        timed train : 2*idle -> 2*received ~ exp(mean = 1)
-        timed absorb : received -> idle ~ exp(mean = 1)
-        role read : train  role gradient : received  role update : absorb"""
+        place fast = 1, slow = 3, small, large
+        timed train_fast : fast -> small ~ exp(mean = 1)
+        timed train_slow : 3*slow -> 3*large ~ exp(mean = 4)
+        timed absorb_small : small -> fast ~ exp(mean = 0.1)
+        timed absorb_large : 3*large -> 3*slow ~ exp(mean = 0.1)
+        role read : train_fast, train_slow
+        role gradient : small, large
+        role update : absorb_small, absorb_large"""
         + STATISTICS
     )
-    with pytest.raises(spn.AnalysisError, match=r"is 0 for .* but 0\.5\d* by Little's law"):
+    with pytest.raises(
+        spn.AnalysisError, match=r"gradients that were followed, but .* by Little's law"
+    ):
         spn.simulate(model, seed=1, max_firings=2e5)

@@ -11,7 +11,8 @@ import pytest
 
 import spn
 from spn.simulation.engines import stamps
-from tests.oracles.mechanisms import write_mechanism
+from tests.oracles.answers import parse_with_answers
+from tests.oracles.mechanisms import SIGNALS, write_mechanism
 
 OWN = Path(__file__).parents[1] / "data/mechanisms"
 STATISTICS = """
@@ -112,7 +113,7 @@ def test_known_mechanisms(file, params, mean, tail, lost):
 
 def compare_with_counters(seed):
     """Both come from the same runs, and differ only by the gradients under way at the end."""
-    model = spn.parse(write_mechanism(seed))
+    model = parse_with_answers(write_mechanism(seed), signals=SIGNALS, starts=["read"])
     result = spn.simulate(model, seed=1, horizon=3000, replications=2, n_jobs=1)
     for name in ("mean", "square", "fresh", "discards", "steps"):
         counted = result[f"counted_{name}"]
@@ -208,7 +209,7 @@ for i in 1..workers {
   timed abort[i] : running[i] -> ~ det(300 ms)  resets worker[i]
   immediate absorb[i] : worker[i].computed -> worker[i].idle
 }
-role gradient : worker[*].computed  role update : absorb[*]
+role gradient : worker[*].computed  role update : absorb[*]  role signal : running[*]
 """
 
 
@@ -344,8 +345,10 @@ def test_the_inherited_steps_leave_out_discarded_gradients():
     ],
 )
 def test_the_reason_is_given(text, reason):
-    with pytest.raises(spn.ModelError, match=reason):
-        spn.parse(text + STATISTICS)
+    with pytest.raises(spn.SpnError, match=reason):
+        model = spn.parse(text + STATISTICS)
+        assert "W0312" in [warning.code for warning in model.warnings]
+        spn.sweep(model, {}, measures=["mean"])
 
 
 def test_a_missing_mean_is_never_silent():
@@ -376,3 +379,22 @@ def test_staleness_is_not_simulated_if_other_measures_are_selected():
     assert "staleness is left out" in note.message and "add it to --for" in note.message
     both = spn.solve(model, precise_for=["steps", "staleness"], seed=1)
     assert_covers(both.measures["staleness"], 1)
+
+
+@pytest.mark.heavy
+def test_a_derived_version_number_gets_advice_that_helps():
+    """A horizon would not help, since quantiles of staleness exist only in the long run."""
+    model = spn.parse(
+        """units none
+        place pulls
+        for i in 1..3 {
+          place idle[i] = 1, busy[i], done[i], seen[i]
+          immediate pull[i] : idle[i], flush seen[i] -> busy[i], pulls, (#pulls div 2)*seen[i]
+          timed work[i] : busy[i] -> done[i] ~ exp(mean = 1)
+          immediate absorb[i] : done[i] -> idle[i]  when #pulls div 2 - #seen[i] <= 1
+          immediate drop[i] : done[i] -> idle[i]  when #pulls div 2 - #seen[i] > 1
+        }
+        measure steps = sum(throughput(absorb[i]) for i in 1..3)"""
+    )
+    notes = " ".join(spn.simulate(model, seed=1, max_firings=1e6, n_jobs=1).warnings())
+    assert "count the updates since each read" in notes and "horizon" not in notes

@@ -7,7 +7,7 @@ import math
 import pytest
 
 import spn
-from spn.structural.token_identity import describe_choices
+from spn.structural.lint.queues import describe_choices
 
 TWO_KINDS = """units none
     place a capacity 9 order fifo, b capacity 9 order fifo, idle = 1, busy_a, busy_b

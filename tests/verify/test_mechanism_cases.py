@@ -3,11 +3,14 @@
 import json
 import os
 import re
+import shutil
 from pathlib import Path
 
 import pytest
 
+import spn
 from spn.cli.main import main
+from tests.oracles.answers import list_offered_lines
 
 DEFAULT = Path(__file__).parents[3] / "shared/cases/mechanisms"
 FOLDER = Path(os.environ.get("SPN_MECHANISM_CASES", DEFAULT))
@@ -16,9 +19,15 @@ CASES = sorted(file.parent.name for file in FOLDER.glob("*/case.json"))
 
 @pytest.mark.skipif(not CASES, reason="needs the cases in $SPN_MECHANISM_CASES")
 @pytest.mark.parametrize("name", CASES)
-def test_case(name, monkeypatch, capsys):
-    monkeypatch.chdir(FOLDER / name)
+def test_case(name, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(
+        shutil.copytree(FOLDER / name, tmp_path / name, copy_function=shutil.copyfile)
+    )
     case = json.loads(Path("case.json").read_text())
+    if "answer" in case:
+        path = Path("model.spn")
+        if case["answer"] in [line for line, _, _ in list_offered_lines(spn.load(path))]:
+            path.write_text(f"{path.read_text()}\n{case['answer']}\n")
     assert main(case["command"]) in case.get("exit", [0])
     output = capsys.readouterr().out
     if "forbidden" in case:

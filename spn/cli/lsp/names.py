@@ -427,8 +427,8 @@ class _Reader:
                     self.name(node, (Space.VALUE,) if not node.path else _ANY, region)
             case ast.Marking(place=place):
                 self.name(place, (Space.PLACE,), region)
-            case ast.FromTo(first=first, second=second, bound=bound):
-                self.each((first, second), (Space.TRANSITION,), region)
+            case ast.FromTo(starts=starts, ends=ends, bound=bound):
+                self.each((*starts, *ends), (Space.TRANSITION,), region)
                 if bound is not None:
                     self.expression(bound, region)
             case ast.Reduction(body=body, ranges=ranges):
@@ -463,5 +463,5 @@ def _list_target_spaces(s: ast.Role | ast.Accept) -> tuple[Space, ...]:
     """Return where the names after the colon of a statement are looked up."""
     if isinstance(s, ast.Accept):
         return Space.TRANSITION, Space.PLACE
-    spaces = {"size": (Space.VALUE,), "gradient": (Space.PLACE,)}
+    spaces = {"size": (Space.VALUE,), "gradient": (Space.PLACE,), "signal": (Space.PLACE,)}
     return spaces.get(s.name.text, (Space.TRANSITION, Space.VALUE))

@@ -50,6 +50,7 @@ from spn.io.loading import load, overridable_names, read_declarations
 from spn.io.sources import split_net_name
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Outline
+from spn.routes.gradients.description import describe_gradients
 from spn.sgd.comparison.guarantees import derive_guarantees
 from spn.sgd.comparison.run import compare
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
@@ -57,8 +58,7 @@ from spn.simulation.history import path
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
-from spn.structural.gradient_flow import describe_gradients
-from spn.structural.growth import name_places
+from spn.statespace.growth import name_places
 from spn.viz.diagram.draw import MAX_WRITTEN_OUT, Drawing, draw
 from spn.viz.diagram.schedule import align_schedules
 from spn.viz.document import Block, Folded, Net, Verbatim
@@ -186,7 +186,7 @@ def compute_measures(task: Task, report: Report) -> Panel:
     """Solve the model, and show how each value differs from the one before the last edit."""
     (revision,) = task.revisions
     model = _add_default_measures(_load(revision))
-    result = _solve(model, report, **_read_options(revision)).with_notes(*model.notes)
+    result = _solve(model, report, **_read_options(revision)).with_model_notes(model)
     _values, *classes = result.measure_blocks()
     values = _tabulate(result.measures, "value", revision.previous)
     notes = list(result.list_notes())
@@ -194,11 +194,11 @@ def compute_measures(task: Task, report: Report) -> Panel:
     growth = [note for note in notes if note.kind in GROWTH_KINDS]
     shown_elsewhere = {*failures, *growth, *map(Note.from_warning, model.warnings)}
     remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
-    details: list[ResultBlock] = [
-        *classes,
-        *(f"Fitted {fit}." for fit in model.fits),
-        *describe_gradients(model),
-    ]
+    details: list[ResultBlock] = [*classes, *(f"Fitted {fit}." for fit in model.fits)]
+    if model.has_bundled_net:
+        details += describe_gradients(model)
+    else:  # Only the author can tell whether the route was understood.
+        remarks += describe_gradients(model, is_brief=True)
     # A place that nothing empties only counts tokens, such as finished jobs.
     queues = [
         name for name in result.growing_places if _list_neighbours(model, name, ArcKind.INPUT)
@@ -493,8 +493,9 @@ def _list_distributions(model: Model) -> dict[str, str]:
     subjects = {}
     for measure in model.measures:
         match atoms(measure.body):
-            case [Delay(first=first, second=second)]:
-                subjects[measure.name] = f"time from {quote(first)} to {quote(second)}"
+            case [Delay(starts=starts, ends=ends)]:
+                sides = (" or ".join(map(quote, names)) for names in (starts, ends))
+                subjects[measure.name] = f"time from {' to '.join(sides)}"
             case [Sojourn(place=place)]:
                 entries = _list_neighbours(model, place, ArcKind.OUTPUT)
                 exits = _list_neighbours(model, place, ArcKind.INPUT)

@@ -181,7 +181,9 @@ class Roles:
     step : tuple of str
         The transitions that complete a step.
     read : tuple of str
-        The transitions with which a worker reads the parameters for a new gradient.
+        The transitions with which a worker reads the parameters.
+    start : tuple of str
+        The transitions that begin a gradient, from parameters that were read then or earlier.
     compute : tuple of str
         The timed transitions in which a stopped worker hangs. Each of their clocks is a worker.
     gradient : tuple of str
@@ -190,6 +192,8 @@ class Roles:
         The transitions that change the shared parameters, or one worker's copy of them.
     fault : tuple of str
         The transitions that stand for failures.
+    signal : tuple of str
+        The places that hold flags, counters, servers or waiting workers, and no gradients or jobs.
     absent : frozenset of str
         The roles that are declared as ``none``.
     """
@@ -197,11 +201,13 @@ class Roles:
     size: str = ""
     step: tuple[str, ...] = ()
     read: tuple[str, ...] = ()
+    start: tuple[str, ...] = ()
     compute: tuple[str, ...] = ()
     gradient: tuple[str, ...] = ()
     update: tuple[str, ...] = ()
     local_update: tuple[str, ...] = ()
     fault: tuple[str, ...] = ()
+    signal: tuple[str, ...] = ()
     absent: frozenset[str] = frozenset()
 
     def list_missing(self, claim: str) -> list[str]:

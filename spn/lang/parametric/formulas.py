@@ -86,7 +86,7 @@ class Origins(Builder):
             self.constant_delays[name] = s.distribution.arguments[0].value
         super()._add_transition(s, name, wiring)
 
-    def _derive_staleness(self) -> None:
+    def _prepare_gradients(self) -> None:
         """Skip the derived measure, which has no source."""
 
     def _add_query(self, s: ast.Statement, name: str) -> None:

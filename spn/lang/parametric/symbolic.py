@@ -645,7 +645,7 @@ class SymbolicBuilder(Builder):
             return int(value.value)
         return self.evaluator.assume_count(value, least)
 
-    def _derive_staleness(self) -> None:
+    def _prepare_gradients(self) -> None:
         if statement := self.scope.derived_measure:
             name = self.evaluator.names.declare(
                 Kind.MEASURE, statement, (), self.source.frame, False
@@ -727,7 +727,7 @@ class SymbolicBuilder(Builder):
 
     def finish(self) -> ParametricNet:
         """Return the net of this case."""
-        net = self._net()
+        net = self._net
         if net.folding and not place_index(net).keys().isdisjoint(transition_index(net)):
             raise UnsupportedError("a place and a transition have the same name")
         evaluator = self.evaluator

@@ -354,7 +354,8 @@ def _passage(atom: Passage | Delay, time: Dimension) -> ast.Expr:
     op = None if atom.within is None else nodes.BinaryOp.LE
     bound = None if atom.within is None else _value(atom.within, time)
     if isinstance(atom, Delay):
-        delay = ast.FromTo(_name(atom.first), _name(atom.second), span=_SPAN, op=op, bound=bound)
+        starts, ends = (tuple(map(_name, names)) for names in (atom.starts, atom.ends))
+        delay = ast.FromTo(starts, ends, span=_SPAN, op=op, bound=bound)
         return _statistic(atom.quantile, delay)
     end = _condition(atom.condition)
     if atom.reward is not None:

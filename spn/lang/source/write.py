@@ -174,7 +174,8 @@ def _until(u: ast.Until) -> str:
 
 
 def _from_to(n: ast.FromTo) -> str:
-    return f"time from {write(n.first)} to {write(n.second)}{_bound(n)}"
+    starts, ends = (" or ".join(map(write, names)) for names in (n.starts, n.ends))
+    return f"time from {starts} to {ends}{_bound(n)}"
 
 
 def _range(r: ast.Range) -> str:

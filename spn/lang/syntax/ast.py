@@ -220,10 +220,10 @@ class Before:
 
 @immutable()
 class FromTo:
-    """A token delay ``time from t1 to t2``, optionally compared with ``bound``."""
+    """A token delay ``time from t1 to t2 or t3``, optionally compared with ``bound``."""
 
-    first: Name
-    second: Name
+    starts: tuple[Name, ...]
+    ends: tuple[Name, ...]
     op: BinaryOp | None
     bound: Expr | None
     span: Span = field(compare=False, repr=False)
@@ -564,8 +564,9 @@ def children(node: Expr) -> tuple[Expr, ...]:
             return (body, *(e for r in ranges for e in (r.low, r.high)))
         case Timed(measure=measure, start=start, end=end):
             return tuple(e for e in (measure, start, end) if e is not None)
-        case FromTo(first=first, second=second, bound=bound):
-            return (*children(first), *children(second), *(() if bound is None else (bound,)))
+        case FromTo(starts=starts, ends=ends, bound=bound):
+            parts = tuple(index for name in (*starts, *ends) for index in children(name))
+            return parts if bound is None else (*parts, bound)
         case Until(condition=condition, bound=bound):
             return (condition,) if bound is None else (condition, bound)
         case _:

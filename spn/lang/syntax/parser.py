@@ -828,13 +828,16 @@ class _Builder(lark.Transformer[Token, Any]):
                 return ast.Argument(ast.Until(left, op, right, span), span)
         return ast.Argument(ast.Until(condition, None, None, span), span)
 
+    def any_of(self, parts: list[Part]) -> tuple[ast.Name, ...]:
+        return tuple(parts[::2])
+
     def from_to(self, parts: list[Part]) -> ast.Argument:
-        span = self._span(parts)
-        first, second, *bound = parts[1], *parts[3:]
+        starts, ends, *bound = parts[1], *parts[3:]
+        span = self._between(parts[0], bound[-1] if bound else ends[-1])
         return ast.Argument(
             ast.FromTo(
-                first,
-                second,
+                starts,
+                ends,
                 BinaryOp(bound[0]) if bound else None,
                 bound[1] if bound else None,
                 span,

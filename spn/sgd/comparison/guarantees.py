@@ -39,6 +39,7 @@ from spn.core.immutable import immutable
 from spn.core.latex import pair_text
 from spn.core.model import Model, Property
 from spn.core.net.model import Net, timed_transitions
+from spn.core.net.names import name_arrays
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.lang.bundled import is_from_library
@@ -47,6 +48,8 @@ from spn.proofs.progress import exclude_timeouts, guess_survived, needs_every_wo
 from spn.proofs.prover import LEMMA_CLAIMS, Prover, create_provers, find_property
 from spn.proofs.smt import list_values
 from spn.proofs.staleness import advise_on_staleness, guess_staleness
+from spn.routes.gradients.flow import find_question, trace_gradients
+from spn.routes.gradients.paths import Gradients
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
 from spn.solvers.verification.verdicts import (
     ALL_TECHNIQUES,
@@ -57,9 +60,6 @@ from spn.solvers.verification.verdicts import (
     scale_work,
 )
 from spn.statespace.progress import PROGRESS
-from spn.structural.gradient_arcs import name_arrays
-from spn.structural.gradient_flow import GradientFlow
-from spn.structural.gradients import Gradients
 
 UNDECIDED = "undecided"
 PROVED = "yes"
@@ -241,6 +241,8 @@ class _Scope:
         Limits that the invariants suggest are tried first, and then the usual ones. If the last of
         these fails in the untimed net, the cell says that the staleness can exceed it.
         """
+        if find_question(self.model.net.compact):
+            return _describe_undecided(self._decide("max_staleness", ZERO))
         nets = [self.model.net.folded or self.model.net]
         if self.names:
             nets = [prover.net for prover in self.search.provers]
@@ -304,7 +306,7 @@ def _ages_stopped_workers(net: Net) -> bool:
         if Gradients(net).is_fresh:
             return False
     with suppress(UnsupportedError):  # Unlike routes, stamps allow gradients to form batches.
-        return GradientFlow(net).ages_stopped_workers()
+        return trace_gradients(net).discards.ages_stopped_workers()
     return False
 
 

@@ -12,13 +12,13 @@ from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import seeds_of
 from spn.core.expr.nodes import ONE, Node, constant
-from spn.core.expr.symbols import UnsupportedError
 from spn.core.net.model import Order, Timed, Transition, place_index, transition_index
 from spn.core.net.token_clocks import clocked_input, is_ageing
 from spn.kernels import Pick
+from spn.routes.jobs.order import explain_mixed_jobs, explain_repeated_job, is_undisturbed
+from spn.routes.jobs.route import JobRoute
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine
-from spn.structural.job_route import ONE_JOB_AT_A_TIME, JobRoute
 
 
 def needs_clocks(route: JobRoute, compiled: CompiledNet, t: Transition) -> bool:
@@ -67,9 +67,9 @@ class JobTracker:
         if not isinstance(t, Timed) or t.servers == 1:
             pick: int = Pick.OLDEST
         elif needs_clocks(self._route, self._compiled, t):
-            pick = Pick.NUMBER if self._route.is_undisturbed(t) else Pick.RANK
+            pick = Pick.NUMBER if is_undisturbed(self._route, t) else Pick.RANK
         else:
-            pick = Pick.UNORDERED if self._route.is_undisturbed(t) else Pick.AT_RANDOM
+            pick = Pick.UNORDERED if is_undisturbed(self._route, t) else Pick.AT_RANDOM
         return pick
 
     def _create_rule(self, t: Transition) -> Any:
@@ -89,7 +89,7 @@ class JobTracker:
             return None
         pick = self._picks.get(t.name, Pick.OLDEST)
         return kernels.JobRule(
-            job_arcs, t.name == self._route.first, t.name == self._route.second, pick
+            job_arcs, t.name in self._route.starts, t.name in self._route.ends, pick
         )
 
     def _create_arc(self, t: Transition, place: str, multiplicity: Node) -> Any:
@@ -124,19 +124,9 @@ class JobTracker:
             self._kernel.follow(self._take_log())
         except kernels.MixedJobsError as error:
             join = self._route.net.transitions[error.args[0]].name
-            raise UnsupportedError(
-                f"{join} joins parts of different jobs, since parts get lost, or overtake each other "
-                "at several servers, branches or loops",
-                ONE_JOB_AT_A_TIME,
-            ) from None
+            raise explain_mixed_jobs(self._route, join) from None
         except kernels.RepeatedJobError:
-            second = self._route.second
-            raise UnsupportedError(
-                f"{second} takes the same job twice, since a transition has given it to several "
-                "tokens",
-                f"join the copies before {second}, or give each kind of job its own last transition; "
-                "if parts of different jobs are joined, admit one job at a time to the parallel part",
-            ) from None
+            raise explain_repeated_job(self._route) from None
         return np.frombuffer(self._kernel.take_delays())
 
     def count_jobs(self) -> tuple[int, int]:

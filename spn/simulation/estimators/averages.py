@@ -35,6 +35,7 @@ from spn.core.net.model import name_tokens
 from spn.core.net.semantics import marking_text
 from spn.core.note import Note
 from spn.core.result import RecurrentClass
+from spn.routes.gradients.paths import Gradients
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
@@ -57,7 +58,6 @@ from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoC
 from spn.simulation.estimators.stopping import DOUBLE, STOP
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
-from spn.structural.gradients import Gradients
 
 MAX_THRESHOLDS = 8  # that a run observes; each slows it down a little
 # Replications are checked over this many times their length, and are lengthened to this many times

@@ -1,6 +1,6 @@
 """Means, probabilities and quantiles of the time that jobs take between two transitions.
 
-An observer follows each job (:mod:`spn.structural.job_route`). Long runs are divided into batches
+An observer follows each job (:mod:`spn.routes.jobs`). Long runs are divided into batches
 of equally many finished jobs.
 The interval of a quantile inverts the interval of the empirical distribution function there.
 
@@ -30,8 +30,11 @@ from spn.core.expr.symbols import UnsupportedError
 from spn.core.formatting import join_names
 from spn.core.measure import Delay, FiringRate, Measure, Reward, atoms
 from spn.core.model import Model
+from spn.core.net.names import name_alternatives
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
+from spn.routes.jobs.delays import explain_ambiguity
+from spn.routes.jobs.route import JobRoute, find_job_route
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
 from spn.simulation.engines.jobs import JobTracker, needs_clocks
@@ -56,8 +59,6 @@ from spn.simulation.estimators.quantiles import (
 from spn.simulation.options import SimulationOptions
 from spn.simulation.record import FinalState, observe
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream, generator
-from spn.structural.job_route import JobRoute, find_job_route
-from spn.structural.token_delay import explain_ambiguity
 
 # Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
 # most 8 million, in 64 MiB.
@@ -139,7 +140,7 @@ class TokenBatches(Batches):
         summarise: ArrayFunction,
     ) -> None:
         batch = FIRST_BATCH
-        if any(count != ONE for count in route.arcs[route.first].outputs.values()):
+        if any(count != ONE for t in route.starts for count in route.arcs[t].outputs.values()):
             # Tokens that arrive together are one observation, so a batch needs many such groups.
             # An example is the crowds of tests/simulation/estimators/test_batch_delays.py.
             pilot = TokenStream(simulator, STREAMS, batch, route, summarise)
@@ -205,10 +206,10 @@ class TokenDelayEstimation(Estimation):
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         delay = self._first_delay()
-        self.route = find_job_route(self.model.net, delay.first, delay.second)
+        self.route = find_job_route(self.model.net, delay)
         simulator = Simulator(
             self.model.net,
-            (FiringRate(delay.first), FiringRate(delay.second)),
+            tuple(map(FiringRate, (*delay.starts, *delay.ends))),
             self.options.seed,
             self.control,
             engine,
@@ -261,11 +262,13 @@ class TokenDelayEstimation(Estimation):
         route = self.route
         exits = tuple(route.list_exits())
         message = (
-            f"the time from {route.first} to {route.second} is that of the {{shares}} of the jobs "
-            f"that reach {route.second}; the others leave by {join_names(exits)}"
+            f"the time from {self._first_delay().describe_ends()} is that of the {{shares}} of the "
+            f"jobs that reach {name_alternatives(route.ends)}; the others leave by {join_names(exits)}"
         )
         if route.may_return():
-            message += f", and count as new jobs if they return to {route.first}"
+            message += (
+                f", and count as new jobs if they return to {name_alternatives(route.starts)}"
+            )
         share = float(finished / (finished + lost))
         yield Note(message, NoteKind.OTHER_EXITS, names, exits, shares=(share,))
 

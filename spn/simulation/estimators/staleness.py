@@ -37,6 +37,7 @@ from spn.core.measure import (
 )
 from spn.core.net.model import Net
 from spn.core.result import Result
+from spn.routes.gradients.flow import trace_gradients
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.estimators.averages import AverageEstimation
@@ -57,7 +58,6 @@ from spn.simulation.estimators.quantiles import (
 )
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.streams import Simulator, Stream
-from spn.structural.gradient_flow import GradientFlow
 
 # Staleness is an integer. If the level lies near a jump of the distribution function, telling
 # two neighbours apart can take any number of gradients, as for SSP with 16 workers. After MIN_EFFORT
@@ -74,7 +74,7 @@ def list_staleness_measures(net: Net, *, with_quantile: bool = True) -> tuple[Me
 
     Raises UnsupportedError if the gradients of the net cannot be followed.
     """
-    discarded = Discarded() if GradientFlow(net.compact).may_discard else ZERO
+    discarded = Discarded() if trace_gradients(net.compact).discards.are_possible else ZERO
     measures = (
         Measure(name=STALENESS, body=Staleness(), doc="Mean staleness"),
         Measure(

@@ -38,13 +38,14 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
+from spn.routes.gradients.flow import check_gradient_measures
+from spn.routes.jobs.delays import check_token_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.record import FinalState
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import Simulator
-from spn.structural.token_delay import check_token_delays
 
 LONG_RUN = "long run"
 TIMES = "times"
@@ -103,6 +104,7 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each measure that simulation cannot estimate."""
     yield from check_token_delays(model)
+    yield from check_gradient_measures(model)
     for m in model.measures:
         terms = atoms(m.body)
         for atom in terms:

@@ -35,6 +35,7 @@ from spn.core.model import Model, validate_model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.note import Note
 from spn.core.result import Result
+from spn.routes.jobs.delays import expand_mean_delays
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine
 from spn.simulation.estimators.base import Estimation
@@ -60,7 +61,6 @@ from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
 from spn.simulation.splitting.restart import Restart, Tally
 from spn.simulation.splitting.simulator import SplittingSimulator
 from spn.simulation.streams import EngineChoice, fresh_seed
-from spn.structural.token_delay import expand_mean_delays
 
 PRECISION = 0.1  # default relative half-width
 FEW_ROOTS = 30  # minimum number of contributing roots

@@ -222,8 +222,8 @@ def _references(atom: Atom) -> Iterator[tuple[str, str]]:
             yield "", t
         case Sojourn(place=p):
             yield "place", p
-        case Delay(first=a, second=b):
-            yield from (("", a), ("", b))
+        case Delay(starts=starts, ends=ends):
+            yield from (("", t) for t in (*starts, *ends))
 
 
 def _may_stop_time(part: Net) -> bool:

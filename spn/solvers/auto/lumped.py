@@ -11,11 +11,11 @@ from spn.core.model import Model
 from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.lang.elaborate import fold_unnamed_replicas
+from spn.routes.jobs.delays import expand_mean_delays
 from spn.solvers.auto import truncation
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.structural.replicas.lumping import lump_replicas
-from spn.structural.token_delay import expand_mean_delays
 
 MAX_RETRY_STATES = 20_000  # A judgement: better names in an error are not worth a long wait.
 

@@ -45,7 +45,7 @@ from spn.core.errors import (
     SpnError,
     make_error,
 )
-from spn.core.failures import attribute_errors, with_failures
+from spn.core.failures import attribute_errors, find_unsupported, with_failures
 from spn.core.keywords import check_keywords
 from spn.core.measure import STALENESS, Measure, follows_gradients
 from spn.core.model import Model, check_overrides, get_folded, validate_model
@@ -58,6 +58,8 @@ from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
+from spn.routes.gradients.flow import check_gradient_measures
+from spn.routes.jobs.delays import UNDEFINED_DELAY, expand_mean_delays
 from spn.solvers import joint, simulation
 from spn.solvers.auto import components, counters, lumped, preview, truncation
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
@@ -76,10 +78,9 @@ from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
 from spn.structural.bounds import bounds
-from spn.structural.lint import lint_built_model
+from spn.structural.lint.checks import lint_built_model
 from spn.structural.product_form_queues import serve_at_random
 from spn.structural.replicas.lumping import drop_hidden_order
-from spn.structural.token_delay import UNDEFINED_DELAY, expand_mean_delays
 
 # The sizes and shares below are judgements. With larger limits, more time is lost on attempts that
 # end in a simulation anyway. With smaller ones, nets that could be solved quickly are simulated.
@@ -183,16 +184,27 @@ def solve_measures(model: Model, method: str | Solver, options: Options) -> Resu
     with budget.share(MEASURES_SHARE if model.properties else 1):
         check_precise_for(model, options)
         check_targets(options)
-        try:
-            return _solve_together(model, method, options)
-        except (AnalysisError, SemanticsError) as error:
-            if options.get("until"):  # This stopping rule needs all measures in one run.
-                raise
-            groups = _separate_measures(model, method, error)
-            result = _solve_groups(model, groups, method, options)
-            if result is None:
-                raise
-            return result
+        # An open question about gradients stops only the measures that depend on its answer.
+        failures = find_unsupported(model, check_gradient_measures)
+        if not failures or options.get("until"):
+            return _solve_together_or_in_groups(model, method, options)
+        others = [name for name in model.measure_names if name not in failures]
+        part, part_options = _select_measures(model, others, options)
+        result = _solve_together_or_in_groups(part, method, part_options)
+        return with_failures(result, model.measures, failures)
+
+
+def _solve_together_or_in_groups(model: Model, method: str | Solver, options: Options) -> Result:
+    try:
+        return _solve_together(model, method, options)
+    except (AnalysisError, SemanticsError) as error:
+        if options.get("until"):  # This stopping rule needs all measures in one run.
+            raise
+        groups = _separate_measures(model, method, error)
+        result = _solve_groups(model, groups, method, options)
+        if result is None:
+            raise
+        return result
 
 
 def add_properties(result: Result | None, model: Model, options: Options) -> Result:
@@ -241,11 +253,15 @@ def _solve_together(model: Model, method: str | Solver, options: Options) -> Res
     solver_type = resolve_method(method, options)
     followed = [m.name for m in model.measures if follows_gradients(m)]
     is_one_run = solver_type is Simulation or any(map(options.get, SINGLE_RUN_OPTIONS))
-    # A requested exact method may skip only the mean staleness, which the roles add by themselves.
-    may_separate = not is_one_run and (solver_type is None or followed == [STALENESS])
+    may_separate = not is_one_run and (solver_type is None or _are_added_by_roles(model, followed))
     if may_separate and 0 < len(followed) < len(model.measures):
         return _solve_beside_gradients(model, followed, method, options)
     return _reduce_and_solve(model, solver_type, options)
+
+
+def _are_added_by_roles(model: Model, names: Sequence[str]) -> bool:
+    """Return whether the user may not have asked for some measures, so that they can be left out."""
+    return all(m.name == STALENESS or m.is_supplementary for m in model.measures if m.name in names)
 
 
 # --- 1. reductions --------------------------------------------------------------------------------
@@ -669,11 +685,12 @@ def _solve_beside_gradients(
     result = solve_only([name for name in names if name not in followed], dict(options))
     if result.interrupted:
         return result
+    is_optional = _are_added_by_roles(model, followed)
     if method != AUTO:
         obstacle = "it follows single gradients, which only a simulation can do"
     elif sum(count_nodes(model.net.compact)) > MAX_STATEMENTS:
         obstacle = "the net is too large to follow single gradients; use fewer workers"
-    elif followed == [STALENESS] and STALENESS not in (options.get("precise_for") or followed):
+    elif is_optional and set(followed).isdisjoint(options.get("precise_for") or followed):
         obstacle = (
             "it needs a separate simulation; to get it, add it to --for (precise_for in Python)"
         )
@@ -686,10 +703,11 @@ def _solve_beside_gradients(
             return merge_results(result, solve_only(followed, seeded), names)
         except budget.TimeLimitError:
             return with_missing(result, names)
-    if followed != [STALENESS]:  # The mean alone may have been added by the roles, not the user.
+    if not is_optional:
         failures = dict.fromkeys(followed, Diagnostic(code="E0623", message=obstacle))
         return with_failures(result, model.measures, failures)
-    return result.with_notes(Note(f"{STALENESS} is left out: {obstacle}", measures=(STALENESS,)))
+    notes = (Note(f"{name} is left out: {obstacle}", measures=(name,)) for name in followed)
+    return result.with_notes(*notes)
 
 
 def _separate_measures(model: Model, method: str | Solver, error: SpnError) -> list[list[str]]:

@@ -40,8 +40,8 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import TOLERANCE, ChainSolver, CTMCSolver
+from spn.statespace.growth import name_places
 from spn.structural.bounds import bounds
-from spn.structural.growth import name_places
 
 UNBOUNDED = "E0600"
 TOO_MANY_STATES = "E0602"
@@ -237,7 +237,7 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     places = set(_list_open_places(model.net))
     may_collapse = any(nodes.places_of(t.speed) & places for t in timed_transitions(model.net))
     has_tagged_token = any(
-        isinstance(a, Delay) and not ignores_later_arrivals(model.net, a.first)
+        isinstance(a, Delay) and not all(ignores_later_arrivals(model.net, t) for t in a.starts)
         for a in list_atoms(model.measures)
     )
     solver = replace(solver, max_states=min(solver.max_states, MAX_STATES[solver.name]))

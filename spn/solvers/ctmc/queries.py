@@ -47,11 +47,11 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.model import Net, immediate_transitions
 from spn.core.note import Note, note_not_converged
+from spn.routes.jobs.delays import check_token_delays
 from spn.solvers.markov.longrun import long_run
 from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
-from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
 TINY = math.ulp(0)  # stands for 0 where a logarithm or a quotient must stay defined
@@ -305,7 +305,7 @@ def group_by_condition(queries: Iterable[Special]) -> dict[Node, list[Passage]]:
 
 def group_by_endpoints(queries: Iterable[Special]) -> list[list[Delay]]:
     """Group token-delay queries by their pair of transitions."""
-    groups = group_pairs(((q.first, q.second), q) for q in queries if isinstance(q, Delay))
+    groups = group_pairs(((q.starts, q.ends), q) for q in queries if isinstance(q, Delay))
     return list(groups.values())
 
 

@@ -19,23 +19,23 @@ from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Net, immediate_transitions, place_index
 from spn.core.net.phase_expansion import expand
 from spn.core.net.tagged import TaggedNet, tag_token
+from spn.routes.jobs.delays import is_mean
+from spn.routes.jobs.token_path import find_token_path
 from spn.solvers.ctmc.queries import QueryResults
 from spn.solvers.markov import long_run
 from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
 from spn.statespace.space import compressed
-from spn.structural.token_delay import is_mean
-from spn.structural.token_path import find_token_path
 
 
 def check_delays(net: Net, queries: Iterable[Special]) -> Iterator[Diagnostic]:
     """Reject delays that start at an immediate transition, where tokens may arrive together."""
     immediate = {t.name for t in immediate_transitions(net)}
     for q in queries:
-        if isinstance(q, Delay) and not is_mean(q) and q.first in immediate:
+        if isinstance(q, Delay) and not is_mean(q) and not immediate.isdisjoint(q.starts):
             yield Diagnostic(
                 code="E0627",
-                message=f"the exact method does not follow the tokens that {q.first}, an "
+                message=f"the exact method does not follow the tokens that {q.starts[0]}, an "
                 "immediate transition, brings",
                 span=q.span,
                 help="simulate, or measure the mean",
@@ -50,9 +50,9 @@ def solve_delays(
     The values are stored in `results`. The caller must have checked that tokens pass from the
     first transition to the second in FIFO order.
     """
-    first = queries[0].first
-    second = queries[0].second
-    tagged = tag_token(net, first, second, find_token_path(net, first, second).held)
+    (first,) = queries[0].starts
+    (second,) = queries[0].ends
+    tagged = tag_token(net, first, second, find_token_path(net, (first,), (second,)).held)
     untagged = explore(expand(net).net, [], limits)
     steady_state = long_run(untagged.rates, untagged.initial, tolerance)
     space = explore(expand(make_absorbing(tagged.net, tagged.over)).net, [], limits)

@@ -44,6 +44,7 @@ from spn.core.net.model import Marking, Timed, name_tokens, timed_transitions
 from spn.core.net.zero_time import zero_time_loop
 from spn.core.note import Note
 from spn.core.result import Estimate, RecurrentClass, Result
+from spn.routes.jobs.delays import is_mean
 from spn.solvers.base import Solver, check_choice, check_integer
 from spn.solvers.ctmc import queries
 from spn.solvers.deterministic import max_plus
@@ -73,9 +74,8 @@ from spn.solvers.deterministic.transient import (
     reward_at,
 )
 from spn.solvers.deterministic.unboundedness import Growth
+from spn.statespace.growth import find_limit, note_growth, set_limit
 from spn.statespace.space import Limits
-from spn.structural.growth import find_limit, note_growth, set_limit
-from spn.structural.token_delay import is_mean
 
 NAME = max_plus.NAME
 
@@ -148,7 +148,7 @@ def _check_queries(model: Model) -> Iterator[Diagnostic]:
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
                 code="E0672",
-                message=f"a schedule does not determine how the time from {q.first} to {q.second} "
+                message=f"a schedule does not determine how the time from {q.describe_ends()} "
                 "is distributed",
                 span=q.span,
                 help="measure its mean, or simulate",
@@ -186,7 +186,7 @@ def _solve_schedule(model: Model, options: DeterministicSolver) -> Result:
             measures[m.name] = set_limit(blank, limits[m.name])
         else:
             measures[m.name] = solution.estimate(m)
-    growth = [note_growth(list(graph.growth.more), limits)] if graph.growth else []
+    growth = [note_growth(model.net, list(graph.growth.more), limits)] if graph.growth else []
     return Result(
         method=NAME,
         reason=solution.reason(),

@@ -49,6 +49,7 @@ from spn.core.net.model import Net, Timed, name_tokens, timed_transitions
 from spn.core.net.phase_expansion import skeleton
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
+from spn.routes.jobs.delays import is_mean
 from spn.solvers import recurrent_classes
 from spn.solvers.base import check_choice
 from spn.solvers.ctmc import queries
@@ -65,7 +66,6 @@ from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_s
 from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
 from spn.statespace.graph import explore_graph
 from spn.statespace.space import Limits
-from spn.structural.token_delay import is_mean
 
 NAME = "mrp"
 ACCURACY = 1e-6  # of probabilities at a time, beyond which they are not converged
@@ -198,7 +198,7 @@ def _check_queries(model: Model) -> Iterator[Diagnostic]:
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
                 code="E0662",
-                message=f"the distribution of the time from {q.first} to {q.second} is not "
+                message=f"the distribution of the time from {q.describe_ends()} is not "
                 "supported if a clock is neither exponential nor phase-type",
                 span=q.span,
                 help="measure its mean, or simulate",

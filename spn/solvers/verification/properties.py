@@ -31,6 +31,7 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant, exact, has_power
+from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.interruptions import find_interruptible
 from spn.core.net.joint import correlated_rows
@@ -378,14 +379,14 @@ def _has_fair_ties(net: Net) -> bool:
 def _compile_variant(net: Net, inexact: frozenset[str], sign: int) -> CompiledNet:
     """Compile one of two nets whose common runs do not depend on rounding."""
     budget.spend(2 * COMPILE_WORK * len(net.transitions))
-    compiled = compile_net(_perturb(net, inexact, sign))
+    compiled = compile_net(perturb_delays(net, inexact, sign))
     if sign >= 0:
         return compiled
     tolerance = Tolerance(WIDER * compiled.clockwork.tolerance.usual, math.inf)
     return replace(compiled, clockwork=replace(compiled.clockwork, tolerance=tolerance))
 
 
-def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:
+def perturb_delays(net: Net, names: frozenset[str], sign: int) -> Net:
     """Change the delays of some transitions by slightly more than the simulator's rounding.
 
     Firing times are linear in the delays as long as the order of firings stays the same. A run that
@@ -453,3 +454,10 @@ def _simulate_run(
         finally:  # A violation can precede an error.
             fired = engine.take_log()["transition"].copy()
             yield fired, engine.replay(start, fired), final
+
+
+def get_count(p: Property) -> int:
+    """Return the number in ``survives`` or ``max_staleness``, for a single net."""
+    count = constant(p.compact.conditions[0])
+    assert count is not None
+    return math.floor(count)

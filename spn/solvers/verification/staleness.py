@@ -1,13 +1,32 @@
-"""A net that counts the staleness of its gradients, so that a limit is a condition on markings."""
+"""Two ways to decide a limit on the staleness of the gradients in one net.
+
+A net that counts the staleness turns the limit into a condition on markings. If several gradients
+are under way at once, that count is only an upper bound, but a simulation can still refute the limit.
+"""
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from dataclasses import replace
 
+import numpy as np
+
+from spn.core import budget
+from spn.core.arrays import Floats
+from spn.core.compiled.clocks import clockwork
+from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import Node, Tokens, call, equal
+from spn.core.measure import Staleness
 from spn.core.net.model import FLUSH, OUTPUT, Arc, Net, Place
-from spn.structural.gradients import Gradients, Route
+from spn.core.result import Verdict
+from spn.routes.gradients.flow import find_obstacle, trace_gradients
+from spn.routes.gradients.paths import Gradients, Route
+from spn.routes.gradients.stamps import has_levels_of_updates
+from spn.solvers.verification.properties import get_count, perturb_delays
+from spn.statespace.properties import COMPILE_WORK, Exploration, Findings, Pending
+
+SAMPLING_WORK = 50_000  # for the firings of one run
 
 # These names contain spaces, so they differ from the usual names in a model file.
 AGE = "updates since the read"
@@ -52,3 +71,44 @@ def add_age_counter(gradients: Gradients, route: Route, limit: int) -> Net:
         places=(*net.places, *(Place(name=name) for name in (AGE, EXCESS, LEFT_WAITING))),
         transitions=tuple(replace(t, arcs=(*t.arcs, *added[t.name])) for t in net.transitions),
     )
+
+
+def refute_by_simulation(exploration: Exploration, properties: Pending) -> Findings:
+    """Refute ``max_staleness`` if a short run with a fixed seed applies an older gradient.
+
+    Nothing is claimed unless it is clear which tokens are gradients, and which firings are updates.
+    """
+    net = exploration.net
+    if find_obstacle(net) or has_levels_of_updates(trace_gradients(net).graph):
+        return
+    try:
+        staleness = _sample_staleness(net)
+    except AnalysisError:  # The run has outgrown the simulator, or has applied a gradient twice.
+        return
+    for i, p in properties.items():
+        if n_older := np.count_nonzero(staleness > get_count(p)):
+            reason = (
+                f"in a simulated run, {n_older:,} of {len(staleness):,} applied gradients exceeded "
+                f"the limit, with a staleness of up to {staleness.max():.0f}"
+            )
+            yield i, Verdict(holds=False, reason=reason, untimed=False)
+
+
+def _sample_staleness(net: Net) -> Floats:
+    """Return the staleness of the gradients in a run that the delays allow.
+
+    The simulator rounds some constant delays, which could change the winner of a tie. The run is
+    then made with slightly longer and with slightly shorter delays, and the milder one counts.
+    """
+    from spn.simulation.control import Control
+    from spn.simulation.estimators.staleness import sample_staleness
+
+    inexact = frozenset(clockwork(net).inexact)
+    variants = [perturb_delays(net, inexact, sign) for sign in (1, -1)] if inexact else [net]
+    samples = []
+    for variant in variants:
+        budget.spend(SAMPLING_WORK + COMPILE_WORK * len(net.transitions))
+        control = Control(n_jobs=1, max_seconds=budget.remaining(), max_firings=math.inf)
+        samples.append(sample_staleness(variant, Staleness(), 0, control))
+    budget.check()
+    return min(samples, key=lambda sample: sample.max(initial=0))

@@ -39,7 +39,7 @@ from typing import TYPE_CHECKING
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
-from spn.core.expr.nodes import Node, Tokens, constant
+from spn.core.expr.nodes import Node, Tokens
 from spn.core.expr.symbols import UnsupportedError, format_formula, substitute
 from spn.core.immutable import immutable
 from spn.core.model import Model, Property
@@ -51,21 +51,30 @@ from spn.core.net.model import (
     timed_transitions,
     transition_index,
 )
+from spn.core.net.names import name_arrays
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.provenance import provenance
 from spn.core.result import Result, Verdict
 from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs import Z3_LOCK
 from spn.proofs.replicas import has_many_replicas
+from spn.routes.gradients.flow import find_question, trace_gradients
+from spn.routes.gradients.paths import FRESH, Gradients, Route
 from spn.solvers.verification.narration import narrate
 from spn.solvers.verification.properties import (
     check_fairness,
     check_runs,
     check_schedule,
     find_losers,
+    get_count,
     rests_on_underflow,
 )
-from spn.solvers.verification.staleness import EXCESS, LEFT_WAITING, add_age_counter
+from spn.solvers.verification.staleness import (
+    EXCESS,
+    LEFT_WAITING,
+    add_age_counter,
+    refute_by_simulation,
+)
 from spn.statespace.progress import PROGRESS, add_stops
 from spn.statespace.properties import (
     RULES_WORK,
@@ -81,9 +90,6 @@ from spn.statespace.properties import (
     search_feasible,
 )
 from spn.statespace.space import Limits
-from spn.structural.gradient_arcs import name_arrays
-from spn.structural.gradient_flow import GradientFlow
-from spn.structural.gradients import FRESH, Gradients, Route
 from spn.structural.lp import SETUP_WORK
 from spn.structural.replicas.tokens import is_large
 from spn.structural.token_identity import find_shared_queue
@@ -240,6 +246,9 @@ class ProofSearch(Exploration):
         for i, p in enumerate(properties):
             if missing := self.roles.list_missing(p.claim):
                 self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {missing[0]}`")
+            elif p.claim == "max_staleness" and (question := find_question(self.net.compact)):
+                reason = f"{question.doubt}; `spn check` shows the roles that settle this"
+                self._verdicts[i] = Verdict(holds=None, reason=reason)
             else:
                 pending[i] = p
         try:
@@ -309,7 +318,7 @@ class ProofSearch(Exploration):
         The stages allow any order, so what they prove for all runs remains true. Among replicas the
         order only exchanges names, and a counterexample stands.
         """
-        if stage.check is check_runs:  # Simulated runs respect the order.
+        if stage.check in (check_runs, refute_by_simulation):  # Simulated runs respect the order.
             return verdict
         is_safety = p.claim in (*SAFETY, "max_staleness")
         holds_for_all_runs = verdict.holds and (
@@ -613,7 +622,7 @@ class ProofSearch(Exploration):
         """Decide ``survives`` as the progress of a net in which workers can stop."""
         ((i, p),) = properties.items()
         budget.spend(RULES_WORK * len(self.net.transitions))
-        net = add_stops(self.net, max(0, _get_count(p)))
+        net = add_stops(self.net, max(0, get_count(p)))
         search = self._search_variant(net)
         progress = Property(name=p.name, claim="progress")
         (verdict,) = search.decide([progress], techniques=self._techniques & ~Technique.SMT)
@@ -633,7 +642,7 @@ class ProofSearch(Exploration):
         with suppress(UnsupportedError):
             if Gradients(self.net.compact).is_fresh:
                 for i, p in properties.items():
-                    if _get_count(p) >= 0:
+                    if get_count(p) >= 0:
                         yield i, Verdict(holds=True, reason=FRESH, untimed=True)
 
     def check_ages(self, properties: Pending) -> Findings:
@@ -646,16 +655,16 @@ class ProofSearch(Exploration):
             return
         fates = {}
         with suppress(UnsupportedError):  # Unlike routes, stamps show what follows the takers.
-            flow = GradientFlow(self.net)
+            discards = trace_gradients(self.net).discards
             fates = {
-                (t, x.end): flow.is_applied(t, x.end)
+                (t, x.end): discards.is_applied(t, x.end)
                 for x in gradients.routes
                 for t in gradients.list_takers(x)
             }
             gradients.takers = {t for (t, _), fate in fates.items() if fate is not False}
         verdicts = []
         for route in gradients.routes:
-            verdict = self._check_age(gradients, route, _get_count(p))
+            verdict = self._check_age(gradients, route, get_count(p))
             if None in fates.values() and not verdict and False in (verdict.holds, verdict.untimed):
                 reason = (
                     f"a gradient that leaves {route.end} may be too old, but may still be discarded"
@@ -798,13 +807,6 @@ class ProofSearch(Exploration):
             return Verdict(holds=None)
 
 
-def _get_count(p: Property) -> int:
-    """Return the number in ``survives`` or ``max_staleness``, for a single net."""
-    count = constant(p.compact.conditions[0])
-    assert count is not None
-    return math.floor(count)
-
-
 @immutable(slots=False)
 class VerificationStage:
     """One attempt to decide the pending properties.
@@ -934,6 +936,8 @@ SEARCH_STAGES = (
     VerificationStage(
         ProofSearch.check_ages, Technique.FULL_GRAPH, ["max_staleness"], share=0.7, is_separate=True
     ),
+    # Refutes max_staleness by following the gradients of a simulation with a fixed seed.
+    VerificationStage(refute_by_simulation, Technique.TIMING, ["max_staleness"]),
     # Decides claims on the untimed graph, where its verdict carries over to the timed net.
     VerificationStage(check_graph, Technique.FULL_GRAPH, GRAPH_CLAIMS),
     # Refutes claims by a short run that the delays certainly allow.

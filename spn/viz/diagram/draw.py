@@ -275,7 +275,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         If the file cannot be written.
     AnalysisError
         If Graphviz is unavailable, the net is too large, the options are invalid or contradict
-        each other, or `route` is given for a net whose gradients cannot be followed.
+        each other, or `route` is given for a net whose gradients reach no update.
 
     Examples
     --------

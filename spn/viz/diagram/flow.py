@@ -12,7 +12,7 @@ Each node that jobs pass is to the right of those before it, except where jobs r
 node is amid its neighbours, so a resource lies between the transitions that take and release it.
 
 Only the diagram is examined, because an overview is drawn without building the net. For the same reason,
-:mod:`spn.structural.job_route` does not apply, which also needs to be told where jobs end.
+:mod:`spn.routes.jobs.route` does not apply, which also needs to be told where jobs end.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import product
 from typing import Final
 
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import Node as Expression
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.symbols import add_all
@@ -21,10 +21,11 @@ from spn.core.formatting import estimate, number, percent
 from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Timed
+from spn.core.net.names import get_array, get_arrays
 from spn.core.result import Result
 from spn.core.training import is_training
-from spn.structural.gradient_arcs import get_array, get_arrays
-from spn.structural.gradient_flow import GradientFlow, explain_missing_staleness
+from spn.routes.gradients.description import describe_route
+from spn.routes.gradients.flow import explain_obstacle, find_question, trace_gradients
 from spn.viz.diagram.model import Diagram, Footnote, Frame, FrameKind, Legend, Line, Node
 
 DIGITS: Final = 3
@@ -109,15 +110,28 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
 
 
 def with_route(diagram: Diagram, model: Model) -> Diagram:
-    """Highlight the way of the gradients, instead of what the file adds to its imports."""
-    if obstacle := explain_missing_staleness(model.net):
-        raise make_error(AnalysisError, "E0433", obstacle)
-    flow = GradientFlow(model.net.compact)
-    carriers = get_arrays(flow.carriers)
+    """Highlight the way of the gradients, instead of what the file adds to its imports.
+
+    If the author has yet to say which tokens are gradients, the places in question are highlighted.
+    """
+    net = model.net.compact
+    if question := find_question(net):
+        places = get_arrays(question.places)
+        transitions = [
+            t for t in net.transitions if get_array(t.name) == get_array(question.transition)
+        ]
+        caption = f"The route of the gradients is not known yet: {question.doubt}."
+    elif obstacle := explain_obstacle(net):
+        raise AnalysisError(obstacle)
+    else:
+        flow = trace_gradients(net)
+        places = get_arrays(flow.graph.carriers)
+        transitions = list(net.transitions)
+        caption = describe_route(flow)
     members = [get_arrays(node.members) for node in diagram.nodes]
     arcs = {
         (arc.kind, get_array(t.name), get_array(arc.place))
-        for t in flow.net.transitions
+        for t in transitions
         for arc in t.arcs
         if arc.kind is not ArcKind.INHIBITOR
     }
@@ -125,7 +139,7 @@ def with_route(diagram: Diagram, model: Model) -> Diagram:
         replace(
             x,
             is_added=not arcs.isdisjoint(
-                product([x.kind], members[x.transition], members[x.place] & carriers)
+                product([x.kind], members[x.transition], members[x.place] & places)
             ),
         )
         for x in diagram.lines
@@ -134,7 +148,7 @@ def with_route(diagram: Diagram, model: Model) -> Diagram:
     nodes = tuple(
         replace(node, is_added=k in passed, added_notes=()) for k, node in enumerate(diagram.nodes)
     )
-    footnotes = (*(Footnote(x.text) for x in diagram.footnotes), Footnote(flow.describe(), True))
+    footnotes = (*(Footnote(x.text) for x in diagram.footnotes), Footnote(caption, True))
     return replace(diagram, nodes=nodes, lines=lines, footnotes=footnotes)
 
 

@@ -241,7 +241,11 @@ AMBIGUOUS = {
         "submit to finish",
         "different jobs",
     ),
-    "copies": (read_net("preempt_one_exit"), "new_routine to leave", "same job twice"),
+    "copies": (
+        read_net("preempt_one_exit"),
+        "new_routine to leave",
+        "same job reaches leave twice",
+    ),
     "overflow": (read_net("overflow"), "arrive to serve", "which job it takes"),
     "rate of reneging": (read_net("rate_reneging"), "arrive to serve", "as if any job could leave"),
     "random caller": (read_net("calls_random"), "call to answer", "a random clock of hang_up"),

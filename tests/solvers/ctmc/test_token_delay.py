@@ -132,7 +132,7 @@ def test_the_text_of_a_share() -> None:
         QUEUE.format(distribution="exp(rate = 1)").split("measure")[0]
         + "measure x = P(time from arrive to serve <= 3)"
     ).measures
-    assert measure.body == Delay("arrive", "serve", None, 3)
+    assert measure.body == Delay(("arrive",), ("serve",), None, 3)
 
 
 @pytest.mark.parametrize(

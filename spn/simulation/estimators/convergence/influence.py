@@ -62,7 +62,7 @@ from spn.core.net.model import (
     initial_marking,
     timed_transitions,
 )
-from spn.structural.job_route import find_job_route
+from spn.routes.jobs.route import find_job_route
 
 Element = tuple[Literal["place", "transition", "link"], str]
 
@@ -93,10 +93,9 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
                 roles = net.roles
                 yield from (("transition", t) for t in (*roles.update, *roles.local_update))
                 yield from (("transition", t) for t in roles.read)
-            case Delay(first=first, second=second):
-                yield "transition", first
-                yield "transition", second
-                yield from (("place", name) for name in find_job_route(net, first, second).places)
+            case Delay(starts=starts, ends=ends):
+                yield from (("transition", t) for t in (*starts, *ends))
+                yield from (("place", name) for name in find_job_route(net, reward).places)
 
 
 def _is_only_compared(node: Node, place: str) -> bool:

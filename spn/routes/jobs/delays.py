@@ -7,13 +7,15 @@ from dataclasses import replace
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
-from spn.core.expr.symbols import UnsupportedError
+from spn.core.expr.symbols import UnsupportedError, add_all
 from spn.core.formatting import join_names
 from spn.core.measure import Average, Delay, Throughput, list_atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
-from spn.structural.job_route import find_job_route
-from spn.structural.token_path import NoTokenPathError, TokenPath, find_token_path
+from spn.core.source import Span
+from spn.routes.jobs.order import check_order
+from spn.routes.jobs.route import find_job_route
+from spn.routes.jobs.token_path import NoTokenPathError, TokenPath, find_token_path
 
 UNDEFINED_DELAY = ("E0621", "E0626")  # the codes of delays that the net does not determine
 
@@ -24,22 +26,22 @@ def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnos
         path = _find_path(model.net, delay)
         if path and is_mean(delay):
             continue
-        route = find_job_route(model.net, delay.first, delay.second)
+        route = find_job_route(model.net, delay)
         if not route.places:
             yield Diagnostic(
                 code="E0621",
-                message=f"{_name(delay)} is not defined: no job goes from {delay.first} to "
-                f"{delay.second} without passing either again",
+                message=f"the time from {delay.describe_ends()} is not defined: no job goes from "
+                f"{delay.describe_ends()} without passing either again",
                 span=delay.span,
                 help="name the transition that starts a job, and then the one that ends it",
             )
             continue
         try:
-            route.check_order()
+            check_order(route)
         except UnsupportedError as error:
             yield explain_ambiguity(delay, error)
             continue
-        if exact and (obstacle := _find_tagging_obstacle(path)):
+        if exact and (obstacle := _find_tagging_obstacle(delay, path)):
             yield Diagnostic(
                 code="E0627",
                 message=f"the exact methods do not follow jobs that {obstacle}",
@@ -50,12 +52,8 @@ def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnos
 
 def explain_ambiguity(delay: Delay, error: UnsupportedError) -> Diagnostic:
     """Return the diagnostic for a net that does not determine the delays of its jobs."""
-    message = f"{_name(delay)} is ambiguous: {error.reason}"
+    message = f"the time from {delay.describe_ends()} is ambiguous: {error.reason}"
     return Diagnostic(code="E0626", message=message, span=delay.span, help=error.advice)
-
-
-def _name(delay: Delay) -> str:
-    return f"the time from {delay.first} to {delay.second}"
 
 
 def list_delays(model: Model) -> list[Delay]:
@@ -66,10 +64,10 @@ def list_delays(model: Model) -> list[Delay]:
 
 def describe_job_routes(model: Model) -> Iterator[str]:
     """Yield a sentence on the places that were taken to hold jobs, for each delay of a model."""
-    for delay in {(d.first, d.second): d for d in list_delays(model)}.values():
-        route = find_job_route(model.net, delay.first, delay.second)
+    for delay in {(d.starts, d.ends): d for d in list_delays(model)}.values():
+        route = find_job_route(model.net, delay)
         if places := [place.name for place in route.list_places()]:
-            text = f"From {delay.first} to {delay.second}, jobs pass through {join_names(places)}"
+            text = f"From {delay.describe_ends()}, jobs pass through {join_names(places)}"
             if exits := route.list_exits():
                 text += f", or leave by {join_names(exits)}"
             yield f"{text}."
@@ -77,12 +75,14 @@ def describe_job_routes(model: Model) -> Iterator[str]:
 
 def _find_path(net: Net, delay: Delay) -> TokenPath | None:
     try:
-        return find_token_path(net, delay.first, delay.second)
+        return find_token_path(net, delay.starts, delay.ends)
     except NoTokenPathError:
         return None
 
 
-def _find_tagging_obstacle(path: TokenPath | None) -> str:
+def _find_tagging_obstacle(delay: Delay, path: TokenPath | None) -> str:
+    if len(delay.starts) > 1 or len(delay.ends) > 1:
+        return "start or end at any of several transitions"
     if path is None:
         return "enter or leave on the way, or are split or merged"
     if path.arrivals != ONE or path.departures != ONE:
@@ -110,17 +110,21 @@ def expand_mean_delays(model: Model) -> Model:
     )
 
 
+def _count_arrivals(start: str, batch_size: Node, span: Span | None) -> Node:
+    """Return the tokens per second that a transition adds to a path."""
+    rate = Throughput(start, span=span)
+    if not isinstance(batch_size, Number):
+        return rate * Average(batch_size, start, span=span)
+    return rate if batch_size == ONE else rate * batch_size
+
+
 def _apply_littles_law(node: Node, net: Net) -> Node:
     match node:
-        case Delay(first=first) if is_mean(node):
+        case Delay(starts=starts) if is_mean(node):
             path = _find_path(net, node)
             if path is None:
                 return node
-            rate: Node = Throughput(first, span=node.span)
-            if not isinstance(path.arrivals, Number):
-                rate *= Average(path.arrivals, first, span=node.span)
-            elif path.arrivals != ONE:
-                rate *= path.arrivals
+            rate = add_all(_count_arrivals(t, path.arrivals, node.span) for t in starts)
             return Average(path.held, span=node.span) / rate
         case Unary(operand=x):
             return replace(node, operand=_apply_littles_law(x, net))

@@ -6,25 +6,30 @@ sets count, which excludes resources that are acquired and released in between. 
 their initial token counts must agree, or the path is ambiguous. There is no path either if a join may
 take parts of different jobs.
 
+With several transitions at either end, each of them must add or remove one token.
+
 If there is no such set, t1 and t2 may add and remove *batches*: any number of tokens, which may
 depend on the marking. Each token of a batch has its own delay.
 
 The mean delay on a path follows from Little's law (Operations Research 9, 1961), in any order of
 service. The exact distribution needs tokens that keep their order. They do if the path never holds
 more than one, or if it is a chain: each place has one producer and one consumer, which is immediate
-or single-server. All other delays are simulated; see :mod:`spn.structural.job_route`.
+or single-server. All other delays are simulated; see :mod:`spn.routes.jobs.route`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import reduce
+from itertools import chain
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Node, tokens
+from spn.core.expr.symbols import disjoin
 from spn.core.graphs import find_reachable
 from spn.core.immutable import immutable
+from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
     ArcKind,
     Net,
@@ -34,7 +39,7 @@ from spn.core.net.model import (
     name_initial_tokens,
     transition_index,
 )
-from spn.structural.gradient_arcs import collect_arcs
+from spn.routes.arcs import collect_arcs
 from spn.structural.incidence import Incidence, express_changes, incidence
 from spn.structural.proof import prove
 
@@ -49,8 +54,8 @@ class TokenPath:
 
     net: Net
     branches: tuple[Places, ...]  # the shortest first
-    arrivals: Node  # the tokens that enter per firing of the first transition
-    departures: Node  # and that leave per firing of the second
+    arrivals: Node  # the tokens that enter per firing of a start
+    departures: Node  # and that leave per firing of an end
 
     @property
     def places(self) -> tuple[str, ...]:
@@ -78,38 +83,44 @@ class NoTokenPathError(Exception):
     """There is no unambiguous token path; the mean delay must then be simulated."""
 
 
-def find_token_path(net: Net, first: str, second: str) -> TokenPath:
-    """Find the path from ``first`` to ``second``, or raise :class:`NoTokenPathError`."""
-    if first == second:
+def find_token_path(net: Net, starts: tuple[str, ...], ends: tuple[str, ...]) -> TokenPath:
+    """Find the path from some transitions to others, or raise :class:`NoTokenPathError`."""
+    if not set(starts).isdisjoint(ends):
         raise NoTokenPathError
-    finder = _Finder(net, first, second)
+    finder = _Finder(net, starts, ends)
     candidates = _minimal_sets(finder.sets(batches=False) or finder.sets(batches=True))
     if len({sum(finder.initial[p] for p in s) for s in candidates}) > 1:
         # At a barrier, one set holds a worker's own places, and another the cycles of all other
         # workers, with their initial tokens. Only the first is a chain, and it is the one meant.
         candidates = [s for s in candidates if _is_chain(net, s)]
     held = {sum(finder.initial[p] for p in s) for s in candidates}
-    batches = {(finder.count_added(first, s), finder.count_removed(second, s)) for s in candidates}
-    if len(held) != 1 or len(batches) != 1:
+    added = {finder.count_added(t, places) for t in starts for places in candidates}
+    removed = {finder.count_removed(t, places) for t in ends for places in candidates}
+    if len(held) != 1 or len(added) != 1 or len(removed) != 1:
         raise NoTokenPathError
     if _may_mix_jobs(net, candidates):
         raise NoTokenPathError
     candidates.sort(key=lambda s: (len(s), sorted(s)))
-    ((arrivals, departures),) = batches
+    (arrivals,) = added
+    (departures,) = removed
     # Tokens that enter and leave in equal groups are parts of one job, and must stay together.
-    if arrivals == departures != ONE and not _is_chain(net, candidates[0]):
+    path = candidates[0]
+    is_group = arrivals == departures != ONE
+    if is_group and not (_is_chain(net, path) or admits_one_job(net, starts, path)):
         raise NoTokenPathError
     return TokenPath(net=net, branches=tuple(candidates), arrivals=arrivals, departures=departures)
 
 
 class _Finder:
-    def __init__(self, net: Net, first: str, second: str) -> None:
+    def __init__(self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...]) -> None:
         self.net = net
-        self.first = first
-        self.second = second
+        self.starts = starts
+        self.ends = ends
         self.arcs = collect_arcs(net)
         self.takes = {t: arcs.taken.keys() for t, arcs in self.arcs.items()}
         self.gives = {t: arcs.outputs.keys() for t, arcs in self.arcs.items()}
+        self.first_places = {place for t in starts for place in self.gives[t]}
+        self.last_places = {place for t in ends for place in self.takes[t]}
         self.initial = name_initial_tokens(net)
         matrix = incidence(net)
         self.varying = _varying(matrix)
@@ -120,17 +131,17 @@ class _Finder:
         self.between = self._between()
 
     def _between(self) -> Places:
-        """Return the places on paths between the two transitions that revisit neither."""
-        inner = [t for t in self.arcs if t not in (self.first, self.second)]
+        """Return the places on paths from the starts to the ends that revisit neither."""
+        inner = [t for t in self.arcs if t not in (*self.starts, *self.ends)]
         onward = find_reachable(
-            self.gives[self.first],
+            self.first_places,
             lambda p: (q for t in inner if p in self.takes[t] for q in self.gives[t]),
         )
         back = find_reachable(
-            self.takes[self.second],
+            self.last_places,
             lambda p: (q for t in inner if p in self.gives[t] for q in self.takes[t]),
         )
-        return frozenset(onward & back)
+        return frozenset(onward & back).difference(self.net.roles.signal)
 
     def count_added(self, t: str, places: Places) -> Node:
         """Return the net change that a firing makes to the tokens in a set of places."""
@@ -147,22 +158,23 @@ class _Finder:
                 yield t, gain
 
     def sets(self, *, batches: bool) -> list[Places]:
-        """Return the place sets that conserve tokens between the two transitions."""
+        """Return the place sets that conserve tokens between the starts and the ends."""
         between = self.between if batches else self.between - self.varying
-        ends = (self.first, self.second) if batches else (self.second,)
-        waiting = deque(frozenset({p}) for p in sorted(self.gives[self.first] & between))
+        removers = (*self.starts, *self.ends) if batches else self.ends
+        waiting = deque(frozenset({p}) for p in sorted(self.gives[self.starts[0]] & between))
         seen = set(waiting)
         candidates = []
         while waiting and len(seen) < MAX_SETS:
             places = waiting.popleft()
-            leaking = next(
-                (t for t, gain in self._list_gains(places) if t not in ends and gain < 0), None
-            )
-            if leaking is None:
+            # The set must grow by an output of each transition that loses or has not added a token.
+            leaking = (t for t, gain in self._list_gains(places) if t not in removers and gain < 0)
+            absent = (t for t in self.starts if places.isdisjoint(self.gives[t]))
+            unbalanced = next(chain(leaking, absent), None)
+            if unbalanced is None:
                 if self._is_path(places, batches=batches):
                     candidates.append(places)
                 continue
-            for p in sorted((self.gives[leaking] & between) - places):
+            for p in sorted((self.gives[unbalanced] & between) - places):
                 more = places | {p}
                 if more not in seen:
                     seen.add(more)
@@ -172,9 +184,10 @@ class _Finder:
     def _is_path(self, places: Places, *, batches: bool) -> bool:
         gains = dict(self._list_gains(places))
         if not batches:
-            return gains == {self.first: 1, self.second: -1}
-        is_one_way = places.isdisjoint(self.takes[self.first] | self.gives[self.second])
-        return is_one_way and gains.keys() == {self.first, self.second}
+            return gains == dict.fromkeys(self.starts, 1) | dict.fromkeys(self.ends, -1)
+        is_entered_once = all(places.isdisjoint(self.takes[t]) for t in self.starts)
+        is_left_once = all(places.isdisjoint(self.gives[t]) for t in self.ends)
+        return is_entered_once and is_left_once and gains.keys() == {*self.starts, *self.ends}
 
 
 def _varying(matrix: Incidence) -> Places:
@@ -190,6 +203,12 @@ def _minimal_sets(sets: list[Places]) -> list[Places]:
 
 
 # --- order ----------------------------------------------------------------------------------------
+
+
+def admits_one_job(net: Net, starts: Collection[str], places: Collection[str]) -> bool:
+    """Return whether the `starts` are proved to fire only while some places are all empty."""
+    may_start = disjoin(enabling_condition(t, net) for t in net.transitions if t.name in starts)
+    return prove(net, ~may_start | (_count_tokens(sorted(places)) <= 0)) is not None
 
 
 def _may_mix_jobs(net: Net, branches: list[Places]) -> bool:

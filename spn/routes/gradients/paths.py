@@ -33,18 +33,14 @@ from spn.core.net.model import (
     Immediate,
     Net,
     Timed,
+    cached_by_net,
     find_arc_places,
     find_capacities,
     transition_index,
 )
-from spn.structural.gradient_arcs import (
-    assign_local_updates,
-    check_roles,
-    collect_arcs,
-    find_waiting_workers,
-    get_array,
-    get_worker,
-)
+from spn.core.net.names import get_array
+from spn.routes.arcs import collect_arcs
+from spn.routes.gradients.roles import assign_local_updates, check_roles, get_worker
 
 FRESH = "each update takes the only gradient of its workers"
 MAX_TERMS = 2000  # in the mean, in which each update transition counts all gradients
@@ -69,6 +65,8 @@ class Gradients:
     ----------
     routes : list of Route
         One for each place with the role ``gradient``.
+    places : set of str
+        The places of all routes.
     takers : set of str
         The transitions that take a gradient in order to apply it.
     """
@@ -80,15 +78,16 @@ class Gradients:
         budget.spend(TRACING_WORK * len(net.transitions))
         self.owners = net.folding.owners if net.folding else {}
         self._reads = set(roles.read)
+        self._gradient_places = set(roles.gradient)
         self._updates = {*roles.update, *roles.local_update}
         self._initial = {p.name: as_node(p.initial) for p in net.places}
         self._limited = set(find_capacities(net))
         self._timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
         self._choices: dict[str, dict[str, str]] = {}
         self._index_arcs()
-        self._workers = find_waiting_workers(net)
+        self._signals = set(roles.signal)
         self.routes = [self._trace(place, self._reads) for place in roles.gradient]
-        self._route_places = {place for route in self.routes for place in route.places}
+        self.places = {place for route in self.routes for place in route.places}
         arcs = [arc for place in roles.gradient for arc in self._consumers[place].items()]
         receivers = {t for t, _ in arcs}.difference(roles.fault)
         # A transition that flushes late gradients may also pass on those that came in time.
@@ -162,11 +161,16 @@ class Gradients:
             self._choices[t] = {get_worker(p): p for p in reversed(array)} | {"": best}
         return self._choices[t].get(get_worker(end), self._choices[t][""])
 
-    def _rank_input(self, place: str) -> tuple[bool, bool, bool]:
+    def _rank_input(self, place: str) -> tuple[bool, ...]:
         is_marked = self._initial[place] != ZERO
-        return is_marked, place not in self.owners, len(self._producers[place]) > 1
+        is_shared = place not in self.owners
+        return place in self._signals, is_marked, is_shared, len(self._producers[place]) > 1
 
     def _check(self, route: Route) -> None:
+        if earlier := self._gradient_places.intersection(route.places) - {route.end}:
+            raise UnsupportedError(f"gradients pass both {min(earlier)} and {route.end}")
+        if signals := self._signals.intersection(route.places):
+            raise UnsupportedError(f"the tokens of {route.end} come from the signal {min(signals)}")
         takers = self.list_takers(route)
         if not (route.entries and takers):
             raise UnsupportedError(f"{route.end} does not lie between a read and an update")
@@ -235,12 +239,7 @@ class Gradients:
     def _list_sources(self, t: str) -> set[str]:
         """Return the places beyond the routes from which a transition may get gradients."""
         restored = {p for p in self._outputs[t] if self._inputs[t].get(p) == Tokens(p)}
-        return (
-            {*self._inputs[t], *self._arcs[t].tested}
-            - self._route_places
-            - restored
-            - self._workers
-        )
+        return {*self._inputs[t], *self._arcs[t].tested} - self.places - restored - self._signals
 
     def _list_predecessors(self, t: str) -> list[str]:
         return [u for place in self._list_sources(t) for u in self._producers[place]]
@@ -253,7 +252,8 @@ class Gradients:
             if others := earlier.difference(updates):
                 raise UnsupportedError(
                     f"the update {min(others)} feeds the update {array}",
-                    "say with `role update` which of them changes the parameters",
+                    "if the first only adds up gradients, leave it out of `role update`; if both change "
+                    "the parameters, keep the role, although no limit can then be proved",
                 )
 
     def _list_influences(self, t: str) -> list[str]:
@@ -503,7 +503,7 @@ class Gradients:
         `counted` are the places of the ways back and `waiting_places`. A worker must leave the
         former at once, or as soon as a reply tells it that its gradient has left the latter.
         """
-        if not self._route_places.isdisjoint(counted):
+        if not self.places.isdisjoint(counted):
             return False
         by_reply = defaultdict(list)
         for place in {*counted}.difference(self.waiting_places):
@@ -548,6 +548,14 @@ class Gradients:
                 if len(set(map(fold, changes))) > 1:
                     return False
         return True
+
+
+@cached_by_net
+def find_paths(net: Net) -> Gradients | None:
+    """Return the routes of a net's gradients, or None unless each remains a single token."""
+    with suppress(UnsupportedError):
+        return Gradients(net)
+    return None
 
 
 def _add_up(arcs: dict[str, Node], places: Collection[str]) -> Node:

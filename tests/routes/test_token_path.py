@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import spn
-from spn.structural.token_path import NoTokenPathError, find_token_path
+from spn.routes.jobs.token_path import NoTokenPathError, find_token_path
 
 FOUND = [
     (
@@ -73,7 +73,7 @@ FOUND = [
 def test_token_paths_are_found(
     text: str, first: str, second: str, places: tuple[str, ...], ordered: bool
 ) -> None:
-    token_path = find_token_path(spn.parse(f"units none {text}").net, first, second)
+    token_path = find_token_path(spn.parse(f"units none {text}").net, (first,), (second,))
     assert token_path.places == places
     assert token_path.keeps_order is ordered
 
@@ -97,7 +97,7 @@ LOST = (
 )
 def test_littles_law_needs_a_path_that_conserves_tokens(text: str, first: str, second: str) -> None:
     with pytest.raises(NoTokenPathError):
-        find_token_path(spn.parse(f"units none {text}").net, first, second)
+        find_token_path(spn.parse(f"units none {text}").net, (first,), (second,))
 
 
 def test_counter_beside_the_path_does_not_restore_the_order() -> None:
@@ -105,4 +105,4 @@ def test_counter_beside_the_path_does_not_restore_the_order() -> None:
         timed arrive : -> work, active ~ exp(rate = 10/s)
         timed serve : work -> done ~ exp(mean = 1 s) servers inf
         immediate leave : done, active ->""")
-    assert not find_token_path(model.net, "arrive", "leave").keeps_order
+    assert not find_token_path(model.net, ("arrive",), ("leave",)).keeps_order

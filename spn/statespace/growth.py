@@ -32,7 +32,8 @@ from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
-from spn.structural.job_route import find_job_route
+from spn.routes.jobs.route import find_job_route
+from spn.structural.version_counters import COUNT_AGES, are_version_numbers
 
 # A term that stays finite is represented by a few values that it may have. Beside an infinite term,
 # only its sign can matter.
@@ -58,8 +59,8 @@ def _list_limits(node: Node, net: Net, growing: Collection[str]) -> frozenset[fl
             return frozenset({math.inf})
         case Average(value=value) | Quantile(value=value):
             return _list_limits(value, net, growing)
-        case Delay(first=first, second=second, within=within, quantile=quantile):
-            route = find_job_route(net, first, second)
+        case Delay(within=within, quantile=quantile):
+            route = find_job_route(net, node)
             if route.places.isdisjoint(growing):
                 return _FINITE
             is_mean = within is None and quantile is None
@@ -116,11 +117,14 @@ def name_places(places: Sequence[str]) -> str:
     return join_names(places)
 
 
-def note_growth(places: Sequence[str], measures: Iterable[str]) -> Note:
+def note_growth(net: Net, places: Sequence[str], measures: Iterable[str]) -> Note:
     """Return the note that some places grow without bound, which decides these measures."""
+    advice = "lower the load, or set a horizon to study a limited time"
+    if are_version_numbers(net, places):
+        advice = COUNT_AGES
     message = (
         f"the net has no steady state, because the number of tokens in {name_places(places)} grows "
-        "without bound; lower the load, or set a horizon to study a limited time"
+        f"without bound; {advice}"
     )
     return Note(message, NoteKind.NO_STEADY_STATE, tuple(measures), tuple(places))
 
@@ -150,11 +154,14 @@ def apply_growth(result: Result, model: Model) -> Result:
             decided[measure.name] = set_limit(estimate, limit)
         elif not math.isfinite(find_limit(measure.body, model.net, drifting) or 0):
             unknown[measure.name] = set_limit(estimate, math.nan)
-    notes = [note_growth(growing, decided)] if growing else []
+    notes = [note_growth(model.net, growing, decided)] if growing else []
     if drifting:
+        advice = "lower the load, allow a longer run, or set a horizon"
+        if are_version_numbers(model.net, drifting):
+            advice = COUNT_AGES
         message = (
             f"the number of tokens in {name_places(drifting)} had not settled when the run ended, so "
-            "there may be no steady state; lower the load, allow a longer run, or set a horizon"
+            f"there may be no steady state; {advice}"
         )
         notes.append(Note(message, NoteKind.DRIFT, tuple(unknown), tuple(drifting)))
     for note in result.notes:

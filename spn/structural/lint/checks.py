@@ -39,6 +39,14 @@ from spn.core.net.model import (
 )
 from spn.structural.bounds import Bounds, bounds, enabling_limit, refilled_once
 from spn.structural.incidence import constant
+from spn.structural.lint.clocks import check_surviving_clocks
+from spn.structural.lint.queues import (
+    check_missing_order,
+    check_overtaking,
+    check_queue_weights,
+    check_timed_queues,
+    check_token_order,
+)
 from spn.structural.marked_graph import (
     describe_circuit,
     empty_circuit,
@@ -46,14 +54,6 @@ from spn.structural.marked_graph import (
     precedence_graph,
 )
 from spn.structural.restarts import note_clock_defaults
-from spn.structural.token_identity import (
-    check_missing_order,
-    check_overtaking,
-    check_queue_weights,
-    check_surviving_clocks,
-    check_timed_queues,
-    check_token_order,
-)
 
 MAX_STEPS = 20_000  # transitions examined per search
 

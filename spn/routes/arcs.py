@@ -1,0 +1,75 @@
+"""What each firing takes and gives. Jobs and gradients are both followed from these facts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+
+from spn.core.expr.evaluate import fold
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import Node, Tokens, as_node
+from spn.core.expr.symbols import ZERO
+from spn.core.grouping import group_pairs
+from spn.core.immutable import immutable
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net, cached_by_net
+
+
+@immutable(slots=False)
+class Arcs:
+    """The arcs of one transition. Parallel inputs and outputs are added up, and ``#p*p`` is a flush."""
+
+    inputs: dict[str, Node]
+    flushed: list[str]
+    tested: list[str]
+    outputs: dict[str, Node]
+
+    @cached_property
+    def taken(self) -> dict[str, Node]:
+        """The number of tokens that a firing removes from each place."""
+        return self.inputs | {place: Tokens(place) for place in self.flushed}
+
+
+@cached_by_net
+def collect_arcs(net: Net) -> dict[str, Arcs]:
+    """Return the arcs of each transition."""
+    collected = {}
+    for t in net.transitions:
+        collected[t.name] = arcs = Arcs({}, [], [], {})
+        for arc in t.arcs:
+            if arc.kind is FLUSH or (arc.kind is INPUT and arc.multiplicity == Tokens(arc.place)):
+                arcs.flushed.append(arc.place)
+            elif arc.kind is INPUT or arc.kind is OUTPUT:
+                counts = arcs.inputs if arc.kind is INPUT else arcs.outputs
+                if arc.place in counts:
+                    counts[arc.place] = fold(counts[arc.place] + arc.multiplicity)
+                else:
+                    counts[arc.place] = arc.multiplicity
+            elif arc.kind is ArcKind.TEST:
+                arcs.tested.append(arc.place)
+    return collected
+
+
+@cached_by_net
+def find_consumers(net: Net) -> Mapping[str, list[str]]:
+    """Return the transitions that remove tokens from each place."""
+    return group_pairs((p, t) for t, arcs in collect_arcs(net).items() for p in arcs.taken)
+
+
+@cached_by_net
+def find_producers(net: Net) -> Mapping[str, list[str]]:
+    """Return the transitions that add tokens to each place."""
+    return group_pairs((p, t) for t, arcs in collect_arcs(net).items() for p in arcs.outputs)
+
+
+def find_counted_outputs(arcs: Arcs) -> Iterator[tuple[str, str]]:
+    """Yield each flushed place with each output that gets a token for each flushed token.
+
+    Examples are ``flush p -> #p*q``, ``flush p, flush q -> (#p + #q)*q`` and
+    ``p, flush p -> (#p - 1)*q``.
+    """
+    for target, count in arcs.outputs.items():
+        weights, offset = linear_form(count) or ({}, 0)
+        for place, weight in weights.items():
+            takes_rest = as_node(max(-offset, 0)) == arcs.inputs.get(place, ZERO)
+            if weight == 1 and takes_rest and place in arcs.flushed:
+                yield place, target

@@ -1,0 +1,154 @@
+"""What the measures about gradients mean in one net, and what its author is told about them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property
+
+from spn.core.errors import OPEN_QUESTION, Diagnostic, Severity
+from spn.core.expr.nodes import Node
+from spn.core.expr.symbols import UnsupportedError
+from spn.core.measure import DISCARDED, STALENESS, Discarded, Measure, Staleness, follows_gradients
+from spn.core.net.folding import assume_equal_markings
+from spn.core.net.model import Net
+from spn.core.net.names import get_array, name_arrays
+from spn.core.note import Note, NoteKind
+from spn.core.source import Span
+from spn.routes.gradients.discards import Discards
+from spn.routes.gradients.flow import (
+    explain_obstacle,
+    find_obstacle,
+    find_question,
+    trace_gradients,
+)
+from spn.routes.gradients.paths import find_paths
+
+SHARE_NAMES = (
+    DISCARDED,
+    f"P({DISCARDED})",
+)  # The second is used if the first means something else.
+
+
+class GradientMeasures:
+    """Supplies ``staleness``, ``P(discarded)`` and ``applied`` while a model is built.
+
+    If gradients cannot be followed, these measures get the atoms that only a simulation computes, and
+    the simulation reports the obstacle. The model thus loads, and its other measures can be solved.
+
+    The tests show that no bundled net raises a question. With `is_bundled`, loading therefore skips
+    that check, and follows stamps only if Little's law does not apply.
+
+    Attributes
+    ----------
+    is_unclear : bool
+        Whether the author has to answer a question about the route.
+    """
+
+    def __init__(self, net: Net, *, is_bundled: bool) -> None:
+        self.net = net
+        self.is_unclear = bool(net.roles.gradient and not is_bundled and find_question(net))
+        self._counts_applied = False  # whether some measure uses `applied`
+
+    @property
+    def is_followed(self) -> bool:
+        """Whether a simulation can follow the gradients."""
+        return find_obstacle(self.net) is None
+
+    @cached_property
+    def _mean_by_littles_law(self) -> Node | None:
+        if not self.is_unclear and (paths := find_paths(self.net)):
+            with suppress(UnsupportedError):
+                # In a folded measure, a sum of averages is a multiple of one replica's average.
+                return assume_equal_markings(paths.derive_mean())
+        return None
+
+    @property
+    def mean_staleness(self) -> Node | None:
+        """The mean by Little's law, which every solver can use, or else from stamps, or None."""
+        if self._mean_by_littles_law is not None:
+            return self._mean_by_littles_law
+        return Staleness() if self.is_followed or self.is_unclear else None
+
+    @cached_property
+    def _discards(self) -> Discards | None:
+        """The losses of gradients, if there may be some. Little's law holds only if there are none."""
+        if self._mean_by_littles_law is not None or not self.is_followed:
+            return None
+        discards = trace_gradients(self.net).discards
+        return discards if discards.are_possible else None
+
+    def derive_discarded_share(self) -> Node:
+        """Return the body of ``P(discarded)``."""
+        if not self.is_followed:
+            return Discarded()
+        return trace_gradients(self.net).discards.derive_share()
+
+    def count_applied(self, rate: Node) -> Node:
+        """Return the body of ``applied(rate)``."""
+        self._counts_applied = True
+        if self.is_unclear:
+            return rate * (1 - Discarded())
+        return self._discards.count_applied(rate) if self._discards else rate
+
+    # --- after the declared measures
+
+    def supplement(self, measures: Sequence[Measure]) -> list[Measure]:
+        """Return a measure of the discarded share, unless there is none or `measures` have it.
+
+        It is left out if it alone would make a simulation follow each gradient.
+        """
+        if self._discards is None or self._find_share(measures):
+            return []
+        is_name_taken = any(m.name == DISCARDED for m in measures)
+        share = Measure(
+            name=SHARE_NAMES[1] if is_name_taken else DISCARDED,
+            body=self._discards.derive_share(),
+            unit="%",
+            unit_factor=0.01,
+            doc="Share of the started gradients that are never applied.",
+            is_supplementary=True,
+        )
+        if follows_gradients(share) and not any(map(follows_gradients, measures)):
+            return []
+        return [share]
+
+    def _find_share(self, measures: Sequence[Measure]) -> Measure | None:
+        share = self.derive_discarded_share()
+        return next((m for m in measures if m.name in SHARE_NAMES and m.body == share), None)
+
+    def note_discards(self, measures: Sequence[Measure]) -> tuple[Note, ...]:
+        """Return the note that names the discarding transitions. A result fills in their share."""
+        if self._discards is None or (share := self._find_share(measures)) is None:
+            return ()
+        transitions = self._discards.list_transitions()
+        message = "{shares} of the gradients are discarded"
+        if transitions:
+            message += f" by {name_arrays(transitions)}"
+        if self._counts_applied:
+            message += ", and do not count as steps"
+        arrays = tuple(dict.fromkeys(map(get_array, transitions)))
+        return (Note(message, NoteKind.DISCARDS, (share.name,), arrays),)
+
+    def list_warnings(self, measures: Sequence[Measure], span: Span | None) -> Iterator[Diagnostic]:
+        """Yield a warning if gradients cannot be followed. `span` is that of the role gradient."""
+        if self.is_unclear:
+            error = explain_obstacle(self.net)
+            assert error is not None
+            yield replace(error, code=OPEN_QUESTION, severity=Severity.WARNING)
+            return
+        has_mean = any(m.name == STALENESS for m in measures)
+        is_needed = not has_mean or any(map(follows_gradients, measures))
+        obstacle = find_obstacle(self.net) if self.net.roles.gradient and is_needed else None
+        if obstacle is None:
+            return
+        message = f"staleness and discarded gradients are not measured, because {obstacle.reason}"
+        yield Diagnostic(
+            code="W0312",
+            message=message,
+            span=span,
+            severity=Severity.WARNING,
+            help=obstacle.advice,
+            notes=("every step counts as applied",) if self._counts_applied else (),
+        )

@@ -1,0 +1,13 @@
+"""The route of jobs, for ``time from A to B``.
+
+Each firing of A starts a *job*, which ends when B takes it. A and B may each be several transitions.
+
+1. ``token_path`` looks for the simple case, in which the tokens between A and B are conserved. The
+   mean delay then follows from Little's law, and no job needs to be followed.
+2. ``places`` finds the places that hold jobs, as opposed to servers and flags.
+3. ``route`` says how jobs pass these places and by which exits they can leave.
+4. ``order`` refuses a net that does not say which job a firing takes.
+
+``delays`` is the entry point, and checks and rewrites the measures of a model.
+:mod:`spn.kernels.jobs` moves the jobs during a simulation.
+"""

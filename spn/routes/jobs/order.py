@@ -1,0 +1,213 @@
+"""Which job a firing takes, and the errors for a net that does not determine this.
+
+A transition takes the token whose clock has expired. Without a clock for each token it takes the
+oldest, or a random one from a place with ``order random``. :func:`check_order` refuses the nets in
+which that rule would be a guess. Some faults show only during a run, and the last section explains
+those.
+"""
+
+from __future__ import annotations
+
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import ONE, Tokens, places_of
+from spn.core.expr.symbols import UnsupportedError
+from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transition, is_reset
+from spn.core.net.names import get_array, get_arrays, name_arrays, write_selection
+from spn.core.net.phase_expansion import is_persistent
+from spn.core.net.token_clocks import chooses_tokens, clocked_input, find_clocked_places, is_ageing
+from spn.routes.jobs.route import JobRoute
+from spn.routes.jobs.token_path import admits_one_job
+from spn.structural.token_identity import OWN_PLACES, may_leave_tokens, serves_several
+
+UNMARKED_PARTS = "a net cannot say which parts belong to one job"
+
+
+def is_undisturbed(route: JobRoute, t: Timed) -> bool:
+    """Return whether each of several servers keeps one job from start to end.
+
+    The k-th job that enters its place then gets the k-th clock.
+    """
+    taken = [count for place, count in route.arcs[t.name].inputs.items() if place in route.places]
+    return taken == [ONE] and is_persistent(t, route.net) and not is_reset(route.net, t)
+
+
+def check_order(route: JobRoute) -> None:
+    """Raise UnsupportedError if the net does not say which job some firing takes."""
+    _check_groups(route)
+    for place in route.list_places():
+        for t in route.takers[place.name]:
+            if place.name not in route.arcs[t.name].inputs:
+                continue
+            if not clocked_input(t):
+                _check_choice(route, place, t)
+            if isinstance(t, Timed) and t.servers != 1 and is_ageing(t):
+                _check_stopped_clocks(route, t)
+
+
+def _check_groups(route: JobRoute) -> None:
+    """Check that tokens which enter and leave in equal groups cannot change their group."""
+    given = {n for t in route.starts for p, n in route.arcs[t].outputs.items() if p in route.places}
+    taken = {n for t in route.ends for p, n in route.arcs[t].inputs.items() if p in route.places}
+    if given != taken or ONE in given or admits_one_job(route.net, route.starts, route.places):
+        return
+    for place in route.list_places():
+        for t in route.takers[place.name]:
+            takes_one = route.arcs[t.name].inputs.get(place.name) == ONE
+            if isinstance(t, Timed) and t.servers != 1 and takes_one:
+                raise UnsupportedError(
+                    f"tokens overtake each other in {t.name}, so {name_arrays(route.ends)} takes "
+                    "parts of different jobs",
+                    f"{UNMARKED_PARTS}, so {_advise_one_job(name_arrays(route.ends))}",
+                )
+
+
+def _check_choice(route: JobRoute, place: Place, t: Transition) -> None:
+    """Check a transition whose clocks, if it has any, do not belong to single tokens."""
+    name = place.name
+    arcs = route.arcs[t.name]
+    if name in arcs.flushed or arcs.inputs[name] == Tokens(name):
+        return
+    if _is_abandonment(route, t, name) and may_leave_tokens(route.net, t, name):
+        raise UnsupportedError(
+            f"the rate of {t.name} depends on the tokens in {name}, as if any job could leave, "
+            "but its single clock does not say which",
+            f"give {t.name} the rate of one job and `servers inf`, so that each job has its own "
+            "clock; jobs in service need a place of their own",
+        )
+    if place.order is Order.FIFO:
+        _check_overtaken_clocks(route.net, name, t)
+        return
+    advice = f"add `order fifo` to {name} if the oldest job is meant"
+    has_other_exits = len(route.takers[name]) > 1
+    # A batch that starts when enough jobs wait, or after a timeout, takes the oldest.
+    forms_batch = arcs.inputs[name] != ONE and route.leads_on(t.name)
+    if place.order is Order.RANDOM:
+        if not isinstance(t, Timed):
+            return
+        reason = f"{t.name} takes a random job of {name} only when its delay has ended"
+        advice = "let an immediate transition move the job to another place when its service starts"
+    elif has_other_exits and _reads_count(t, name) and not forms_batch:
+        reason = f"{t.name} depends on the tokens in {name}, but does not say which job it takes"
+        advice = (
+            f"drop jobs before they enter {name}, give waiting jobs their own place, or {advice}"
+        )
+    elif isinstance(t, Timed) and t.servers == 1 and name in places_of(t.speed):
+        reason = (
+            f"the rate of {t.name} depends on the tokens in {name}, which may mean one server "
+            "that changes its speed, or several servers"
+        )
+        advice = f"write `servers N` or `servers inf` for several, or add `order fifo` to {name}"
+    elif has_other_exits and name in arcs.outputs and len(t.arcs) > 2:
+        reason = f"{t.name} takes a job of {name} and puts it back, at the front or at the end"
+        advice = f"write ?{name} if the job keeps its turn, or add `order fifo` to {name} if not"
+    else:
+        return
+    if may_leave_tokens(route.net, t, name):
+        raise UnsupportedError(reason, advice)
+
+
+def _check_overtaken_clocks(net: Net, place: str, t: Transition) -> None:
+    """Check that the job which a server finishes is the oldest, whose own clocks then stop."""
+    for clocked in (x for x in find_clocked_places(net) if x.place.name == place):
+        if isinstance(t, Timed) and t in clocked.choosers and serves_several(net, t):
+            raise UnsupportedError(
+                f"any of the servers of {t.name} may finish first, but the clock of "
+                f"{clocked.ageing[0].name} stops for the oldest job in {place}",
+                OWN_PLACES,
+            )
+
+
+def _is_abandonment(route: JobRoute, t: Transition, place: str) -> bool:
+    """Return whether one clock stands for those of all jobs that may leave a queue unserved.
+
+    Textbooks write the Erlang A queue so, with a rate such as ``#waiting * theta`` or
+    ``max(#calls - agents, 0) * theta``. That gives the right markings, but not the right waits.
+    """
+    if not isinstance(t, Timed) or t.servers != 1 or len(route.takers[place]) == 1:
+        return False
+    if place not in places_of(t.speed):
+        return False
+    form = linear_form(t.speed)
+    is_proportional = form is not None and form[1] <= 0
+    return is_proportional or not route.leads_on(t.name)
+
+
+def _check_stopped_clocks(route: JobRoute, t: Timed) -> None:
+    """Check that the simulator never stops or resumes one of several clocks at random."""
+    for place in (p for p in route.net.places if p.name in route.arcs[t.name].inputs):
+        for other in route.takers[place.name]:
+            if other is t or (clocked_input(t) and clocked_input(other)):
+                continue
+            if clocked_input(t) and place.order is Order.FIFO:
+                continue
+            is_random = (
+                chooses_tokens(route.net, other, place.name) or t.memory is not Memory.RESTART
+            )
+            if not (is_random and may_leave_tokens(route.net, t, place.name)):
+                continue
+            advice = "give waiting jobs their own place, and each server its own transition"
+            if clocked_input(t):
+                advice = f"add `order fifo` to {place.name}, so that the oldest job is taken"
+            raise UnsupportedError(
+                f"when {other.name} takes a token of {place.name}, a random clock of {t.name} "
+                "stops, so it is not known which job has lost its clock",
+                advice,
+            )
+
+
+def _reads_count(t: Transition, place: str) -> bool:
+    """Return whether a transition's condition, weight or rate depends on the tokens in a place."""
+    if any(a.place == place and a.kind in (ArcKind.TEST, ArcKind.INHIBITOR) for a in t.arcs):
+        return True
+    expressions = [
+        ONE if t.guard is None else t.guard,
+        t.weight,
+        t.speed if isinstance(t, Timed) else ONE,
+    ]
+    return any(place in places_of(expression) for expression in expressions)
+
+
+def _advise_one_job(join: str) -> str:
+    return (
+        f"admit one job at a time between the fork and {join}, or for several jobs at once, make an "
+        "array of these places and transitions"
+    )
+
+
+# --- what a run shows -----------------------------------------------------------------------------
+
+
+def explain_mixed_jobs(route: JobRoute, join: str) -> UnsupportedError:
+    """Return the error for a run in which a transition took tokens of different jobs together."""
+    joined = [place for place in route.arcs[join].taken if place in route.places]
+    name = get_array(join)
+    advice = (
+        f"{UNMARKED_PARTS} once they overtake each other or get lost, so {_advise_one_job(name)}"
+    )
+    if len(get_arrays(joined)) > 1:
+        lines = " or ".join(_write_signal(route, x) for x in dict.fromkeys(map(get_array, joined)))
+        advice = (
+            f"if one of these places holds servers or flags, and no jobs, add {lines}. If they all "
+            f"hold parts of jobs, note that {advice}"
+        )
+    reason = f"{name} joins tokens from {name_arrays(joined)} that belong to different jobs"
+    return UnsupportedError(reason, advice)
+
+
+def explain_repeated_job(route: JobRoute) -> UnsupportedError:
+    """Return the error for a run in which one job has ended twice."""
+    ends = name_arrays(route.ends)
+    places = name_arrays(place.name for place in route.list_places())
+    return UnsupportedError(
+        f"the same job reaches {ends} twice, since a transition has given it to several tokens",
+        f"jobs are taken to pass through {places}. If one of these places holds only servers or "
+        f"flags, name it in `role signal : …`. Otherwise join the copies before {ends}, or give "
+        "each kind of job its own last transition",
+    )
+
+
+def _write_signal(route: JobRoute, array: str) -> str:
+    """Return the statement that adds an array of places to the signals."""
+    declared = [place.name for place in route.net.places]
+    signals = [*route.net.roles.signal, *(p for p in declared if get_array(p) == array)]
+    return f"`role signal : {', '.join(write_selection(signals, declared))}`"

@@ -1,0 +1,173 @@
+"""The places that hold jobs, as opposed to the servers, cards and flags that jobs use.
+
+*Job places* lie on a way from a start to an end that passes neither again. Resources lie on such ways
+too, since one job releases what the next one takes, and are removed by these rules:
+
+1. A place with the role ``signal`` holds no jobs.
+2. Two places are *partners* if a transition has input arcs from both. A job cannot wait for itself,
+   so a place that jobs reach only through its partners is a resource, such as an idle server.
+3. A place is a resource if its tokens only accompany jobs that are also elsewhere.
+
+A resource that these rules miss makes the simulator join parts of different jobs. That is reported
+as an error, which offers the role ``signal``, so no further rule is needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Set
+
+from spn.core import budget
+from spn.core.expr.nodes import places_of
+from spn.core.graphs import find_reachable
+from spn.core.net.model import Net, Place
+from spn.routes.arcs import collect_arcs, find_consumers, find_producers
+
+
+class JobGraph:
+    """The ways from the transitions `starts` to the transitions `ends`, through chosen places.
+
+    Attributes
+    ----------
+    arcs : dict of str to Arcs
+        The arcs of each transition.
+    consumers, producers : dict of str to list of str
+        The transitions that take tokens from each place, and those that put tokens there.
+    """
+
+    def __init__(self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...]) -> None:
+        self.net = net
+        self.starts = starts
+        self.ends = ends
+        self.arcs = collect_arcs(net)
+        self.consumers = find_consumers(net)
+        self.producers = find_producers(net)
+
+    def passes_jobs(self, t: str) -> bool:
+        """Return whether a transition gives its outputs the jobs that it takes."""
+        return t not in self.starts and t not in self.ends
+
+    def leads_on(self, t: str, places: Set[str]) -> bool:
+        """Return whether a transition ends its jobs or passes them on, rather than being an exit."""
+        return t in self.ends or (
+            self.passes_jobs(t) and not places.isdisjoint(self.arcs[t].outputs)
+        )
+
+    def _list_targets(self, t: str, place: str) -> Iterable[str]:
+        """Return the places to which a transition can pass the jobs of one of its inputs.
+
+        A ferry ``flush quay, docked -> #quay*deck, sailing`` moves its passengers only to the deck.
+        """
+        outputs = self.arcs[t].outputs
+        counted = [p for p, count in outputs.items() if place in places_of(count)]
+        return counted if counted and place in self.arcs[t].flushed else outputs
+
+    def find_onward(self, places: set[str], first: Iterable[str] = ()) -> set[str]:
+        """Return those of some places that jobs can reach without entering any other.
+
+        Jobs begin in the places `first`, or else in the outputs of the starts.
+        """
+
+        def follow(place: str) -> Iterator[str]:
+            for t in filter(self.passes_jobs, self.consumers[place]):
+                yield from places.intersection(self._list_targets(t, place))
+
+        budget.check()
+        first = first or [place for t in self.starts for place in self.arcs[t].outputs]
+        return set(find_reachable(places.intersection(first), follow))
+
+    def find_between(self, places: set[str]) -> set[str]:
+        """Return those of some places that lie on a way to an end that uses no other."""
+        onward = self.find_onward(places)
+
+        def follow(place: str) -> Iterator[str]:
+            for t in filter(self.passes_jobs, self.producers[place]):
+                yield from onward.intersection(self.arcs[t].taken)
+
+        last = [place for t in self.ends for place in self.arcs[t].taken]
+        return set(find_reachable(onward.intersection(last), follow))
+
+    def find_partners(self, place: str, places: set[str]) -> set[str]:
+        """Return those of some places from which a transition takes tokens together with `place`."""
+        partners: set[str] = set()
+        for t in self.consumers[place]:
+            if t not in self.starts and place in self.arcs[t].inputs:
+                partners |= places.intersection(self.arcs[t].inputs)
+        return partners - {place}
+
+
+def find_job_places(graph: JobGraph) -> set[str]:
+    """Return the job places, or an empty set if no token goes from a start to an end."""
+    net = graph.net
+    places = graph.find_between({p.name for p in net.places}.difference(net.roles.signal))
+    while resources := _find_resources(graph, places) or _find_companion(graph, places):
+        places = graph.find_between(places - resources)
+    return places
+
+
+def _find_resources(graph: JobGraph, places: set[str]) -> set[str]:
+    """Return the places that jobs reach only through their partners."""
+    resources = set()
+    for place in places:
+        partners = graph.find_partners(place, places)
+        if partners and place not in graph.find_onward(places - partners):
+            resources.add(place)
+    return resources
+
+
+def _find_companion(graph: JobGraph, places: set[str]) -> set[str]:
+    """Return at most one place whose tokens only accompany jobs that are also elsewhere.
+
+    Examples are a server that a start releases and the job needs again, a kanban card that returns
+    after a join, and a counter that several kinds of job share. A resource has more arcs than the
+    queue that waits for it, which decides between two candidates.
+    """
+    job_places = [place for place in graph.net.places if place.name in places]
+    candidates = [place.name for place in job_places if _accompanies(graph, place, places)]
+    if not candidates:
+        return set()
+    return {max(candidates, key=lambda p: len(graph.consumers[p]) + len(graph.producers[p]))}
+
+
+def _accompanies(graph: JobGraph, place: Place, places: set[str]) -> bool:
+    """Return whether a place is used like a resource, and no job needs it to reach the end."""
+    name = place.name
+    others = places - {name}
+    takers = graph.consumers[name]
+    # In `idle, flush queue -> batch`, the server has no partner, but returns from the batch.
+    # That does not apply to two places that one deadline flushes together.
+    needing = (t for t in takers if name in graph.arcs[t].inputs)
+    flushed = {p for t in needing for p in graph.arcs[t].flushed} & others
+    if flushed and name not in graph.find_onward(places - flushed):
+        return _lies_on_cycle(graph, name, places) and bool(graph.find_between(others))
+    sole_takers = [t for t in takers if others.isdisjoint(graph.arcs[t].inputs)]
+    if len(sole_takers) == len(takers) or any(graph.leads_on(t, places) for t in sole_takers):
+        return False
+    # In a base-stock system, an order takes a stored part, and not the one that it has caused.
+    if place.initial and not any(p.initial for p in graph.net.places if p.name in others):
+        return True
+    if sole_takers:  # Other jobs take its tokens too.
+        is_resource = bool(place.initial) or _is_always_copied(graph, name, places)
+    else:
+        is_resource = bool(place.initial) and _lies_on_cycle(graph, name, places)
+    if not is_resource:
+        return False
+    onward = graph.find_onward(others)
+    leaves_no_dead_end = onward == graph.find_between(others)
+    return leaves_no_dead_end and graph.find_partners(name, places) <= onward
+
+
+def _lies_on_cycle(graph: JobGraph, place: str, places: set[str]) -> bool:
+    passing = filter(graph.passes_jobs, graph.consumers[place])
+    following = [output for t in passing for output in graph.arcs[t].outputs]
+    return bool(following) and place in graph.find_onward(places, following)
+
+
+def _is_always_copied(graph: JobGraph, place: str, places: set[str]) -> bool:
+    """Return whether each firing that brings jobs to a place puts as many into another."""
+    for t in graph.producers[place]:
+        outputs = graph.arcs[t].outputs
+        has_jobs = graph.passes_jobs(t) and not places.isdisjoint(graph.arcs[t].taken)
+        copies = (count for p, count in outputs.items() if p != place and p in places)
+        if (has_jobs or t in graph.starts) and outputs[place] not in copies:
+            return False
+    return True

@@ -1,0 +1,96 @@
+"""How jobs pass from one transition to another. :mod:`spn.kernels.jobs` applies these rules.
+
+1. Each firing of a start gives new jobs to its outputs, and a job ends when an end takes it.
+2. Every output to a job place carries the job. A join takes the same job from all its job places.
+3. If a firing takes n jobs and puts n tokens into a place, each token gets one job. Otherwise each
+   token stands for all of them.
+4. A job that leaves by another transition, an *exit*, is not part of the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from functools import cache, partial
+
+from spn.core import budget
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
+from spn.core.measure import Delay
+from spn.core.net.model import Net, Place, cached_by_net
+from spn.routes.jobs.places import JobGraph, find_job_places
+from spn.routes.jobs.token_path import NoTokenPathError, find_token_path
+
+
+class JobRoute:
+    """The way of jobs from the transitions `starts` to the transitions `ends`.
+
+    Use :func:`find_job_route`, which remembers the result.
+
+    Attributes
+    ----------
+    arcs : dict of str to Arcs
+        The arcs of each transition.
+    takers : dict of str to list of Transition
+        The transitions that remove tokens from each place.
+    places : set of str
+        The job places; empty if no token goes from a start to an end.
+    """
+
+    def __init__(self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...]) -> None:
+        self.net = net
+        self.starts = starts
+        self.ends = ends
+        self._graph = JobGraph(net, starts, ends)
+        self.arcs = self._graph.arcs
+        self.takers = group_pairs((p, t) for t in net.transitions for p in self.arcs[t.name].taken)
+        self.places = self._find_places() if set(starts).isdisjoint(ends) else set()
+
+    def _find_places(self) -> set[str]:
+        places = find_job_places(self._graph)
+        # A single token needs no rules, whatever barriers and counters it passes.
+        with suppress(NoTokenPathError):
+            path = find_token_path(self.net, self.starts, self.ends)
+            if places != set().union(*path.branches) and path.holds_one_token:
+                return set(path.places)
+        return places
+
+    def list_places(self) -> list[Place]:
+        """Return the job places in the order of the net."""
+        return [place for place in self.net.places if place.name in self.places]
+
+    def must_pass(self, places: Collection[str]) -> bool:
+        """Return whether every way to an end leads through one of some places."""
+        return not self._graph.find_between(self.places.difference(places))
+
+    def leads_on(self, t: str) -> bool:
+        """Return whether a transition ends its jobs or passes them on, rather than being an exit."""
+        return self._graph.leads_on(t, self.places)
+
+    def list_exits(self) -> list[str]:
+        """Return the transitions by which a job can leave before its end."""
+        takers = (t for t in self.arcs if not self.places.isdisjoint(self.arcs[t].taken))
+        return [t for t in takers if not self.leads_on(t)]
+
+    def may_return(self) -> bool:
+        """Return whether a job that leaves by an exit can come back to a start."""
+
+        def follow(t: str) -> Iterator[str]:
+            for place in self.arcs[t].outputs:
+                # A resource that the exit releases leads back too, but only together with a job.
+                yield from (
+                    u for u in self._graph.consumers[place] if len(self.arcs[u].inputs) == 1
+                )
+
+        return not find_reachable(self.list_exits(), follow).isdisjoint(self.starts)
+
+
+@cached_by_net
+def _get_routes(net: Net) -> Callable[[tuple[str, ...], tuple[str, ...]], JobRoute]:
+    return cache(partial(JobRoute, net))
+
+
+def find_job_route(net: Net, delay: Delay) -> JobRoute:
+    """Return the route of the jobs whose delay is measured."""
+    with budget.uncounted():  # Counted work must not depend on what is cached.
+        return _get_routes(net)(delay.starts, delay.ends)

@@ -1,0 +1,174 @@
+"""Warning W0310, for a firing that moves a token without saying which clocks should end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from spn.core.errors import Diagnostic, Severity
+from spn.core.formatting import join_names
+from spn.core.grouping import group_pairs
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Memory,
+    Net,
+    Order,
+    Timed,
+    Transition,
+    find_arc_places,
+    timed_transitions,
+)
+from spn.core.net.names import write_wildcards
+from spn.core.net.token_clocks import clocked_input, find_clocked_places, is_ageing, list_renewals
+from spn.structural.incidence import constant
+from spn.structural.token_identity import (
+    OWN_PLACES,
+    may_exceed,
+    may_leave_tokens,
+    may_meet,
+    serves_several,
+)
+
+MAX_NAMED = 3  # transitions in a message
+
+
+def check_surviving_clocks(net: Net) -> Iterator[Diagnostic]:
+    """Warn if a firing moves a token of a place, and it is unclear which clocks there should end."""
+    ageing = filter(is_ageing, timed_transitions(net))
+    clocks = group_pairs((place, t) for t in ageing for place in find_arc_places(t, INPUT))
+    for mover in net.transitions:
+        for place in sorted(clocks.keys() & find_arc_places(mover, INPUT, FLUSH, OUTPUT)):
+            if len(clocks[place]) == 1 and clocks[place][0] is mover:
+                continue  # a shortcut for most places
+            for check in (_check_reset, _check_self_loop, _check_departure):
+                others = (t for t in clocks[place] if t is not mover)
+                yield from check(net, mover, place, others)
+    yield from _check_unowned_clocks(net)
+
+
+def _check_reset(
+    net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
+) -> Iterator[Diagnostic]:
+    """Warn if a transition that moves one token resets the clocks of all tokens."""
+    if not mover.resets or place in find_arc_places(mover, FLUSH):
+        return
+    for_all_tokens = set(mover.resets).difference(list_renewals(net, mover))
+    affected = [t for t in clocks if t.name in for_all_tokens and clocked_input(t)]
+    names = _name_first(affected)
+    if names and may_exceed(net, place, 1):
+        repair = "delete the `resets`, since each token gets its own clocks anyway"
+        if place in find_arc_places(mover, INPUT) & find_arc_places(mover, OUTPUT):
+            repair = f"for one token, give {mover.name} a delay, `servers inf` and no other input"
+        if any(t.memory is not Memory.RESTART for t in affected):
+            repair = "for one token, give each token its own places, in a `for` loop"
+        yield _warn_about_clocks(
+            f"{mover.name} resets {join_names(names)} for all tokens in {place}, not only for the "
+            "one that it moves",
+            f"{repair}; if all tokens should start again",
+            mover,
+            (place, *names),
+        )
+
+
+def _check_self_loop(
+    net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
+) -> Iterator[Diagnostic]:
+    """Warn about a self-loop, which may be a retry or a heartbeat. One with ``resets`` says which."""
+    is_loop = place in find_arc_places(mover, INPUT, FLUSH) & find_arc_places(mover, OUTPUT)
+    if mover.resets or not is_loop:
+        return
+    restarting = (t for t in clocks if t.memory is not Memory.RESUME)
+    if names := _name_first(t for t in restarting if _may_stay_enabled(net, t, mover)):
+        clauses = " or ".join(f"`resets {name}`" for name in names)
+        yield _warn_about_clocks(
+            f"{mover.name} takes a token of {place} and puts it back, which does not restart "
+            f"{join_names(names)}",
+            f"if the delay should start again, as for a retry or a watchdog, add {clauses} to "
+            f"{mover.name}; if it should run on",
+            mover,
+            (place, *names),
+        )
+
+
+def _check_departure(
+    net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
+) -> Iterator[Diagnostic]:
+    """Warn if a job in service can leave its queue, so that the next job continues its clock."""
+    if not isinstance(mover, Timed) or not _consumes_one(mover, place):
+        return
+    servers = (t for t in clocks if not clocked_input(t) and t.name not in mover.resets)
+    names = _name_first(t for t in servers if _consumes_one(t, place))
+    if names and may_exceed(net, place, 1):
+        yield _warn_about_clocks(
+            f"when {mover.name} takes a token of {place}, the delay of {join_names(names)} runs on "
+            "for the next token",
+            f"with one server, add `resets {names[0]}` to {mover.name}; with several, {OWN_PLACES}; "
+            "if the delay should run on",
+            mover,
+            (place, *names),
+        )
+
+
+def _check_unowned_clocks(net: Net) -> Iterator[Diagnostic]:
+    """Warn if one of several servers finishes, and stops the timeout of some other job.
+
+    With ``servers 4``, any of four jobs may finish first, but the oldest token leaves a fifo place.
+    """
+    for clocked in find_clocked_places(net):
+        place = clocked.place
+        for t in clocked.choosers:
+            if not isinstance(t, Timed) or not serves_several(net, t):
+                continue
+            # A random token suits memoryless servers, and `_check_departure` reports plain pools.
+            is_covered = is_ageing(t) and _consumes_one(t, place.name)
+            if (
+                place.order is None
+                or is_covered
+                or (place.order is Order.RANDOM and not is_ageing(t))
+            ):
+                continue
+            names = _name_first(clocked.ageing)
+            removed = "the oldest" if place.order is Order.FIFO else "a random"
+            yield _warn_about_clocks(
+                f"{t.name} serves several tokens of {place.name} at once, but whichever it finishes, "
+                f"it stops {join_names(names)} for {removed} token",
+                f"{OWN_PLACES}; if {removed} token should leave",
+                t,
+                (place.name, *names),
+            )
+
+
+def _warn_about_clocks(
+    message: str, advice: str, mover: Transition, others: tuple[str, ...]
+) -> Diagnostic:
+    """Create W0310. The advice ends with the case in which the model is right as it is."""
+    return Diagnostic(
+        code="W0310",
+        message=message,
+        span=mover.span,
+        help=f"{advice}, write `accept W0310 : {write_wildcards(mover.name)}`",
+        severity=Severity.WARNING,
+        nodes=(mover.name, *others),
+    )
+
+
+def _name_first(transitions: Iterable[Transition]) -> list[str]:
+    return [t.name for t in islice(transitions, MAX_NAMED)]
+
+
+def _may_stay_enabled(net: Net, t: Transition, fired: Transition) -> bool:
+    """Return whether a transition may be enabled both before and after another one fires."""
+    reduced = find_arc_places(fired, INPUT) - find_arc_places(fired, OUTPUT)
+    contested = reduced & find_arc_places(t, INPUT, ArcKind.TEST)
+    has_tokens_left = all(may_leave_tokens(net, fired, place) for place in contested)
+    return has_tokens_left and may_meet(net, t, fired)
+
+
+def _consumes_one(t: Transition, place: str) -> bool:
+    """Return whether a firing takes one token of a place, and puts back whatever else it takes."""
+    returned = find_arc_places(t, OUTPUT)
+    taken = [(a.place, constant(a)) for a in t.arcs if a.kind is INPUT and a.place not in returned]
+    return taken == [(place, 1)] and place not in find_arc_places(t, FLUSH)

@@ -1,0 +1,196 @@
+"""Warnings about the order in which waiting tokens are served, and its description."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import islice, product
+
+from spn.core.errors import Diagnostic, Severity
+from spn.core.expr.nodes import tokens
+from spn.core.expr.symbols import conjoin
+from spn.core.grouping import group_pairs
+from spn.core.net.enabling import enabling_condition
+from spn.core.net.interruptions import count_inputs
+from spn.core.net.model import (
+    INPUT,
+    ArcKind,
+    Net,
+    Order,
+    Transition,
+    find_arc_places,
+    immediate_transitions,
+    timed_transitions,
+)
+from spn.core.net.names import name_arrays, write_wildcards
+from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
+from spn.core.net.token_clocks import find_clocked_places
+from spn.structural.proof import prove
+from spn.structural.restarts import find_restarted_clocks
+from spn.structural.token_identity import may_exceed, may_leave_tokens, may_meet
+
+MAX_NAMED = 3  # transitions in a message
+
+
+def check_token_order(net: Net) -> Iterator[Diagnostic]:
+    """Warn if the result depends on which token leaves a place that has no ``order``."""
+    for clocked in find_clocked_places(net):
+        place = clocked.place
+        if place.order is not None:
+            continue
+        if choosers := [t.name for t in clocked.choosers if may_leave_tokens(net, t, place.name)]:
+            yield Diagnostic(
+                code="W0309",
+                message=f"each token in {place.name} has its own clock of "
+                f"{', '.join(t.name for t in clocked.ageing)}, and the model does not say which "
+                f"token is removed by {', '.join(choosers)}: a random one is assumed",
+                span=place.span,
+                help="add `order fifo` to the place if the oldest token leaves first, or "
+                "`order random` if a random one does",
+                nodes=(place.name, *choosers),
+                severity=Severity.WARNING,
+            )
+
+
+def check_queue_weights(net: Net) -> Iterator[Diagnostic]:
+    """Warn about unequal weights of transitions that fire in order of arrival."""
+    if len({t.weight for t in net.transitions if t.name in find_fifo_inputs(net)}) < 2:
+        return
+    reported = set()
+    for t, u in list_queue_rivals(net):
+        if t.weight != u.weight and u.name not in reported and may_meet(net, t, u):
+            reported.add(u.name)
+            yield Diagnostic(
+                code="W0320",
+                message=f"{t.name} and {u.name} fire in order of arrival, so their weights only "
+                "break ties",
+                span=u.span,
+                help="remove the weights, or remove `order fifo` if the weights should choose",
+                severity=Severity.WARNING,
+                nodes=(t.name, u.name),
+            )
+
+
+def check_overtaking(net: Net) -> Iterator[Diagnostic]:
+    """Warn if jobs in one queue need different amounts of a resource, so that small ones overtake."""
+    for small, big, resource in _list_overtakings(net):
+        yield Diagnostic(
+            code="W0323",
+            message=_describe_overtaking(small, big, resource),
+            span=small.span,
+            help="for strict order of arrival, let the oldest job reserve the head of the queue, as "
+            'in the cookbook\'s recipe "Strict order"; if overtaking is meant, write '
+            f"`accept W0323 : {write_wildcards(small.name)}`",
+            severity=Severity.WARNING,
+            nodes=(small.name, big.name, resource),
+        )
+
+
+def _list_overtakings(net: Net) -> Iterator[tuple[Transition, Transition, str]]:
+    """Yield each transition that can pass a waiting rival, with that rival and their resource."""
+    queues = find_fifo_inputs(net)
+    reported = set()
+    for pair in list_queue_rivals(net):
+        for small, big in (pair, pair[::-1]):
+            needed = count_inputs(big)
+            scarce = [
+                place
+                for place, count in count_inputs(small).items()
+                if count < needed.get(place, 0) and place not in queues[big.name]
+            ]
+            if not scarce or small.name in reported:
+                continue
+            is_waiting = conjoin(
+                tokens(place) >= needed.get(place, 1) for place in queues[big.name]
+            )
+            if prove(net, ~(enabling_condition(small, net) & is_waiting)) is None:
+                reported.add(small.name)
+                yield small, big, scarce[0]
+
+
+def _describe_overtaking(small: Transition, big: Transition, resource: str) -> str:
+    return (
+        f"{small.name} overtakes older jobs of {big.name} while {resource} has fewer than "
+        f"{count_inputs(big)[resource]} tokens"
+    )
+
+
+def check_missing_order(net: Net) -> Iterator[Diagnostic]:
+    """Warn if jobs with and without ``order fifo`` wait for the same resource."""
+    inputs = find_fifo_inputs(net)
+    for rivals in _group_by_resource(immediate_transitions(net)).values():
+        ordered = [t for t in rivals if t.name in inputs]
+        for t, u in product(ordered[:1], (u for u in rivals if u.name not in inputs)):
+            own = find_arc_places(u, INPUT) - find_arc_places(t, *ArcKind)
+            for place in (p for p in net.places if p.name in own and p.order is None):
+                if t.weight == u.weight and may_exceed(net, place.name, 1) and may_meet(net, t, u):
+                    yield Diagnostic(
+                        code="W0321",
+                        message=f"{inputs[t.name][0]} has `order fifo` and {place.name} has not, "
+                        f"so a coin toss chooses between {t.name} and {u.name}",
+                        span=place.span,
+                        help=f"add `order fifo` to {place.name} if both form one queue, or "
+                        "`order random` to keep the coin toss",
+                        severity=Severity.WARNING,
+                        nodes=(place.name, t.name, u.name),
+                    )
+
+
+def check_timed_queues(net: Net) -> Iterator[Diagnostic]:
+    """Warn if timed transitions take from several fifo places as if these formed one queue."""
+    fifo = {p.name for p in net.places if p.order is Order.FIFO}
+    takers = (t for t in timed_transitions(net) if find_arc_places(t, INPUT) & fifo)
+    for (resource, _), rivals in _group_by_resource(takers).items():
+        if len({frozenset(find_arc_places(t, INPUT) & fifo) for t in rivals}) > 1 and may_meet(
+            net, *rivals[:2]
+        ):
+            yield Diagnostic(
+                code="W0322",
+                message=f"{rivals[0].name} and {rivals[1].name} are timed, so they race for "
+                f"{resource} and do not take turns in order of arrival",
+                span=rivals[1].span,
+                help=f"let immediate transitions take {resource}, and timed ones give it back",
+                severity=Severity.WARNING,
+                nodes=(resource, *(t.name for t in rivals)),
+            )
+
+
+def describe_choices(net: Net) -> Iterator[str]:
+    """Say what decides between competing immediate transitions, and which clocks restart."""
+    queued = {t.name for pair in list_queue_rivals(net) for t in pair}
+    if names := [t.name for t in net.transitions if t.name in queued]:
+        overtakings = islice(_list_overtakings(net), MAX_NAMED)
+        if exceptions := [_describe_overtaking(*overtaking) for overtaking in overtakings]:
+            yield (
+                f"These transitions serve the oldest job that fits: {name_arrays(names)}. "
+                f"That is not a strict order: {'; '.join(exceptions)}."
+            )
+        else:
+            yield f"These transitions serve in order of arrival: {name_arrays(names)}."
+    for (resource, _), rivals in _group_by_resource(immediate_transitions(net)).items():
+        names = [t.name for t in rivals]
+        if not find_fifo_inputs(net).keys() >= set(names):
+            yield f"These transitions compete for {resource} at random, by weight: {name_arrays(names)}."
+    for memory, group in group_pairs(
+        (t.memory, t.name) for t in find_restarted_clocks(net, {})
+    ).items():
+        yield (
+            "These transitions can be interrupted and started again in one instant, with "
+            f"`memory {memory}`: {name_arrays(group)}."
+        )
+
+
+def _group_by_resource(
+    transitions: Iterable[Transition],
+) -> dict[tuple[str, int], list[Transition]]:
+    """Group the transitions that join different places with one, by it and by priority."""
+    groups = defaultdict(list)
+    for t in transitions:
+        if len(places := find_arc_places(t, INPUT)) > 1:
+            for place in sorted(places):
+                groups[place, t.priority].append(t)
+    return {
+        key: group
+        for key, group in groups.items()
+        if any(find_arc_places(t, INPUT) != find_arc_places(group[0], INPUT) for t in group)
+    }
