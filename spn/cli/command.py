@@ -227,13 +227,13 @@ class ModelCommand(Command):
             )
             model = model if self.sweeps(model) else check_overrides(model, is_tested=is_tested)
         if warn:
-            print_diagnostics(*filter(self.shows_at_once, model.warnings))
+            print_diagnostics(*self.select_warnings(model))
             self._printed |= set(map(Note.from_warning, model.warnings))
         return model
 
-    def shows_at_once(self, warning: Diagnostic) -> bool:
-        """Return whether a warning about a model is printed as soon as the model is loaded."""
-        return True
+    def select_warnings(self, model: Model) -> Iterable[Diagnostic]:
+        """Return the warnings to print as soon as a model is loaded."""
+        return model.warnings
 
     def sweeps(self, model: Model) -> bool:
         """Return whether the command runs a sweep, which checks the overrides at all its points."""
@@ -284,9 +284,13 @@ class AnalysisCommand(ModelCommand):
     def time_limit(self) -> float | None:
         return self.max_seconds
 
-    def shows_at_once(self, warning: Diagnostic) -> bool:
+    def select_warnings(self, model: Model) -> Iterable[Diagnostic]:
         """Leave a question about gradients to the error of the measures that need its answer."""
-        return warning.code != OPEN_QUESTION
+        from spn.core.measure import follows_gradients
+
+        if not any(map(follows_gradients, model.measures)):
+            return model.warnings
+        return [warning for warning in model.warnings if warning.code != OPEN_QUESTION]
 
     def run(self) -> int:
         if self.json:

@@ -74,7 +74,8 @@ class Note:
         In a prediction, the fraction of the step time that is at stake, if that is known.
     shares : tuple of float
         For ``OTHER_EXITS``, the fraction of the jobs that reach the end, and for ``DISCARDS`` that
-        of the discarded gradients, for each point of a table. Their range replaces ``{shares}`` in the message.
+        of the discarded gradients, for each point of a table. Their range replaces ``{shares}`` in
+        the message.
     scope : str
         In a table, the points that it concerns; empty if it concerns all of them.
 

@@ -47,9 +47,8 @@ def add_staleness(
     for k, model in models.items():
         if obstacle := find_obstacle(model.net.compact):
             name = rows[k].coordinates[MODEL]
-            notes.append(
-                f"{name} has no distribution of staleness: gradients cannot be followed, because {obstacle}"
-            )
+            reason = f"gradients cannot be followed, because {obstacle}"
+            notes.append(f"{name} has no distribution of staleness: {reason}")
             if any(m.name == STALENESS and not follows_gradients(m) for m in model.measures):
                 pending[k] = replace(points[k], measures=[STALENESS])
         elif _derive_constant_mean(model) == 0:

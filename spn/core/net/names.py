@@ -9,6 +9,7 @@ from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
 from spn.core.grouping import group_pairs
 
+MAX_LISTED = 3  # elements of one array in a message
 _INDICES = re.compile(r"\[.*?\]")
 _INDEX = re.compile(r"(?<=[\[,])[^][,]+")
 
@@ -29,10 +30,10 @@ def name_arrays(names: Iterable[str]) -> str:
 
 
 def name_alternatives(names: Iterable[str]) -> str:
-    """Format names such as ``finish[1]``, ``finish[2]`` and ``fail`` as "finish[*] or fail"."""
+    """Format names such as ``finish[1]`` to ``finish[8]`` and ``fail`` as "finish[*] or fail"."""
     written = []
-    for first, *others in group_pairs((get_array(name), name) for name in names).values():
-        written.append(write_wildcards(first) if others else first)
+    for members in group_pairs((get_array(name), name) for name in names).values():
+        written += members if len(members) <= MAX_LISTED else [write_wildcards(members[0])]
     return " or ".join(written)
 
 

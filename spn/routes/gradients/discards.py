@@ -122,16 +122,13 @@ class Discards:
             t = atom.transition
             is_late = ("firing", t, False) in after_loss or ("firing", t, True) in after_loss
             # In a loop, a start follows the previous gradient, but begins one with every firing.
-            counts_starts = t in graph.reads or (
-                t in self.starts.transitions
-                and self.starts.split_places.isdisjoint(graph.arcs[t].inputs)
-            )
+            counts_starts = t in graph.reads or self.starts.begins_when_firing(t, graph.arcs[t])
             if is_late and not counts_starts:
                 raise UnsupportedError(
-                    f"`applied` would subtract discarded gradients twice, because some of them never "
-                    f"reach {get_array(t)}",
-                    "give it the rate at which gradients begin, before any can be lost, or count the "
-                    "applied gradients at the update, without `applied`",
+                    "`applied` would subtract discarded gradients twice, because some of them "
+                    f"never reach {get_array(t)}",
+                    "give it the rate at which gradients begin, before any can be lost, or count "
+                    "the applied gradients at the update, without `applied`",
                 )
 
     def _divide_by_reads(self, rate: Node) -> Node | None:

@@ -25,10 +25,8 @@ from spn.routes.gradients.flow import (
 )
 from spn.routes.gradients.paths import find_paths
 
-SHARE_NAMES = (
-    DISCARDED,
-    f"P({DISCARDED})",
-)  # The second is used if the first means something else.
+# The names of the discarded share. The second is used if a model gives the first another meaning.
+SHARE_NAMES = (DISCARDED, f"P({DISCARDED})")
 
 
 class GradientMeasures:

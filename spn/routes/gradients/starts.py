@@ -19,7 +19,7 @@ from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import timed_transitions
 from spn.core.net.names import get_array, get_arrays, name_arrays
-from spn.routes.arcs import find_consumers, find_producers
+from spn.routes.arcs import Arcs, find_consumers, find_producers
 from spn.routes.gradients.questions import Answer, Question
 from spn.routes.gradients.stamps import StampGraph
 
@@ -31,7 +31,7 @@ class Starts:
     Attributes
     ----------
     transitions : set of str
-        The transitions that begin a gradient each time they fire.
+        The transitions that begin gradients.
     split_places : set of str
         The inputs of the timed starts that need nothing else. Each token in them is a gradient
         already, because its step is under way as soon as it arrives.
@@ -42,6 +42,10 @@ class Starts:
     transitions: Set[str]
     split_places: Set[str] = frozenset()
     stores: Set[str] = frozenset()
+
+    def begins_when_firing(self, t: str, arcs: Arcs) -> bool:
+        """Return whether each firing of a transition begins a gradient, and not its input token."""
+        return t in self.transitions and self.split_places.isdisjoint(arcs.inputs)
 
 
 class Steps:

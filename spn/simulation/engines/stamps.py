@@ -132,7 +132,6 @@ class GradientObserver:
 
     def _create_rule(self, t: Transition, carriers: Mapping[str, Any]) -> Any:
         graph = self._graph
-        starts = self._flow.starts
         arcs = graph.arcs[t.name]
         stamped = set(graph.list_stamped_outputs(t.name))
         targets = {p: graph.moves.get((t.name, p), []) for p in arcs.flushed if p in carriers}
@@ -166,9 +165,7 @@ class GradientObserver:
         worker = self._workers[get_worker(t.name)] if t.name in graph.reads else -1
         has_many_servers = isinstance(t, Timed) and t.servers != 1
         rule = kernels.Rule(moves, updated, worker, isinstance(t, Timed), has_many_servers)
-        rule.starts_gradient = t.name in starts.transitions and starts.split_places.isdisjoint(
-            arcs.inputs
-        )
+        rule.starts_gradient = self._flow.starts.begins_when_firing(t.name, arcs)
         return rule
 
     def catch_up(self) -> None:
