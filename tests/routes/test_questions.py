@@ -137,6 +137,25 @@ def test_a_sum_that_the_update_empties_is_not_taken_for_a_cache():
     assert "W0312" in [warning.code for warning in spn.parse(text).warnings]
 
 
+@pytest.mark.parametrize("take", ["sum, 3*count", "flush sum, 3*count"])
+def test_a_running_sum_can_be_declared_to_merge_its_gradients(take):
+    """A single worker reads the same parameters for the three gradients of each update."""
+    text = f"""units none
+    place idle = 1, new, sum, count, sent
+    timed train : idle -> new ~ exp(mean = 1)
+    immediate add : new, flush sum -> sum, count, idle
+    immediate push : {take} -> sent
+    immediate optimize : sent ->
+    role read : train  role gradient : sent  role update : optimize  role signal : count
+    measure lost = P(discarded)
+    measure mean = E(staleness)
+    """
+    merge = "role gradient : sent, new, sum"
+    assert merge in list_lines(text)
+    result = spn.simulate(spn.parse(text + merge), seed=1, max_firings=1e4)
+    assert (result["lost"], result["mean"]) == (0, 0)
+
+
 def test_each_worker_of_a_broadcast_starts_a_gradient():
     result = simulate(spn.parse(BROADCAST + "role start : train[*]"))
     assert result["lost"] == pytest.approx(1 / 3, abs=0.001)

@@ -154,7 +154,8 @@ def _list_answers(graph: StampGraph, t: str, places: Collection[str]) -> Iterato
                 meaning=f"{action} only {carried} in {array}, and the tokens in "
                 f"{name_arrays(others)} are flags, counters or waiting workers",
             )
-    if are_finished:
+    is_running_sum = any(place in graph.arcs[t].outputs for place in places)
+    if are_finished or is_running_sum:
         yield Answer(
             role="gradient",
             nodes=(*roles.gradient, *places),

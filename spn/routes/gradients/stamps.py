@@ -277,11 +277,16 @@ def _find_cancelling_flushes(net: Net) -> Iterator[Flush]:
     roles = net.roles
     all_arcs = collect_arcs(net)
     updates = {*roles.update, *roles.local_update}
-    cancellable = _find_served_places(net).union(roles.gradient)
+    gradient_places = set(roles.gradient)
+    cancellable = _find_served_places(net) | gradient_places
     for t, arcs in all_arcs.items():
         for place in cancellable.intersection(arcs.flushed):
             # In `3*ready, flush ready`, an update takes all gradients once there are three.
-            if not (t in updates and place in arcs.inputs):
+            takes_all = t in updates and place in arcs.inputs
+            # In `new, flush sum -> sum`, the role gradient on both places says that they are merged.
+            is_sum = place in gradient_places and arcs.outputs.get(place) == ONE
+            merges = is_sum and not gradient_places.isdisjoint(arcs.inputs)
+            if not (takes_all or merges):
                 yield t, place
 
 
