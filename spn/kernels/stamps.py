@@ -221,6 +221,7 @@ class StampObserver(Observer):
     carriers: list[Carrier]
     splits_batches: bint
     taken: TokenQueue  # the tokens with stamps that the current firing has taken
+    has_taken: bint  # whether it has emptied an input, perhaps of tokens without stamps
     n_reads: int64_t
     n_applied_reads: int64_t
     counts: list[int]  # of the applied gradients, by staleness
@@ -341,9 +342,11 @@ class StampObserver(Observer):
         """Remove the tokens that a firing consumes, and collect their stamps in ``taken``."""
         move: Move
         moved: TokenQueue
+        self.has_taken = False
         # The places without a choice come first, because their stamps guide the other choices.
         for move in rule.inputs:
             if move.place.tokens.size == self.count_tokens(move, ArcType.INPUT, firing):
+                self.has_taken |= move.place.tokens.size > 0
                 self.taken.add_stamped(move.place.tokens)
                 move.place.tokens.size = 0
         for move in rule.inputs:
@@ -381,10 +384,11 @@ class StampObserver(Observer):
                     items[leaving], items[last] = items[last], items[leaving]
                     break
             return last
-        if self.taken.size > 0 and count == 1:
+        if (self.has_taken or self.taken.size > 0) and count == 1:
             # A place such as `n_waiting` counts the gradients that wait in other places. The firing
-            # must remove the token of its own gradient, and not that of the oldest.
-            own = self.taken.items[0]
+            # must remove the token of its own gradient, and not that of the oldest. A gradient that
+            # began in the initial marking has no stamp, and nor has its token there.
+            own = self.taken.items[0] if self.taken.size > 0 else NO_STAMPS
             for position in range(tokens.size):
                 if tokens.items[position] is own:
                     return position

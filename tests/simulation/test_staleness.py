@@ -124,7 +124,8 @@ def compare_with_counters(seed):
 
 # In 96, cancelled workers are counted back to `idle`, which must not pass their gradients on.
 # In 103, a finished gradient returns to its place for another attempt.
-@pytest.mark.parametrize("seed", [0, 1, 2, 96, 103])
+# In 130, a gradient of the initial marking must not take another one's token from a counter.
+@pytest.mark.parametrize("seed", [0, 1, 2, 96, 103, 130])
 def test_random_mechanisms_agree_with_counters(seed):
     compare_with_counters(seed)
 
