@@ -177,7 +177,9 @@ class Assessment:
         """Yield the most severe problem of each measure that has one to report."""
         explained: set[str] = set()
         for problem in sorted(self.problems, key=lambda p: -p.severity):
-            is_allowed_for = problem.slow_start and problem.severity is Severity.MINOR
+            is_allowed_for = problem.heavy_tail or (
+                problem.slow_start and problem.severity is Severity.MINOR
+            )
             if problem.message and not is_allowed_for and not problem.measures <= explained:
                 explained |= problem.measures
                 yield problem

@@ -37,7 +37,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
-from spn.core.formatting import join_names
+from spn.core.formatting import join_names, percent
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -70,9 +70,11 @@ from spn.simulation.estimators.batch_means import (
     Sample,
     collect,
     get_mean_activity,
+    sum_activity,
 )
 from spn.simulation.estimators.convergence.facts import RULE_OF_THREE, NetFacts, Problem, Severity
 from spn.simulation.estimators.convergence.rules import check_long_runs, check_replications
+from spn.simulation.estimators.convergence.tails import UnseenWaiting
 from spn.simulation.estimators.intervals import Interval, measure_function, unobserved_rate_bound
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
 from spn.simulation.estimators.mixture import ClassMixture
@@ -99,6 +101,8 @@ MIN_ATTAINABLE_SHARE = 0.1
 # is detected as a drift. Without this limit, the wave of 500 jobs in
 # tests/simulation/estimators/test_rounds.py misses its target.
 MAX_INITIAL_BIAS = 6
+# A smaller bias from a heavy tail is ignored, in half-widths. It costs 3 points of coverage at most.
+MIN_TAIL_BIAS = 0.25
 # A caller's stopping rule does not say how far off it is, so the sample grows by a fixed factor.
 OWN_RULE_GROWTH = 1.6
 # Each replication counts as this many extra firings, so that the effort grows even if none fires.
@@ -518,7 +522,13 @@ class Estimation:
         yield from self._diagnose_denominators(sample)
         for quantile in self._quantile_samples(sample):
             yield from diagnosis.check_quantile(*quantile)
-        yield from self._diagnose_episodes(sample)
+        heavy_tails = list(self._diagnose_heavy_tails(sample))
+        yield from heavy_tails
+        # Such a tail explains a skewed estimate, and no run would be long enough to remove the skew.
+        explained = {name for problem in heavy_tails for name in problem.measures}
+        yield from self._diagnose_episodes(
+            sample, [name for name in self.functions if name not in explained]
+        )
 
     def _diagnose_long_runs(self, sample: Outcome, *, must_forget_start: bool) -> Iterator[Problem]:
         """Apply the convergence rules, and mark the problems that the limits leave unresolvable.
@@ -593,11 +603,49 @@ class Estimation:
         """Yield each long-run quantile's measure, level, observations and their upper limit."""
         return ()
 
-    def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
+    def _diagnose_heavy_tails(self, sample: Outcome) -> Iterator[Problem]:
+        """Report measures of queues that lack the waiting behind delays that no run has drawn."""
+        if not self.facts.queue_rewards:
+            return
+        counters, duration = sum_activity(sample)
+        if not duration:
+            return
+        horizon = self.options.horizon or math.inf
+        unseen = UnseenWaiting(self.facts, counters, duration, sample.replications, horizon)
+        if not unseen.heavy:
+            return
+        means = sample.averages()
+        missing = {
+            reward: unseen.estimate_missing(reward, mean)
+            for reward, mean in zip(self.rewards, means, strict=True)
+            if reward in self.facts.queue_rewards
+        }
+        shift = [missing[reward][0] if reward in missing else 0.0 for reward in self.rewards]
+        for name in sorted(self.facts.queue_lengths):
+            interval = self.assessment.intervals[name]
+            bias = abs(self.functions[name](means + shift) - interval.value)
+            if interval.value and bias > MIN_TAIL_BIAS * interval.half_width:
+                _, cause = max(missing[r] for r in self.facts.terms[name] if r in missing)
+                share = bias / abs(interval.value)
+                message = (
+                    f"the interval of {name} is still too wide, because {cause} has a heavy tail: "
+                    f"delays too rare to be drawn in this run may change it by {percent(share, 2)}, and a longer run helps only slowly; "
+                    "ask for less precision, bound the delay, or measure a quantile"
+                )
+                yield Problem(
+                    Severity.MINOR,
+                    message,
+                    frozenset([name]),
+                    share,
+                    heavy_tail=True,
+                    kind=NoteKind.ROUGH_INTERVAL,
+                )
+
+    def _diagnose_episodes(self, sample: Outcome, names: Iterable[str]) -> Iterator[Problem]:
         """Report estimates that rest on a few episodes, and widen those of time averages."""
         has_window = any(isinstance(r, Horizon) and r.start is not None for r in self.rewards)
         is_time_average = bool(sample.exposure) or has_window
-        for name in self.assessment.intervals:
+        for name in names:
             yield from diagnosis.check_episodes(
                 self.assessment, name, self._skewness(sample, name), is_time_average=is_time_average
             )

@@ -261,6 +261,14 @@ def get_mean_activity(sample: Outcome) -> tuple[Floats, float] | None:
     return counters, float(sample.mean_activity[0])
 
 
+def sum_activity(sample: Outcome) -> tuple[Floats, float]:
+    """Return the total counters and seconds of all long runs or replications."""
+    if activity := get_mean_activity(sample):
+        return sample.replications * activity[0], sample.replications * activity[1]
+    runs = [run for runs in sample.activity for run in runs]
+    return np.sum([run.counters for run in runs], axis=0), sum(run.duration for run in runs)
+
+
 class Collector(Protocol):
     """A growing sample.
 

@@ -30,8 +30,9 @@ MAX_NAMES = 5  # transitions listed in a note, so that it stays readable
 
 def explain_missed_target(assessment: Assessment, sample: Outcome) -> Note:
     """Advise on a run that ended before its target although it has no severe problem."""
+    wide = [name for name in assessment.relevant() if assessment.excess(name) > 1]
     for problem in assessment.problems:
-        if problem.slow_start:
+        if problem.slow_start or (problem.heavy_tail and not problem.measures.isdisjoint(wide)):
             return problem.to_note()
     is_correlated = any(
         interval.correlation >= MAX_BATCH_CORRELATION and interval.half_width > 0
@@ -51,7 +52,6 @@ def explain_missed_target(assessment: Assessment, sample: Outcome) -> Note:
             NoteKind.SHORT_RUN,
         )
     advice = "allow a longer run (--max-seconds), or ask for less precision"
-    wide = [name for name in assessment.relevant() if assessment.excess(name) > 1]
     if not wide:
         return Note(
             f"the intervals are narrow enough, but the run ended before it could confirm them; {advice}",

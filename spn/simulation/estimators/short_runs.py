@@ -14,7 +14,7 @@ that forgets its initial marking slowly can therefore be off by a few percent.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -142,9 +142,9 @@ class ShortRunEstimation(AverageEstimation):
         for runs in sample.activity:
             yield from check_short_runs(self.facts, runs, min_firings)
 
-    def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
+    def _diagnose_episodes(self, sample: Outcome, names: Iterable[str]) -> Iterator[Problem]:
         # The slowest of many workers has a skewed step time, which 16 batches often show as a few
         # episodes. The interval has been widened for them, so the run need not also be longer.
-        for problem in super()._diagnose_episodes(sample):
+        for problem in super()._diagnose_episodes(sample, names):
             if problem.severity is not Severity.INCONCLUSIVE:
                 yield problem

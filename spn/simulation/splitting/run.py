@@ -43,7 +43,7 @@ from spn.simulation.estimators.batch_means import (
     NotErgodicError,
     Outcome,
     Replications,
-    get_mean_activity,
+    sum_activity,
 )
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.intervals import unobserved_probability_bound
@@ -353,12 +353,7 @@ class _Split(Estimation):
         is_rare = simulator.levels.thresholds and (self.remarks or visits < MIN_RARE_EVENTS)
         super()._assess(sample)
         if is_rare:
-            if activity := get_mean_activity(sample):
-                counters = sample.replications * activity[0]
-                duration = sample.replications * activity[1]
-            else:
-                counters = np.sum([run.counters for run in sample.activity[0]], axis=0)
-                duration = sum(run.duration for run in sample.activity[0])
+            counters, duration = sum_activity(sample)
             problems = find_blind_spots(self.facts, counters, duration, simulator.tally.counters)
             self.assessment.problems += [p for p in problems if p.measures]
             if self.importance.favours_one_route:

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from functools import cache, cached_property
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,10 +24,17 @@ from spn.core.compiled.clocks import is_positive_constant
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.expr.evaluate import UndefinedError, evaluate
-from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import ONE
+from spn.core.expr.nodes import ONE, Node
 from spn.core.immutable import immutable
-from spn.core.measure import FiringRate, Measure, Quantile, TimeAverage, measure_rewards
+from spn.core.measure import (
+    Delay,
+    FiringRate,
+    Measure,
+    Quantile,
+    Reward,
+    TimeAverage,
+    measure_rewards,
+)
 from spn.core.net.model import Net, index_timed_transitions
 from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
@@ -52,6 +60,7 @@ RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none
 # precaution. This is a judgement: a larger value keeps the user of an overloaded queue waiting, and
 # a smaller one mistakes more slow transients for the lack of a steady state.
 LONG_RUN = 4_000_000
+LONG_QUEUE = 10**6  # tokens; more than any threshold in a measure such as E(max(#queue - 4, 0))
 INDICES = re.compile(r"\[.*?\]")
 RUN_LONGER = "allow a longer run, or set a horizon"
 
@@ -83,6 +92,8 @@ class Problem:
         Factor by which the run should grow.
     slow_start : bool
         Whether the intervals must allow for a transient that decays as slowly as 1 / sqrt(t).
+    heavy_tail : bool
+        Whether the bias is the waiting that is caused by delays too long to have been drawn.
     kind : NoteKind
         The kind of the note that reports it.
     places : tuple of str
@@ -97,6 +108,7 @@ class Problem:
     bias: float = 0.0
     growth: float = 2.0
     slow_start: bool = False
+    heavy_tail: bool = False
     kind: NoteKind = NoteKind.SHORT_RUN
     places: tuple[str, ...] = ()
     ends_run: bool = False
@@ -104,6 +116,25 @@ class Problem:
     def to_note(self) -> Note:
         """Return the note that reports this problem in a result."""
         return Note(self.message, self.kind, tuple(sorted(self.measures)), self.places)
+
+
+@immutable()
+class QueueReward:
+    """How a reward grows with the tokens in its `places`.
+
+    Doubling long queues multiplies it by 2 to the power `degree`. The `slope` is its value per token.
+    """
+
+    places: Sequence[str]
+    degree: int = 1
+    slope: float = 1.0
+
+
+def evaluate_or_zero(value: Node, tokens: Mapping[str, Any]) -> float:
+    """Evaluate an expression for token counts that need not be reachable; 0 if it is undefined."""
+    with suppress(UndefinedError, OverflowError):
+        return float(evaluate(value, tokens))
+    return 0.0
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
@@ -259,18 +290,42 @@ class NetFacts:
         members = np.flatnonzero(self.groups == self.groups[i]).tolist()
         return self.affected(*self.graph.elements(members))
 
+    def list_influencing(self, reward: Reward, i: int) -> list[int]:
+        """Return the members of a transition's group that can influence a reward."""
+        cone = self._cone(frozenset(measured_elements([reward], self.net)))
+        members = np.flatnonzero(self.groups == self.groups[i]).tolist()
+        return [j for j in members if ("transition", self.net.transitions[j].name) in cone]
+
+    @cached_property
+    def _open_places(self) -> set[str]:
+        return self.graph.reach(self.graph.sources)
+
+    @cached_property
+    def queue_rewards(self) -> dict[Reward, QueueReward]:
+        """The rewards that grow with the tokens in an open queue, as a mean response time does."""
+        found = {}
+        for reward in set().union(*self.terms.values()):
+            elements = measured_elements([reward], self.net)
+            places = sorted({name for kind, name in elements if kind == "place"})
+            if not places or self._open_places.isdisjoint(places):
+                continue
+            match reward:
+                case Delay(quantile=None, within=None):
+                    found[reward] = QueueReward(places)
+                case TimeAverage(value=value) | FiringRate(value=value):
+                    # The counts differ, so that #a - #b is not 0.
+                    counts = {place: LONG_QUEUE * (1 + k) for k, place in enumerate(places)}
+                    size = abs(evaluate_or_zero(value, counts))
+                    doubled = abs(evaluate_or_zero(value, {p: 2 * k for p, k in counts.items()}))
+                    if 0 < size < doubled and (degree := round(math.log2(doubled / size))):
+                        found[reward] = QueueReward(places, degree, size / LONG_QUEUE)
+        return found
+
     @cached_property
     def queue_lengths(self) -> frozenset[str]:
-        """The measures that average the tokens in an open queue, as a mean response time does."""
-        averaged: dict[str, set[str]] = {}  # the places of each measure that has any
-        for name, terms in self.terms.items():
-            forms = (linear_form(x.value) for x in terms if isinstance(x, TimeAverage | FiringRate))
-            if places := {place for form in forms if form for place in form[0]}:
-                averaged[name] = places
-        if not averaged:
-            return frozenset()
-        queues = self.graph.reach(self.graph.sources)
-        return frozenset(name for name, places in averaged.items() if not queues.isdisjoint(places))
+        """The measures that depend on any of the ``queue_rewards``."""
+        rewards = self.queue_rewards.keys()
+        return frozenset(name for name, x in self.terms.items() if not rewards.isdisjoint(x))
 
     @cached_property
     def version_counters(self) -> set[str]:
