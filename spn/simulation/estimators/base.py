@@ -37,7 +37,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
-from spn.core.formatting import join_names, percent
+from spn.core.formatting import join_names
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -101,8 +101,6 @@ MIN_ATTAINABLE_SHARE = 0.1
 # is detected as a drift. Without this limit, the wave of 500 jobs in
 # tests/simulation/estimators/test_rounds.py misses its target.
 MAX_INITIAL_BIAS = 6
-# A smaller bias from a heavy tail is ignored, in half-widths. It costs 3 points of coverage at most.
-MIN_TAIL_BIAS = 0.25
 # A caller's stopping rule does not say how far off it is, so the sample grows by a fixed factor.
 OWN_RULE_GROWTH = 1.6
 # Each replication counts as this many extra firings, so that the effort grows even if none fires.
@@ -524,10 +522,10 @@ class Estimation:
             yield from diagnosis.check_quantile(*quantile)
         heavy_tails = list(self._diagnose_heavy_tails(sample))
         yield from heavy_tails
-        # Such a tail explains a skewed estimate, and no run would be long enough to remove the skew.
+        # A heavy tail explains a skewed estimate, and a longer run would hardly reduce that skew.
         explained = {name for problem in heavy_tails for name in problem.measures}
         yield from self._diagnose_episodes(
-            sample, [name for name in self.functions if name not in explained]
+            sample, [name for name in self.assessment.intervals if name not in explained]
         )
 
     def _diagnose_long_runs(self, sample: Outcome, *, must_forget_start: bool) -> Iterator[Problem]:
@@ -624,22 +622,8 @@ class Estimation:
         for name in sorted(self.facts.queue_lengths):
             interval = self.assessment.intervals[name]
             bias = abs(self.functions[name](means + shift) - interval.value)
-            if interval.value and bias > MIN_TAIL_BIAS * interval.half_width:
-                _, cause = max(missing[r] for r in self.facts.terms[name] if r in missing)
-                share = bias / abs(interval.value)
-                message = (
-                    f"the interval of {name} is still too wide, because {cause} has a heavy tail: "
-                    f"delays too rare to be drawn in this run may change it by {percent(share, 2)}, and a longer run helps only slowly; "
-                    "ask for less precision, bound the delay, or measure a quantile"
-                )
-                yield Problem(
-                    Severity.MINOR,
-                    message,
-                    frozenset([name]),
-                    share,
-                    heavy_tail=True,
-                    kind=NoteKind.ROUGH_INTERVAL,
-                )
+            _, cause = max(missing[r] for r in self.facts.terms[name] if r in missing)
+            yield from diagnosis.check_heavy_tail(name, interval, bias, cause, self.facts.precision)
 
     def _diagnose_episodes(self, sample: Outcome, names: Iterable[str]) -> Iterator[Problem]:
         """Report estimates that rest on a few episodes, and widen those of time averages."""

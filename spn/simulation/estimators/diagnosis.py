@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from spn.core.formatting import percent
 from spn.core.note import NoteKind
 from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.batch_means import Outcome
@@ -22,6 +23,8 @@ MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5
 # A staircase with more steps within an interval counts as a smooth function, by judgement. Without
 # a limit, ceil(86400 * throughput(serve)) would have to be known to its last digit.
 MAX_STEPS = 16
+# A bias below this share of the half-width is ignored. It lowers a coverage of 95 % to 92 % at worst.
+MIN_TAIL_BIAS = 0.25
 
 
 def check_episodes(
@@ -61,6 +64,32 @@ def check_episodes(
     elif skewness > 2 * MAX_SKEWNESS and name not in assessment.probabilities:
         # This is the skewness of about six events. A probability cannot have a heavy tail.
         yield Problem(Severity.MINOR, unreliable, measures, kind=NoteKind.UNRELIABLE_INTERVAL)
+
+
+def check_heavy_tail(
+    name: str, interval: Interval, bias: float, cause: str, precision: float
+) -> Iterator[Problem]:
+    """Report the `bias`, in base units, from the unseen delays of the transition `cause`.
+
+    The problem only widens the interval. Its message is shown if the run misses its precision.
+    """
+    size = abs(interval.value)
+    # One very long delay can inflate the half-width for a while, so the target also counts.
+    if size and bias > MIN_TAIL_BIAS * min(interval.half_width, precision * size):
+        message = (
+            f"the interval of {name} is still too wide, because {cause} has a heavy tail: delays "
+            f"too rare for this run may change the value by {percent(bias / size, 2)}, and a "
+            "longer run helps only slowly; ask for less precision, bound the delay, or measure a "
+            "quantile"
+        )
+        yield Problem(
+            Severity.MINOR,
+            message,
+            frozenset([name]),
+            bias / size,
+            heavy_tail=True,
+            kind=NoteKind.ROUGH_INTERVAL,
+        )
 
 
 def check_jump(name: str, term: Interval, step: Callable[[float], float]) -> Iterator[Problem]:

@@ -5,7 +5,8 @@ values shows that the estimate is wrong. The net does show it: a transition was 
 fired. The rules therefore compare the counters of a run with the net, and simulate nothing.
 
 1. ``events``: transitions that can affect a measure have fired often enough.
-2. ``tails``: the long delays of each distribution have been drawn often enough.
+2. ``tails``: the long delays of each distribution have been drawn often enough. The waiting that
+   even longer ones would cause in an open queue widens its interval.
 3. ``drift``: no token count is still moving to new values.
 4. ``start``: the initial state is forgotten.
 

@@ -303,7 +303,7 @@ class NetFacts:
     @cached_property
     def queue_rewards(self) -> dict[Reward, QueueReward]:
         """The rewards that grow with the tokens in an open queue, as a mean response time does."""
-        found = {}
+        found: dict[Reward, QueueReward] = {}
         for reward in set().union(*self.terms.values()):
             elements = measured_elements([reward], self.net)
             places = sorted({name for kind, name in elements if kind == "place"})

@@ -46,6 +46,8 @@ from spn.structural.bounds import bounds
 # Survival probabilities that delimit the cells of a discretised continuous distribution: deciles,
 # and then three cells per decade, down to where 1 - p is about to be rounded to 1.
 CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
+LAST_DECADES = (1e-12, 1e-11, 1e-10)  # survival probabilities from which a tail is extrapolated
+MAX_SHARE = 0.999  # keeps the bias finite even if a moment is infinite
 # A tail is light if ten times as many draws divide its unseen share at least by this factor. That
 # holds for an exponential tail that `check_tails` accepts. The factor is 1.6 for a Pareto shape of
 # 2.5, and between 2 and 3 for a lognormal distribution with a coefficient of variation of 3.
@@ -178,7 +180,8 @@ class UnseenWaiting:
             effects[i] = shares[i] * backlog * (per_token + 2 * abs(mean))
         if not shares:
             return 0.0, ""
-        missing = min(max(shares.values()) * abs(mean - without_waiting), sum(effects.values()))
+        share = max(shares.values())
+        missing = min(abs(mean - without_waiting) * share / (1 - share), sum(effects.values()))
         return missing, facts.family_name(max(effects, key=effects.__getitem__))
 
     def _convert_tokens(self, reward: Reward, flow: float) -> tuple[float, float]:
@@ -224,14 +227,15 @@ class UnseenWaiting:
         """
         values, probabilities = _discretise(_remove_scale(self.facts.distribution(i)))
         values = np.minimum(values, longest / self.facts.mean_delays[i])
-        moments = np.cumsum(probabilities * values**order)
-        return float(
-            np.interp(
-                RULE_OF_THREE / draws,
-                np.r_[0, probabilities.cumsum()],
-                np.r_[0, moments / moments[-1]],
-            )
-        )
+        moments = np.cumsum(np.r_[0, probabilities * values**order])
+        levels = [RULE_OF_THREE / draws, *LAST_DECADES]
+        unseen, *last = np.interp(levels, np.cumsum(np.r_[0, probabilities]), moments)
+        # With a Pareto shape of 2.1, a fifth of the second moment lies beyond the last cell. The
+        # parts of successive decades form a geometric series, whose sum gives that rest.
+        outer, inner = np.diff(last)
+        ratio = min(outer / inner, MAX_SHARE)
+        rest = outer * ratio / (1 - ratio) - last[0]
+        return float(min((unseen + rest) / (moments[-1] + rest), MAX_SHARE))
 
 
 def _find_tail(distribution: Distribution, negligible: float) -> tuple[float, float]:
