@@ -52,6 +52,7 @@ def test_intervals_cover_the_mean_response_time() -> None:
         (QUEUE + "measure x = E(#q | arrive)", WAIT / 2),
         (QUEUE + "measure x = 100 - E(1000 * #q)", 1000 * WAIT / 2),
         (POOL + "measure x = E(time from arrive to start)", WAIT),
+        (POOL + "timed leave : q -> ~ det(1e5) servers inf  " + RESPONSE, WAIT),
     ],
 )
 def test_a_run_that_misses_its_precision_names_the_tail(text: str, waiting: float) -> None:
@@ -95,6 +96,7 @@ UNAFFECTED = {
     "later stage": TWO_STAGES.format("exp(mean = 1)", "{service}") + RESPONSE,
     "small buffer": QUEUE.replace("place q", "place q capacity 5") + RESPONSE,
     "timeout": QUEUE + "timed cut : q -> ~ det(5) servers inf  " + RESPONSE,
+    "impatience": POOL + "timed leave : q -> ~ exp(mean = 3) servers inf  " + RESPONSE,
     "arrivals": "units none  place q  timed arrive : -> q ~ {service}  "
     "timed serve : q -> ~ exp(mean = 0.5)  " + RESPONSE,
 }

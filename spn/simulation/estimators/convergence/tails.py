@@ -124,6 +124,8 @@ class UnseenWaiting:
     ----------
     draws, rates, clocks : ndarray, shape (transitions,)
         The delays that each transition drew, its firings per second, and its mean running clocks.
+    is_preempted : ndarray of bool, shape (transitions,)
+        Whether its delays are often cut short, as those of a timeout are.
     heavy : list of int
         One transition of each group whose unseen delays may matter.
     """
@@ -136,9 +138,10 @@ class UnseenWaiting:
         self.draws = counters[Counter.STARTS]
         self.rates = counters[Counter.FIRINGS] / duration
         self.clocks = counters[Counter.CLOCK_TIME] / duration
+        self.is_preempted = _is_preempted(facts, counters, runs * (1 + self.clocks))
         draws = facts.pool(self.draws)
         has_tail = (draws > 0) & (facts.variances > 0) & np.isfinite(facts.variances)
-        has_tail &= ~_is_preempted(facts, counters, runs * (1 + self.clocks))
+        has_tail &= ~self.is_preempted
         has_tail[facts.graph.sources] = False  # A long gap between arrivals leaves no backlog.
         self.heavy = [
             i for i in facts.representatives if has_tail[i] and self._is_heavy(i, draws[i])
@@ -157,9 +160,7 @@ class UnseenWaiting:
         if not flow:
             return 0.0, ""
         per_token, without_waiting = self._convert_tokens(reward, flow)
-        # Once a finite buffer is full, a longer delay adds nothing to the backlog.
-        room = max(bounds(facts.net).most.get(p, math.inf) for p in queue.places)
-        longest = min(self.horizon, room / flow)
+        longest = min(self.horizon, max(self._find_filling_time(p, flow) for p in queue.places))
 
         shares = {}
         effects = {}
@@ -184,6 +185,16 @@ class UnseenWaiting:
         missing = min(abs(mean - without_waiting) * share / (1 - share), sum(effects.values()))
         return missing, facts.family_name(max(effects, key=effects.__getitem__))
 
+    def _find_filling_time(self, place: str, flow: float) -> float:
+        """Return the seconds after which a finite buffer or a timeout stops a backlog's growth."""
+        facts = self.facts
+        timeouts = [
+            facts.mean_delays[i]
+            for i in facts.graph.consumers[place]
+            if self.is_preempted[i] and facts.timed[i].servers == INFINITE
+        ]
+        return min([bounds(facts.net).most.get(place, math.inf) / flow, *timeouts])
+
     def _convert_tokens(self, reward: Reward, flow: float) -> tuple[float, float]:
         """Return what one waiting token adds to a reward, and its value if no token waited.
 
@@ -200,9 +211,10 @@ class UnseenWaiting:
 
     @cached_property
     def _served(self) -> dict[str, float]:
-        """The mean tokens of each place that have a running clock, and so are not waiting."""
+        """The mean tokens of each place that are in service. A timeout is no service."""
         consumers = self.facts.graph.consumers
-        return {place: self.clocks[consumers[place]].max(initial=0.0) for place in consumers}
+        clocks = np.where(self.is_preempted, 0.0, self.clocks)
+        return {place: clocks[consumers[place]].max(initial=0.0) for place in consumers}
 
     def _count_spare_servers(self, i: int) -> float:
         """Return the mean number of servers of a transition that are idle, which may be infinite."""
