@@ -33,14 +33,15 @@ def blames_tail(result: spn.Result) -> bool:
     return any("serve has a heavy tail" in str(note) for note in result.notes)
 
 
+@pytest.mark.heavy
 def test_intervals_cover_the_mean_response_time() -> None:
-    """At a coverage of 95 %, more than 4 misses in 12 have a probability of 2e-4."""
+    """At a coverage of 95 %, more than 5 misses in 20 have a probability of 3e-4."""
     model = spn.parse(QUEUE.format(service=PARETO) + RESPONSE)
     results = [
-        spn.simulate(model, seed=seed, n_jobs=1, precision=0.2, max_firings=1e5)
-        for seed in range(12)
+        spn.simulate(model, seed=seed, n_jobs=1, precision=0.2, max_firings=3e5)
+        for seed in range(20)
     ]
-    assert sum(abs(r["x"] - (1 + WAIT)) > r.measures["x"].error for r in results) <= 4
+    assert sum(abs(r["x"] - (1 + WAIT)) > r.measures["x"].error for r in results) <= 5
     assert not any(blames_tail(r) for r in results if r.converged)
 
 
