@@ -193,7 +193,7 @@ class UnseenWaiting:
             for i in facts.graph.consumers[place]
             if self.is_preempted[i] and facts.timed[i].servers == INFINITE
         ]
-        return min([bounds(facts.net).most.get(place, math.inf) / flow, *timeouts])
+        return float(min([bounds(facts.net).most.get(place, math.inf) / flow, *timeouts]))
 
     def _convert_tokens(self, reward: Reward, flow: float) -> tuple[float, float]:
         """Return what one waiting token adds to a reward, and its value if no token waited.
