@@ -17,7 +17,7 @@ from spn.routes.gradients.flow import find_question
 from tests.datasets import DATA
 from tests.oracles.answers import list_offered_lines
 
-MECHANISMS = DATA / "routes"
+MECHANISMS = DATA / "gradients"
 SETTINGS = [  # Each changes the structure of some bundled nets.
     *(("workers", n) for n in (1, 8)),
     *((name, 2) for name in ("layers", "shards", "per_node", "accumulation")),
