@@ -6,33 +6,50 @@ the prediction rests on one of several explanations, and which measurement would
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 
 from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import IMPLAUSIBLE_CODE, make_caveat
+from spn.sgd.model.inputs import SLOW_LINK_LIMIT
+from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.posterior import Scores
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import describe_value, format_quantity
+from spn.sgd.prediction.result import describe_value, format_quantity, format_time
+
+IMPLAUSIBLE_SCORE = 2.5  # A normal score exceeds this with a probability of 0.6 %.
+MAX_RESIDUAL = 3.0  # The three-sigma rule: a larger residual or score is a contradiction.
 
 
-def warn_implausible(explanations: Mapping[Prior, Scores]) -> Note:
-    """Describe the explanations, of which the prediction uses the first, and how to test them."""
-    used, *others = (
-        describe_value(prior.name, prior.compute_value(scores[prior]), prior.parameter.dimension)
-        for prior, scores in explanations.items()
-    )
-    first = next(iter(explanations))
-    expected = format_quantity(first.stated, first.parameter.dimension)
-    if first.shape != "share" or first.is_rate:
-        used += f" instead of {expected}"
+def measure_excess(prior: Prior, score: float) -> float:
+    """Return by how much a score exceeds those that are plausible for an input."""
+    # A link that delivers all of its nominal rate is rare, but no reason for doubt.
+    if prior.is_unknown or (prior.shape == "share" and score < 0):
+        return -math.inf
+    if prior.has_tail:  # Outside its 90 % interval, it may be far off, and so may its alternatives.
+        return abs(score) - Z
+    return abs(score) - (MAX_RESIDUAL if prior.shape == "measured" else IMPLAUSIBLE_SCORE)
+
+
+def warn_implausible(explanations: Mapping[Prior, Scores], deciding_workers: int) -> Note:
+    """Describe the explanations, of which the prediction uses the first, and how to test them.
+
+    A run with `deciding_workers` would tell them apart, unless that number is 0.
+    """
+    (first, scores), *others = explanations.items()
+    far_off = [prior for prior, z in scores.items() if prior != first and _is_far_off(prior, z)]
+    used = ", and that ".join(_compare_with_stated(p, scores[p]) for p in (first, *far_off))
     message = f"the measured runs differ from what was expected. The prediction assumes that {used}"
     if others:
-        message += (
-            f". They would also be explained if {', or if '.join(others)}. To decide, "
-            f"{_advise_measurement(explanations)}"
-        )
-    if explanations[first][first] > 0:
+        lead = "They would also be explained if"
+        if far_off:
+            lead = "In place of the first, it may be that"
+        separator = ", or that " if far_off else ", or if "
+        alternatives = separator.join(_describe(prior, other[prior]) for prior, other in others)
+        advice = _advise_measurement(explanations, deciding_workers)
+        message += f". {lead} {alternatives}. To decide, {advice}"
+    if scores[first] > 0:
         message += (
             ". One slow device or a slow data loader has a similar effect, and would show in a "
             "recording of all ranks"
@@ -41,13 +58,33 @@ def warn_implausible(explanations: Mapping[Prior, Scores]) -> Note:
     return make_caveat(message, IMPLAUSIBLE_CODE)
 
 
-def _advise_measurement(priors: Collection[Prior]) -> str:
-    """Name the largest run on which only some of the inputs have an effect, or another source."""
-    sizes = {prior.min_workers for prior in priors}
+def _is_far_off(prior: Prior, score: float) -> bool:
+    """Return whether an input is implausible, or is a link far below its stated rate."""
+    is_slow_link = prior.is_rate and prior.compute_value(score) < SLOW_LINK_LIMIT * prior.stated
+    return is_slow_link or measure_excess(prior, score) > 0
+
+
+def _describe(prior: Prior, score: float) -> str:
+    value = prior.compute_value(score)
+    if prior.tested_workers:
+        return f"the server needs {format_time(value)} to apply a gradient (update)"
+    return describe_value(prior.name, value, prior.parameter.dimension)
+
+
+def _compare_with_stated(prior: Prior, score: float) -> str:
+    text = _describe(prior, score)
+    if not prior.stated or (prior.shape == "share" and not prior.is_rate):
+        return text
+    return f"{text} instead of {format_quantity(prior.stated, prior.parameter.dimension)}"
+
+
+def _advise_measurement(priors: Collection[Prior], workers: int) -> str:
+    """Name the run that would decide, if there is one, and another source."""
     source = "a recording from spn record"
-    if any(prior.is_rate for prior in priors):
+    if any(prior.tested_workers for prior in priors):
+        source = "the output of iperf3"
+    elif any(prior.is_rate for prior in priors):
         source = "the output of nccl-tests or iperf3"
-    if len(sizes) == 1:
+    if not workers:
         return f"add {source}"
-    workers = max(sizes) - 1
     return f"time {count(workers, 'worker')} and add --measured {workers}=TIME, or add {source}"

@@ -25,6 +25,10 @@ A few runs can have several explanations. One slow run on four nodes may be due 
 the computation, and the cost has a minimum for each. If the mode needs an implausible input, the
 other minima are therefore sought too. The output lists them, and the intervals cover them.
 
+The costs of two such minima can differ by less than their noise. Where the speed of a server or of a
+link is only guessed, the costs therefore do not decide. Each resource is fitted from its own start,
+and the first in a fixed order that reproduces the runs is used (`_Fit.explain_runs`).
+
 The thresholds below are judgements. "Scaling series" in docs/validation.md measures their result on
 published runs, and tests/sgd/prediction/test_fitting.py checks it on jobs with known inputs.
 """
@@ -32,7 +36,7 @@ published runs, and tests/sgd/prediction/test_fitting.py checks it on jobs with 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Container, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
 from itertools import chain, compress
@@ -58,31 +62,44 @@ from spn.sgd.model.scenario import (
     try_plans,
 )
 from spn.sgd.model.settings import Values
-from spn.sgd.prediction.explanations import warn_implausible
+from spn.sgd.prediction.explanations import (
+    IMPLAUSIBLE_SCORE,
+    MAX_RESIDUAL,
+    measure_excess,
+    warn_implausible,
+)
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import ListPriors, Posterior, Scores, convert_scores
 from spn.sgd.prediction.priors import MAX_SCORE, Prior
 from spn.sgd.prediction.result import format_time
 
+# The search makes discrete choices, and on some runs any threshold is close enough for noise to tip
+# it. Its simulations therefore have a seed of their own, so that equal runs give equal inputs.
+FIT_SEED = 1
 # An iteration takes up to n * k simulations, and a halving n, so both are limited.
 MAX_ITERATIONS = 8
 MAX_HALVINGS = 2
 # Simulated costs are noisy. A difference of 1 is that of one run that is off by one deviation.
 COST_TOLERANCE = 1.0
-# A normal score exceeds the first value with a probability of 0.6 %. The second lies well beyond,
-# so that a resource is the bottleneck there if it plausibly can be.
-IMPLAUSIBLE_SCORE = 2.5
+# This lies well beyond the plausible scores, so a resource is the bottleneck there if it can be.
 RESTART_SCORE = 4.0
-# From this score, which is about 1.5 times the estimate, an estimated pass is in doubt if another
-# input could explain the runs.
-SUSPECT_PASS_SCORE = 1.0
+# From this score, an input is in doubt if another one could explain the runs. It stands for 1.5 times
+# an estimated pass, or for a scaling loss of 8 % beside a link of unknown speed.
+SUSPECT_SCORE = 1.0
+# In deviations of one run: in 95 % of the cases, noise makes a run slower than another by less.
+SIGNIFICANT_SLOWDOWN = Z * math.sqrt(2)
+OVERLOAD_FACTOR = 400  # A resource that took 1 % of a step is surely the bottleneck if so much slower.
+FULL_LOAD = 0.8  # With workers that collide, a link hardly gains from more of them beyond this load.
+# Depending on whether workers take turns on a server's link or collide, the time that they spend on
+# it differs by a factor of two or more. This is its deviation where a link may explain the runs.
+PATTERN_ERROR = 0.25
+MAX_INTERPOLATIONS = 3
 MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
 # The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
 # or if they move the score by more than the second.
 INFORMED_DEVIATION = 0.9
 INFORMED_SCORE = 0.25
-MAX_RESIDUAL = 3.0  # The three-sigma rule: a larger residual or score is a contradiction.
 # The factors on a demand in a finite difference. A simulation is precise to about 3 %, so a smaller
 # change would drown in its noise. A larger one would leave the range in which the net is linear.
 MIN_DIFFERENCE_FACTOR = 1.25
@@ -120,10 +137,8 @@ def fit_runs(
     if not runs:
         return Posterior(list_priors)
     runs = [replace(run, is_comparable=has_same_values(inputs, run)) for run in runs]
-    fit = _Fit(inputs, runs, list_priors, context)
-    fit = fit.find_mode()
-    explanations = fit.list_explanations()
-    fit = next(iter(explanations.values()), fit)
+    fit = _Fit(inputs, runs, list_priors, replace(context, seed=FIT_SEED))
+    fit, explanations = fit.explain_runs()
     fit.reset_uninformed_inputs()
     covariance = fit.estimate_covariance()
     extremes = fit.find_interval_ends(covariance)
@@ -142,7 +157,7 @@ def fit_runs(
     is_contradicted = bool(warnings or overruled)
     if explanations:
         scores = {prior: other.label_scores(other.scores) for prior, other in explanations.items()}
-        warnings.append(warn_implausible(scores))
+        warnings.append(warn_implausible(scores, _choose_deciding_run(explanations)))
         # The input that matters with the fewest workers carries the others into all intervals.
         carrier = min(explanations, key=lambda prior: prior.min_workers)
         extremes[carrier] += list(scores.values())[1:]
@@ -156,6 +171,17 @@ def fit_runs(
         warnings=tuple(warnings),
         is_contradicted=is_contradicted,
     )
+
+
+def _choose_deciding_run(explanations: Mapping[Prior, _Fit]) -> int:
+    """Return the workers of a run that would tell the explanations apart, or 0 if none would."""
+    if tested_workers := max(prior.tested_workers for prior in explanations):
+        # A slow link keeps gaining from more workers until it is full, unlike a saturated server.
+        load = max(outcome.load for fit in explanations.values() for outcome in fit.outcomes)
+        return 2 * tested_workers if load < FULL_LOAD else 0
+    # In the largest run that lacks one of the inputs, only the others can have an effect.
+    sizes = {prior.min_workers for prior in explanations}
+    return max(sizes) - 1 if len(sizes) > 1 else 0
 
 
 def _warn_unexplained(run: Run, modelled: float) -> Note:
@@ -253,7 +279,141 @@ class _Fit:
 
     # --- step 1: the posterior mode ---------------------------------------------------------------
 
-    def find_mode(self) -> _Fit:
+    def explain_runs(self) -> tuple[_Fit, dict[Prior, _Fit]]:
+        """Return the fit for the estimate, and the explanations to report, beginning with that fit."""
+        explanations = self._compare_bottlenecks()
+        if not explanations:
+            mode = self._find_mode()
+            explanations = mode._suspect_guessed_link() or mode._list_explanations()
+            return next(iter(explanations.values()), mode), explanations
+        fit = next(iter(explanations.values()))
+        fit._descend()
+        if len(explanations) == 1 and max(map(measure_excess, self.priors, fit.scores)) <= 0:
+            return fit, {}
+        return fit, explanations
+
+    def _compare_bottlenecks(self) -> dict[Prior, _Fit]:
+        """Return the resources of a server that can each explain why its runs are slow.
+
+        The result is empty unless one of them is only guessed, and the runs are slower than the
+        guess implies. The update comes before the link, for two reasons. It allows the least
+        throughput beyond the runs, so the estimate errs on the safe side. And its effect is smooth,
+        whereas collisions on a link can match a small slowdown by chance.
+        """
+        by_name = {p.name: p for p in self.priors if _can_saturate(p)}
+        resources = [by_name[name] for name in ("update", "bandwidth") if name in by_name]
+        has_server = any(run.plan.mechanism.updates_on_arrival for run in self.runs)
+        if not (has_server and any(prior.shape == "guessed" for prior in resources)):
+            return {}
+        self._measure_jacobian(only={"compute", *by_name})
+        noise = np.maximum(self.noise, RUN_ERROR)
+        if (self._list_slowdowns() < SIGNIFICANT_SLOWDOWN * noise).all():
+            return {}
+        fits = {prior: self._fit_bottleneck(prior) for prior in resources}
+        return {prior: fit for prior, fit in fits.items() if fit._measure_misfit() < MAX_RESIDUAL}
+
+    def _suspect_guessed_link(self) -> dict[Prior, _Fit]:
+        """Return a link of unknown speed and the scaling loss, if either can explain the runs.
+
+        Two cards that take 4.5 s longer than one have a loss of 33 %, or a slow link between them.
+        A guess is no evidence against the link, so it comes first unless the loss is ordinary. An
+        ordinary loss is questioned only if the prediction has other settings than the runs: with
+        fewer passes per step, a loss would shrink, but an exchange would not.
+        """
+        link = next((p for p in self.priors if p.is_rate and p.deviation == GUESS_ERROR), None)
+        is_loss = np.array([p.name == "scaling_loss" and not p.is_unknown for p in self.priors])
+        if link is None or not is_loss.any():
+            return {}
+        (loss,) = compress(self.priors, is_loss)
+        is_large = (self.scores[is_loss] > SUSPECT_SCORE).any()
+        is_extrapolated = not all(run.is_comparable for run in self.runs)
+        if not (is_large or (is_extrapolated and (self.scores[is_loss] > 0).any())):
+            return {}
+        start = np.where(is_loss, 0.0, self.scores)
+        fit = self._move(start, ~is_loss)._fit_bottleneck(link)
+        if fit._measure_misfit() >= MAX_RESIDUAL:
+            return {}
+        if not is_large:
+            return {loss: self, link: fit}
+        fit._descend()
+        return {link: fit, loss: self}
+
+    def _fit_bottleneck(self, prior: Prior) -> _Fit:
+        """Return a copy in which one resource alone accounts for the run that is slowed most.
+
+        Derivatives jump where a resource saturates, so this search uses none. The demand lies
+        between the current one and that at which the runs saturate the resource, and is found by
+        linear interpolation (regula falsi).
+        """
+        slowdowns = self._list_slowdowns()
+        i = int(np.argmax(slowdowns))
+        # Each end of the bracket is a demand, and the error of run i with it.
+        j = self.priors.index(prior)
+        fast = self._list_demands(self.scores)[i, j], -slowdowns[i]
+        demand = self._find_saturating_demand(prior)
+        slow = demand, 0.0
+        fits = []
+        for _ in range(MAX_INTERPOLATIONS):
+            fit = self._move(self._assign_demand(prior, demand), self.free)
+            fits.append(fit)
+            error = math.log(fit.times[i] / self.measured[i])
+            if error > 0:
+                slow = demand, error
+            else:
+                fast = demand, error
+            if abs(error) < self.noise[i] or fast[0] >= slow[0]:
+                break
+            demand = float(np.interp(0.0, (fast[1], slow[1]), (fast[0], slow[0])))
+        return min(fits, key=lambda fit: abs(math.log(fit.times[i] / self.measured[i])))
+
+    def _find_saturating_demand(self, prior: Prior) -> float:
+        """Return the demand at which a resource is always busy in the run that loads it most.
+
+        If a resource is far too slow, step times are proportional to its demand. Suppose that an
+        update of 400 ms makes a run 16 times slower than measured. Then the result is 25 ms.
+        """
+        scores = self.label_scores(self.scores)
+        demand = OVERLOAD_FACTOR * _to_demand(prior, prior.compute_value(scores.get(prior, 0.0)))
+        changes = {prior.name: prior.clip(_to_demand(prior, demand))}
+        affected = [i for i, priors in enumerate(self.priors_by_run) if prior in priors]
+        plans = [self._build_plan(i, scores).with_params(changes) for i in affected]
+        rates = list_throughputs(try_plans(self.inputs, plans, self.context))
+        slowdowns = [self.runs[i].value for i in affected] / rates
+        return demand / float(np.nan_to_num(slowdowns, nan=1.0).max())
+
+    def _assign_demand(self, prior: Prior, demand: float) -> Floats:
+        """Return the scores at which an input has this demand, and ``compute`` makes room for it."""
+        scores = self.scores.copy()
+        scores[self.priors.index(prior)] = prior.find_score(_to_demand(prior, demand))
+        return self._refit_compute(scores)
+
+    def _refit_compute(self, scores: Floats) -> Floats:
+        """Return the scores with ``compute`` fitted to the least loaded run, in the linear model."""
+        is_compute = np.array([prior.name == "compute" for prior in self.priors])
+        return self._minimise(scores, left_out=self._mark_loaded_runs(), free=is_compute)
+
+    def _mark_loaded_runs(self) -> Flags:
+        """Return which runs completed more steps per second than the slowest."""
+        rates = np.array([run.value for run in self.runs])
+        return np.asarray(rates > rates.min())
+
+    def _list_slowdowns(self) -> Floats:
+        """Return the logarithm of the factor by which each run is slower than ``compute`` explains."""
+        return np.log(self.measured / self._extrapolate(self._refit_compute(self.scores)))
+
+    def _measure_misfit(self) -> float:
+        """Return the largest error of a run or of an input that is not guessed, in deviations.
+
+        This only has to show whether a resource can be ruled out, so it allows generously for noise.
+        """
+        waiting = [1 - o.efficiency if o.is_contended else 0.0 for o in self.outcomes]
+        noise = np.maximum(np.hypot(self.noise, RUN_ERROR), PATTERN_ERROR * np.array(waiting))
+        errors = np.log(self.times / self.measured) / noise
+        is_guessed = np.array([prior.shape == "guessed" for prior in self.priors])
+        allowance = np.where(is_guessed, RESTART_SCORE - MAX_RESIDUAL, 0.0)
+        return float(max(*abs(errors), *(abs(self.scores) - allowance)))
+
+    def _find_mode(self) -> _Fit:
         """Return the fit of least cost, after restarts that look for a hidden bottleneck.
 
         While computation hides the transfers, the bandwidth has no effect, so no derivative leads
@@ -274,20 +434,26 @@ class _Fit:
     def _lacks_bottleneck(self) -> bool:
         """Return whether the net is too fast, or is slow enough only with an implausible input."""
         is_too_fast = np.log(self.measured / self.times) > MAX_RESIDUAL * self.noise
-        # An input with a tail explains any run, and `list_explanations` tries its alternatives.
+        # An input with a tail explains any run, and `_list_explanations` tries its alternatives.
         is_implausible = (self.scores > IMPLAUSIBLE_SCORE) & [not p.has_tail for p in self.priors]
         return bool(is_too_fast.any() or is_implausible.any())
 
     def _restart(self, scores: Floats, j: int, free: Flags) -> _Fit:
         """Return a copy whose `free` inputs have descended from a very slow value of input j."""
+        start = scores.copy()
+        start[j] = min(RESTART_SCORE, self.priors[j].tail + 1)
+        fit = self._move(start, free)
+        fit._descend()
+        fit.free = self.free
+        return fit
+
+    def _move(self, scores: Floats, free: Flags) -> _Fit:
+        """Return a copy that has been simulated at other scores."""
         fit = copy(self)
         fit.free = free
         fit.jacobian = self.jacobian.copy()
-        fit.scores = scores.copy()
-        fit.scores[j] = min(RESTART_SCORE, self.priors[j].tail + 1)
-        fit.times, fit.noise, fit.outcomes = fit._simulate(fit.scores)
-        fit._descend()
-        fit.free = self.free
+        fit.scores = scores
+        fit.times, fit.noise, fit.outcomes = fit._simulate(scores)
         return fit
 
     def _descend(self, has_jacobian: bool = False) -> None:
@@ -337,20 +503,20 @@ class _Fit:
         shares = shifts / self.times[:, None]
         return bool(abs(shares.sum(axis=1)).max() < SMALL_MOVE and abs(shares).max() < SMALL_MOVE)
 
-    def list_explanations(self) -> dict[Prior, _Fit]:
+    def _list_explanations(self) -> dict[Prior, _Fit]:
         """Return the implausible input of the mode, if any, and those that could take its place.
 
         Each comes with its fit, and the one for the estimate comes first. To save simulations, a
         substitute is fitted while the other inputs keep their values.
         """
-        excess = np.array(list(map(_measure_excess, self.priors, self.scores)))
+        excess = np.array(list(map(measure_excess, self.priors, self.scores)))
         is_implausible = (excess > 0).any()
         has_tail = any(prior.has_tail for prior in self.priors)
         if not is_implausible:
             # Wide priors can absorb a run that a broken link would explain as well.
             limits = {"scaling_loss": Z}
             if has_tail:
-                limits["compute"] = SUSPECT_PASS_SCORE
+                limits["compute"] = SUSPECT_SCORE
             excess = self.scores - [limits.get(p.name, math.inf) for p in self.priors]
         if not (excess > 0).any():
             return {}
@@ -382,10 +548,11 @@ class _Fit:
         Otherwise, a run that hardly uses a link would lower the link's rate from the nominal one to
         the median of the prior, and the output would call that value fitted.
         """
-        deviations = np.sqrt(np.diag(self.estimate_covariance()))
+        deviations = np.ones(len(self.priors))
+        deviations[self.free] = np.sqrt(np.diag(self.estimate_covariance()))
         is_unknown = np.array([prior.is_unknown for prior in self.priors], dtype=bool)
         free = is_unknown | (deviations < INFORMED_DEVIATION) | (abs(self.scores) > INFORMED_SCORE)
-        if free.all():
+        if (free == self.free).all():
             return
         previous_demands = self._list_demands(self.scores)
         self.free = free
@@ -426,7 +593,24 @@ class _Fit:
             ends[prior] = [self._profile_direction(directions, sign * axis) for sign in (-1, 1)]
         for j in np.flatnonzero(~self.free).tolist():
             ends[self.priors[j]] = [self._profile_stated_input(j, end) for end in (-Z, Z)]
+        for prior in self.priors:
+            if prior.tested_workers:
+                ends[prior][1] = self._extend_to_saturation(prior, ends[prior][1])
         return {prior: list(map(self.label_scores, pair)) for prior, pair in ends.items()}
+
+    def _extend_to_saturation(self, prior: Prior, end: Floats) -> Floats:
+        """Return the slow end of a server's guessed update time, which only the runs can bound.
+
+        Until a server saturates, its update adds the same time to the steps of all runs, and cannot
+        be told from computation. The server may thus be unable to do any more than in the fastest
+        run, unless ``compute`` is known too well to leave room for such an update.
+        """
+        scores = self._assign_demand(prior, self._find_saturating_demand(prior))
+        j = self.priors.index(prior)
+        changes = self._list_residuals(scores, self._mark_loaded_runs())
+        changes -= self._list_residuals(self.scores, self._mark_loaded_runs())
+        changes[len(self.runs) + j] = 0.0  # The guess itself is no evidence.
+        return scores if scores[j] > end[j] and abs(changes).max() < MAX_RESIDUAL else end
 
     def _profile_direction(self, directions: Floats, axis: Floats) -> Floats:
         """Return the scores at one end of the profile-likelihood interval along a direction.
@@ -527,7 +711,7 @@ class _Fit:
         actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
         return times, np.array([estimate_run_error(outcome) for outcome in actual]), outcomes
 
-    def _measure_jacobian(self) -> None:
+    def _measure_jacobian(self, only: Container[str] | None = None) -> None:
         """Find each derivative by a formula if there is one, and else by a finite difference."""
         scores = self.label_scores(self.scores)
         passes = self._compare_passes(scores)
@@ -538,7 +722,7 @@ class _Fit:
             outcome = self.outcomes[i]
             for prior in priors:
                 j = self.priors.index(prior)
-                if not self.free[j]:
+                if not self.free[j] or (only and prior.name not in only):
                     continue
                 if prior.name == "fixed_share":
                     # If `compute` is uncertain too, its demand already contains this one.
@@ -595,8 +779,8 @@ class _Fit:
         shifts: Floats = self._list_shifts(scores).sum(axis=1)
         return np.maximum(self.times + shifts, 1e-3 * self.times)
 
-    def _list_residuals(self, scores: Floats, left_out: int | None = None) -> Floats:
-        """Return the n + k terms whose squares add up to the cost. One run may be `left_out`."""
+    def _list_residuals(self, scores: Floats, left_out: int | Flags | None = None) -> Floats:
+        """Return the n + k terms whose squares add up to the cost. Runs may be `left_out`."""
         errors = np.log(self._extrapolate(scores) / self.measured)
         if left_out is not None:
             errors[left_out] = 0.0
@@ -605,35 +789,28 @@ class _Fit:
     def _compute_cost(self, scores: Floats) -> float:
         return float(np.square(self._list_residuals(scores)).sum())
 
-    def _minimise(self, start: Floats, left_out: int | None = None) -> Floats:
+    def _minimise(
+        self, start: Floats, left_out: int | Flags | None = None, free: Flags | None = None
+    ) -> Floats:
         """Return the scores of least cost. Those that are not free keep their values in `start`."""
         from scipy.optimize import least_squares
 
         scores = start.copy()
+        free = self.free if free is None else free
 
         def list_residuals(free_scores: Floats) -> Floats:
-            scores[self.free] = free_scores
+            scores[free] = free_scores
             return self._list_residuals(scores, left_out)
 
-        if self.free.any():
+        if free.any():
             bounds = -MAX_SCORE, MAX_SCORE
-            scores[self.free] = least_squares(list_residuals, scores[self.free], bounds=bounds).x
+            scores[free] = least_squares(list_residuals, scores[free], bounds=bounds).x
         return scores
-
-
-def _measure_excess(prior: Prior, score: float) -> float:
-    """Return by how much a score exceeds those that are plausible for an input."""
-    # A link that delivers all of its nominal rate is rare, but no reason for doubt.
-    if prior.is_unknown or (prior.shape == "share" and score < 0):
-        return -math.inf
-    if prior.has_tail:  # Outside its 90 % interval, it may be far off, and so may its alternatives.
-        return abs(score) - Z
-    return abs(score) - (MAX_RESIDUAL if prior.shape == "measured" else IMPLAUSIBLE_SCORE)
 
 
 def _can_saturate(prior: Prior) -> bool:
     """Return whether an input is the speed of a link, or of a server that was never timed."""
-    return prior.is_rate or prior.deviation == GUESS_ERROR
+    return prior.is_rate or prior.deviation == GUESS_ERROR or prior.tested_workers > 0
 
 
 def scale_pass(batch: float, fixed_share: float, timed_batch: float) -> float:

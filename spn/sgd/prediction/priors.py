@@ -80,6 +80,9 @@ class Prior:
     tail : float
         The score beyond which the value is as good as unknown, because it was never observed on the
         user's hardware. A preset is usually good to 25 %, but a broken link can have any rate.
+    tested_workers : int
+        If not 0, the parameter is the guessed time of a server that applies each gradient as it
+        arrives, and this is the size of the largest run with such a server.
     """
 
     name: str
@@ -93,6 +96,7 @@ class Prior:
     link_rate: float = 0.0
     is_nominal: bool = False
     tail: float = MAX_SCORE
+    tested_workers: int = field(default=0, compare=False)
 
     @property
     def is_rate(self) -> bool:
@@ -121,6 +125,14 @@ class Prior:
         if self.shape == "share":
             return self.clip(self.scale * float(expit(exponent)))
         return self.clip(self.scale * math.exp(max(-MAX_EXPONENT, min(exponent, MAX_EXPONENT))))
+
+    def find_score(self, value: float) -> float:
+        """Return the score of a positive value, or the nearest score if none has that value."""
+        from scipy.optimize import brentq
+
+        lowest, highest = sorted(map(self.compute_value, (-MAX_SCORE, MAX_SCORE)))
+        value = max(lowest, min(value, highest))
+        return float(brentq(lambda z: self.compute_value(z) - value, -MAX_SCORE, MAX_SCORE))
 
     def transfer_score(self, source: Prior, score: float, gain: float) -> float:
         """Return the score of a nominal link that delivers at least the share of another one.
@@ -190,6 +202,9 @@ def list_priors(
     }
     for name, prior in priors.items():
         priors[name] = replace(prior, min_workers=min_workers.get(name, 1))
+    if "update" in priors and priors["update"].shape == "guessed":
+        sizes = [run.workers for run in runs if run.plan.mechanism.updates_on_arrival]
+        priors["update"] = replace(priors["update"], tested_workers=max(sizes, default=0))
 
     # If the runs have to reveal a network or a server of unknown speed, a fitted loss would take
     # the blame instead, as it did for our link of 100 Mbit/s and for the servers of CM-DARE.

@@ -131,9 +131,16 @@ def _select_sizes(prior: Prior, plans: Sequence[TrainingPlan]) -> Sequence[Train
     """Return the plans between which an effect can be interpolated.
 
     The effect of a server's queue peaks at the size that nearly fills the link, so it needs all sizes.
+    That of its update begins beyond the largest run, and needs a size for each doubling from there.
     """
     if prior.name == QUEUE or len(plans) <= 2:
         return plans
+    if prior.tested_workers and plans[0].mechanism.updates_on_arrival:
+        by_doublings = {
+            max(0, math.ceil(math.log2(plan.workers / prior.tested_workers))): plan
+            for plan in plans[1:]
+        }
+        return [plans[0], *by_doublings.values()]
     if len(plans) > 4:
         return [plans[0], plans[(len(plans) - 1) // 2], plans[-1]]
     return [plans[0], plans[-1]]
@@ -259,7 +266,9 @@ def suggest_measurement(
     if (plan.mechanism, workers) in timed:
         return ""
     advice = f"time {run} and add --measured {plan.mechanism}:{workers}=TIME"
-    if prior.name.endswith("bandwidth"):
+    if prior.tested_workers:
+        advice += ", or give the server's time for a gradient as -p update=TIME"
+    elif prior.name.endswith("bandwidth"):
         advice += f", or add the output of {'iperf3' if has_server else 'nccl-tests'}"
     return _format_suggestion(calibrated, prior, advice)
 
@@ -278,6 +287,8 @@ def describe_cause(calibrated: CalibratedInputs, prior: Prior) -> str:
     """Say in plain words what is unknown about an input."""
     if prior.name in calibrated.inputs.derived:
         return "no run shows which share of this device's peak speed the job reaches (mfu)"
+    if prior.tested_workers:
+        return "the runs do not show how many gradients per second the server can handle"
     values = describe_range(calibrated, prior)
     if prior.name in _SHARE_CAUSES:
         percentages = (100 * share for share in calibrated.ranges[prior.name])
