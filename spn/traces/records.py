@@ -23,6 +23,7 @@ ENTRIES_PER_PART = 2**31  # entries are 32-bit integers
 INCOMPLETE = "trace that is not complete"
 WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
+MIXED_SIZES = "runs of different sizes, all read as the largest"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
 OPAQUE_GRAPH = "CUDA graph, counted as computation even if it contains collectives"
 INPUT_GRADIENTS = "gradients with the shape of a layer's input, not counted as parameters"

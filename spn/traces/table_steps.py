@@ -41,6 +41,7 @@ class Run(NamedTuple):
     update: Ints
     is_numbered: bool
     skipped: int
+    part: int  # the position of the file in the trace
 
 
 class TableSteps(NamedTuple):
@@ -191,7 +192,8 @@ def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int
     numbers = numbers if is_numbered else np.arange(len(marks))
     first = count_warmup(times.sum(axis=0)) if warmup is None else min(warmup, len(marks))
     rank = int(trace.rank[own][0])
-    return Run(rank, numbers[first:], times[0, first:], times[1, first:], is_numbered, first)
+    part = int(trace.part[own][0])
+    return Run(rank, numbers[first:], times[0, first:], times[1, first:], is_numbered, first, part)
 
 
 def _distribute(rows: Ints, marks: Ints, steps: Ints) -> Ints:

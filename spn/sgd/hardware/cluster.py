@@ -37,7 +37,7 @@ DEFAULT_LOCAL_BANDWIDTH = 100e9  # bytes/s, likewise
 FLOPS_KIND = "number in 1e9..1e18"
 MFU_KIND = "number in 0.001..1"
 _FIELDS = ("source", "memory", "peak_flops", "mfu", "contention", "node", "network")
-_LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark")
+_LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark", "guess")
 
 
 @immutable(kw_only=True, enforced=True)
@@ -282,6 +282,10 @@ def _convert_level(tables: Mapping[str, Any], key: str, source: str, base: Path)
         raise ValueError(f"[{key}] needs a bandwidth, a benchmark or all_reduce times")
     if bandwidth:
         level = replace(level, bandwidth=bandwidth, is_capacity=True, origin="given")
+    if not isinstance(is_guess := fields.get("guess", False), bool):
+        raise ValueError(f"guess must be true or false, got {is_guess}")
+    if is_guess:
+        level = replace(level, origin="assumed")
     return level if latency is None else replace(level, latency=latency)
 
 

@@ -193,6 +193,8 @@ class Profile:
     logged_workers : int
         For a log or table of whole steps, the number of devices in its run, and otherwise 0. Such
         steps do not show their communication, so ``workers`` is 1.
+    smaller_runs : dict
+        The mean seconds per step in any logs of smaller runs, by their number of devices.
     logged_rates : dict
         The median ``tokens`` and ``samples`` per second that a log or table states, each as a list
         with a value for every such column.
@@ -235,6 +237,7 @@ class Profile:
     mechanism: str = "all-reduce"
     layout: Layout = field(default_factory=Layout)
     logged_workers: int = 0
+    smaller_runs: dict[int, float] = field(default_factory=dict)
     logged_rates: dict[str, list[float]] = field(default_factory=dict)
     machine_devices: int = 0
     process_devices: int = 1

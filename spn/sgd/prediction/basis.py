@@ -112,7 +112,17 @@ def fit_basis(
         logged, remarks = find_logged_run(inputs, plans[0].mechanism, compared, context)
         warnings += map(make_caveat, remarks)
     inputs = align_means(inputs, plans[0].mechanism, plans[0].workers)
-    runs = [logged, *runs] if logged else runs
+    smaller_runs = inputs.job.smaller_runs if inputs.job else {}
+    if logged:
+        mechanism = logged.plan.mechanism
+        smaller = [Run(TrainingPlan(mechanism, n), n / time) for n, time in smaller_runs.items()]
+        runs = [*smaller, logged, *runs]
+    elif smaller_runs:
+        options = " ".join(f"--measured {n}={time:.4g}s" for n, time in smaller_runs.items())
+        message = (
+            f"only the log of the largest run is used: to calibrate on the others, add {options}"
+        )
+        warnings.append(make_caveat(message))
 
     # The time of a pass is fitted even without compute=fit if only the runs can give it.
     given_names = {*inputs.params, *(name for run in runs for name, _ in run.params)}

@@ -50,7 +50,7 @@ from spn.core.formatting import count
 from spn.core.note import Note
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
-from spn.sgd.empirical import GUESS_ERROR, RUN_ERROR
+from spn.sgd.empirical import CONTENTION_ERROR, GUESS_ERROR, MEASUREMENT_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
@@ -89,11 +89,18 @@ RESTART_SCORE = 4.0
 SUSPECT_SCORE = 1.0
 # In deviations of one run: in 95 % of the cases, noise makes a run slower than another by less.
 SIGNIFICANT_SLOWDOWN = Z * math.sqrt(2)
-OVERLOAD_FACTOR = 400  # A resource that took 1 % of a step is surely the bottleneck if so much slower.
-FULL_LOAD = 0.8  # With workers that collide, a link hardly gains from more of them beyond this load.
-# Depending on whether workers take turns on a server's link or collide, the time that they spend on
-# it differs by a factor of two or more. This is its deviation where a link may explain the runs.
-PATTERN_ERROR = 0.25
+OVERLOAD_FACTOR = (
+    400  # A resource that took 1 % of a step is surely the bottleneck if so much slower.
+)
+MIN_LOAD = (
+    0.4  # Even workers in lockstep can use half of a server's link, so less does not limit them.
+)
+FULL_LOAD = (
+    0.8  # With workers that collide, a link hardly gains from more of them beyond this load.
+)
+# The least deviation of a run that a server's link has to explain. Two workers that take turns on it
+# lose nothing, and two that collide lose 10 %, although four workers are equally slow in both cases.
+PATTERN_ERROR = 0.05
 MAX_INTERPOLATIONS = 3
 MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
 # The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
@@ -310,7 +317,10 @@ class _Fit:
         if (self._list_slowdowns() < SIGNIFICANT_SLOWDOWN * noise).all():
             return {}
         fits = {prior: self._fit_bottleneck(prior) for prior in resources}
-        return {prior: fit for prior, fit in fits.items() if fit._measure_misfit() < MAX_RESIDUAL}
+        misfits = {prior: fit._measure_misfit(prior) for prior, fit in fits.items()}
+        # The sort is stable, so only an explanation that fits poorly loses its place.
+        ranked = sorted(resources, key=lambda prior: misfits[prior] > Z)
+        return {prior: fits[prior] for prior in ranked if misfits[prior] < MAX_RESIDUAL}
 
     def _suspect_guessed_link(self) -> dict[Prior, _Fit]:
         """Return a link of unknown speed and the scaling loss, if either can explain the runs.
@@ -331,7 +341,7 @@ class _Fit:
             return {}
         start = np.where(is_loss, 0.0, self.scores)
         fit = self._move(start, ~is_loss)._fit_bottleneck(link)
-        if fit._measure_misfit() >= MAX_RESIDUAL:
+        if fit._measure_misfit(link) >= MAX_RESIDUAL:
             return {}
         if not is_large:
             return {loss: self, link: fit}
@@ -379,7 +389,7 @@ class _Fit:
         plans = [self._build_plan(i, scores).with_params(changes) for i in affected]
         rates = list_throughputs(try_plans(self.inputs, plans, self.context))
         slowdowns = [self.runs[i].value for i in affected] / rates
-        return demand / float(np.nan_to_num(slowdowns, nan=1.0).max())
+        return demand / max(1.0, np.nan_to_num(slowdowns).max())
 
     def _assign_demand(self, prior: Prior, demand: float) -> Floats:
         """Return the scores at which an input has this demand, and ``compute`` makes room for it."""
@@ -401,17 +411,21 @@ class _Fit:
         """Return the logarithm of the factor by which each run is slower than ``compute`` explains."""
         return np.log(self.measured / self._extrapolate(self._refit_compute(self.scores)))
 
-    def _measure_misfit(self) -> float:
+    def _measure_misfit(self, bottleneck: Prior) -> float:
         """Return the largest error of a run or of an input that is not guessed, in deviations.
 
-        This only has to show whether a resource can be ruled out, so it allows generously for noise.
+        This has to show whether a resource can be ruled out, so it allows generously for noise. A
+        real server also begins to slow its workers a little before it saturates, unlike the net's.
         """
-        waiting = [1 - o.efficiency if o.is_contended else 0.0 for o in self.outcomes]
-        noise = np.maximum(np.hypot(self.noise, RUN_ERROR), PATTERN_ERROR * np.array(waiting))
+        noise = np.hypot(self.noise, RUN_ERROR)
+        if bottleneck.tested_workers:
+            rates = np.array([run.value for run in self.runs])
+            noise = np.maximum(noise, CONTENTION_ERROR * (rates / rates.max()) ** 2)
+        elif any(outcome.is_contended for outcome in self.outcomes):
+            noise = np.maximum(noise, PATTERN_ERROR)
         errors = np.log(self.times / self.measured) / noise
-        is_guessed = np.array([prior.shape == "guessed" for prior in self.priors])
-        allowance = np.where(is_guessed, RESTART_SCORE - MAX_RESIDUAL, 0.0)
-        return float(max(*abs(errors), *(abs(self.scores) - allowance)))
+        scores = [z for p, z in zip(self.priors, self.scores, strict=True) if p.shape != "guessed"]
+        return float(np.abs([*errors, *scores]).max())
 
     def _find_mode(self) -> _Fit:
         """Return the fit of least cost, after restarts that look for a hidden bottleneck.
@@ -596,6 +610,8 @@ class _Fit:
         for prior in self.priors:
             if prior.tested_workers:
                 ends[prior][1] = self._extend_to_saturation(prior, ends[prior][1])
+            elif prior.name == "bandwidth" and prior.shape == "guessed":
+                ends[prior][0] = self._extend_to_idle_link(prior, ends[prior][0])
         return {prior: list(map(self.label_scores, pair)) for prior, pair in ends.items()}
 
     def _extend_to_saturation(self, prior: Prior, end: Floats) -> Floats:
@@ -611,6 +627,21 @@ class _Fit:
         changes -= self._list_residuals(self.scores, self._mark_loaded_runs())
         changes[len(self.runs) + j] = 0.0  # The guess itself is no evidence.
         return scores if scores[j] > end[j] and abs(changes).max() < MAX_RESIDUAL else end
+
+    def _extend_to_idle_link(self, prior: Prior, end: Floats) -> Floats:
+        """Return the fast end of a guessed link on which the fitted net has its workers take turns.
+
+        Runs that scale linearly rule out a guess that is too slow. The fit then ends at the slowest
+        link that lets the workers take turns, but any faster one would explain the runs too.
+        """
+        is_busy = any(outcome.is_contended and outcome.load > MIN_LOAD for outcome in self.outcomes)
+        j = self.priors.index(prior)
+        if not is_busy or self.scores[j] >= 0:
+            return end
+        scores = self.scores.copy()
+        scores[j] -= Z
+        fit = self._move(self._refit_compute(scores), self.free)
+        return fit.scores if fit._measure_misfit(prior) < Z else end
 
     def _profile_direction(self, directions: Floats, axis: Floats) -> Floats:
         """Return the scores at one end of the profile-likelihood interval along a direction.
@@ -709,7 +740,13 @@ class _Fit:
         # from the run, so that share is taken of the measured time.
         shares = np.minimum(1, efficiency * times / self.measured)
         actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
-        return times, np.array([estimate_run_error(outcome) for outcome in actual]), outcomes
+        noise = np.array([estimate_run_error(outcome) for outcome in actual])
+        # The net reproduces the log from which it is built, as it does a trace. If the other runs
+        # disagree with that log, they bear its model error besides their own.
+        is_modelled = np.array([run.is_modelled for run in self.runs])
+        if is_modelled.any() and not is_modelled.all():
+            noise = np.where(is_modelled, MEASUREMENT_ERROR, np.hypot(noise, noise[is_modelled]))
+        return times, noise, outcomes
 
     def _measure_jacobian(self, only: Container[str] | None = None) -> None:
         """Find each derivative by a formula if there is one, and else by a finite difference."""
@@ -921,7 +958,7 @@ def find_logged_run(
                 f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
                 "slow: give the size, --bandwidth and -p per_node of that run, or -p compute=TIME"
             ]
-    return Run(TrainingPlan(mechanism, workers), workers / seconds), [
+    return Run(TrainingPlan(mechanism, workers), workers / seconds, is_modelled=True), [
         f"{facts}, so compute is fitted as if that run had used {mechanism} with the inputs "
         "below: to predict a change of these, also give the fitted value as -p compute=TIME"
     ]

@@ -92,6 +92,7 @@ class Run:
     is_comparable: bool = True  # whether the prediction has the same parameter values
     work: float = 1.0  # of a pass, relative to the predicted one
     assumed_passes: int | None = None  # per step, if the request's differ from the recorded ones
+    is_modelled: bool = False  # whether the net is built from the log of this run
 
     @property
     def step_time(self) -> float:

@@ -23,7 +23,7 @@ from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import TrainingPlan
 from spn.sgd.model.settings import Values
-from spn.sgd.prediction.fitting import SMALL_INPUT_CHANGE, compare_variants
+from spn.sgd.prediction.fitting import MIN_LOAD, SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import CalibratedInputs
@@ -33,9 +33,8 @@ from spn.sgd.prediction.result import format_quantity
 # An input is worth measuring if its ends differ by 20 % of a step. This is a judgement: the model's
 # own error is about as large, and no measurement of an input removes it.
 WIDE = math.log(1.2)
-# The queue of a server's link matters only between these loads. Even workers in lockstep can use
-# half of the link. Near a full link, the queue changed three or more workers by under 3 % in our models.
-MIN_LOAD = 0.4
+# The queue of a server's link matters only between MIN_LOAD and this load. Near a full link, the
+# queue changed three or more workers by under 3 % in our models.
 MAX_LOAD = 0.95
 
 # What is unknown about each input. The braces stand for its interval.
@@ -289,6 +288,8 @@ def describe_cause(calibrated: CalibratedInputs, prior: Prior) -> str:
         return "no run shows which share of this device's peak speed the job reaches (mfu)"
     if prior.tested_workers:
         return "the runs do not show how many gradients per second the server can handle"
+    if calibrated.extremes[prior][2:]:
+        return "the runs have more than one explanation"
     values = describe_range(calibrated, prior)
     if prior.name in _SHARE_CAUSES:
         percentages = (100 * share for share in calibrated.ranges[prior.name])

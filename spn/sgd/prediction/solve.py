@@ -45,6 +45,7 @@ from spn.sgd.prediction import intervals, verdicts
 from spn.sgd.prediction.assumptions import list_assumptions
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.caveats import find_caveats
+from spn.sgd.prediction.fitting import MIN_LOAD
 from spn.sgd.prediction.replay import configure_traced
 from spn.sgd.prediction.result import (
     Prediction,
@@ -55,7 +56,6 @@ from spn.sgd.prediction.result import (
     format_time,
 )
 from spn.sgd.prediction.sensitivity import (
-    MIN_LOAD,
     Effects,
     describe_cause,
     estimate_drift,

@@ -67,6 +67,7 @@ from spn.sgd.reading.tables import (
     describe_source,
     make_step,
     report_warmup,
+    separate_runs,
 )
 from spn.traces import read
 from spn.traces import steps as find_steps
@@ -107,7 +108,8 @@ def read_profile(
     Parameters
     ----------
     files : path, Trace or sequence of them
-        Traces of one or more ranks, their folder, or a log or table of step times.
+        Traces of one or more ranks, their folder, or a log or table of step times. Of logs that
+        state different numbers of workers, the profile describes the largest.
     layout : Layout, mapping or str, optional
         Degrees of parallelism of the traced job, as in "tensor=2,data=8". Those that are left out
         are read from the trace.
@@ -277,6 +279,7 @@ def _read_steps(
         steps, groups = _merge_tensor_groups(steps, groups.with_defaults(tensor=1))
         return Profile(steps=steps, period=float(np.mean([s.duration for s in steps]))), groups
     if mark is None and (table := read_table_steps(trace, warmup)):
+        table, smaller_runs = separate_runs(trace, table, has_layout=bool(groups.degrees))
         steps, warnings = convert_table(table, warmup)
         workers = count_logged_workers(trace)
         # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.
@@ -289,6 +292,7 @@ def _read_steps(
         job = Profile(
             steps=steps,
             logged_workers=logged,
+            smaller_runs=smaller_runs,
             logged_rates=trace.about.get("rates", {}),
             source=source,
             notes=tuple(warnings),

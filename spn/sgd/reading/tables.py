@@ -4,10 +4,12 @@ Such input gives only durations, and what they mean decides how they are used. I
 *local* time of each rank, without waiting, the ranks are kept apart and matched by step number.
 That shows slow ranks and shared slow steps. The duration of a whole step, as in a training log,
 already contains the wait for the slowest rank, so all rows are pooled as those of one worker.
+Logs that state different numbers of workers are different runs, and are not pooled.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 
 import numpy as np
@@ -16,16 +18,64 @@ from spn.core.arrays import Ints
 from spn.core.formatting import count, join_names
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
+from spn.sgd.empirical import MEASUREMENT_ERROR, RUN_ERROR
 from spn.sgd.errors import make_job_error
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.readers.table_roles import GROUP_RATIO
-from spn.traces.records import Trace
+from spn.traces.records import MIXED_SIZES, Origin, Trace
 from spn.traces.table_steps import Run, TableSteps, format_sum
 
 # Standard errors by which an offset must raise the correlation of two ranks. The value is a
 # judgement, and high because a false offset would make shared slow steps seem independent.
 MIN_ALIGNMENT = 3.5
+
+
+def separate_runs(
+    trace: Trace, table: TableSteps, *, has_layout: bool
+) -> tuple[TableSteps, dict[int, float]]:
+    """Return the steps of the largest run, and the mean step time of each other by its workers.
+
+    The logs of one run can disagree about its size, as when only rank 0 prints it. Their steps then
+    take equally long, so such files stay together. Raises DataError (E0840) if the steps differ and
+    a size is in doubt. It is so if the user gives one layout for all files.
+    """
+    if table.is_local:
+        return table, {}
+    if mixed := next((p for p in trace.problems if p.what == MIXED_SIZES), None):
+        help = "to calibrate on all of its runs, give the table to --measured"
+        raise make_job_error(
+            f"{trace.path} mixes runs of different sizes: {mixed.example}", help=help
+        )
+    by_size = defaultdict(list)
+    for run in table.runs:
+        if len(run.number):
+            by_size[_read_stated_size(trace.parts[run.part])].append(run)
+    if len(by_size) < 2:
+        return table, {}
+    seconds = {
+        size: np.concatenate([run.compute + run.update for run in by_size[size]]) * NS
+        for size in sorted(by_size)
+    }
+    difference = np.ptp(np.log([np.median(times) for times in seconds.values()]))
+    if difference < (2 * RUN_ERROR if 0 in by_size else MEASUREMENT_ERROR):
+        return table, {}
+    means = {size: float(times.mean()) for size, times in seconds.items()}
+    *smaller, largest = means
+    has_groups = any(part.about.get("devices_per_worker", 1) > 1 for part in trace.parts)
+    if 0 in by_size or has_groups or has_layout:
+        paths = {size: trace.parts[runs[0].part].path for size, runs in by_size.items()}
+        steps = ", ".join(f"{means[size]:.3g} s in {paths[size]}" for size in means)
+        options = " ".join(f"--measured {size or 'WORKERS'}={means[size]:.4g}s" for size in smaller)
+        help = f"give only {paths[largest]}, and add {options}"
+        raise make_job_error(f"the files are of different runs, with steps of {steps}", help=help)
+    return table._replace(runs=by_size[largest]), {size: means[size] for size in smaller}
+
+
+def _read_stated_size(file: Origin) -> int:
+    """Return the devices of the run that a file states, or 0 if it shows at most its own rank."""
+    devices: int = file.about.get("workers", 1) * file.about.get("devices_per_worker", 1)
+    return devices if file.about.get("states_size", devices > 1) else 0
 
 
 def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredStep], list[Note]]:

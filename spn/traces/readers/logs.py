@@ -169,7 +169,7 @@ def _collect(
     lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = ""
 ) -> tuple[dict[tuple[Timer, int, str], list[Line]], int, dict[str, int]]:
     """Group lines by timer, rank and length of a bar. Also count all lines, and the run's
-    ``workers`` and the ``devices_per_worker``.
+    ``workers`` and the ``devices_per_worker``. ``states_size`` is false if only the ranks show them.
     """
     groups = defaultdict(list)
     sizes: dict[str, int] = defaultdict(lambda: 1)
@@ -190,11 +190,13 @@ def _collect(
             samples = batch.value() if timer.label.is_whole else math.nan
             line = Line(position, text.strip(), fields, step, samples, batch.total > 0)
             groups[timer, rank, fields.get("length", "")].append(line)
-            sizes["world"] = max(sizes["world"], rank + 1)
-    world = max(sizes["world"], sizes["nodes"] * sizes["per_node"])
+            sizes["ranks"] = max(sizes["ranks"], rank + 1)
+    states_size = not sizes.keys().isdisjoint({"world", "data", "nodes", "per_node"})
+    world = max(sizes["world"], sizes["ranks"], sizes["nodes"] * sizes["per_node"])
     devices = sizes["tensor"] * sizes["pipeline"]
     workers = max(1, sizes.get("data", world // devices))
-    return groups, position + 1, {"workers": workers, "devices_per_worker": devices}
+    layout = {"workers": workers, "devices_per_worker": devices, "states_size": states_size}
+    return groups, position + 1, layout
 
 
 def _find_group_sizes(text: str) -> Iterator[tuple[str, int]]:
@@ -204,7 +206,7 @@ def _find_group_sizes(text: str) -> Iterator[tuple[str, int]]:
     for devices in _GPU_LIST.findall(text):
         yield "per_node", devices.count(",") + 1
     for rank in re.findall(r"(?i)\[(?:rank ?|default)(\d{1,6})\]", text):
-        yield "world", int(rank) + 1
+        yield "ranks", int(rank) + 1
 
 
 def _build_trace(table: Table, series: Series, origin: Origin) -> Trace:

@@ -31,6 +31,7 @@ from spn.traces.readers.table_columns import (
     parse_integer,
     unix_time_scale,
 )
+from spn.traces.records import MIXED_SIZES
 from spn.traces.statistics import is_running_total
 
 _START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts)$")
@@ -94,7 +95,7 @@ def count_workers(cells: Cells, report: Report) -> int:
     counts = {n for n in map(parse_integer, set(cells[column])) if n > 0}
     if len(counts) > 1:
         example = f"{column.text} is {min(counts)} to {max(counts)}; give one run per file"
-        report("runs of different sizes, all read as the largest", example)
+        report(MIXED_SIZES, example)
     return max(counts, default=1)
 
 
