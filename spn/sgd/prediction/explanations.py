@@ -1,4 +1,4 @@
-"""The warning for measured runs that need an implausible value of an input.
+"""The warning for measured runs that need an implausible value, or have several explanations.
 
 A fit always finds some values, even for a job with a broken network. The user must then learn that
 the prediction rests on one of several explanations, and which measurement would tell them apart.
@@ -35,10 +35,16 @@ def measure_excess(prior: Prior, score: float) -> float:
 def warn_implausible(explanations: Mapping[Prior, Scores], deciding_workers: int) -> Note:
     """Describe the explanations, of which the prediction uses the first, and how to test them.
 
-    A run with `deciding_workers` would tell them apart, unless that number is 0.
+    Other inputs that are far off in the first explanation are named with it. A run with
+    `deciding_workers` would tell them apart, unless that number is 0.
     """
     (first, scores), *others = explanations.items()
-    far_off = [prior for prior, z in scores.items() if prior != first and _is_far_off(prior, z)]
+    far_off = [
+        prior
+        for prior, score in scores.items()
+        if (prior != first and measure_excess(prior, score) > 0)
+        or (prior not in explanations and _is_slow_link(prior, score))
+    ]
     used = ", and that ".join(_compare_with_stated(p, scores[p]) for p in (first, *far_off))
     message = f"the measured runs differ from what was expected. The prediction assumes that {used}"
     if others:
@@ -58,10 +64,8 @@ def warn_implausible(explanations: Mapping[Prior, Scores], deciding_workers: int
     return make_caveat(message, IMPLAUSIBLE_CODE)
 
 
-def _is_far_off(prior: Prior, score: float) -> bool:
-    """Return whether an input is implausible, or is a link far below its stated rate."""
-    is_slow_link = prior.is_rate and prior.compute_value(score) < SLOW_LINK_LIMIT * prior.stated
-    return is_slow_link or measure_excess(prior, score) > 0
+def _is_slow_link(prior: Prior, score: float) -> bool:
+    return prior.is_rate and prior.compute_value(score) < SLOW_LINK_LIMIT * prior.stated
 
 
 def _describe(prior: Prior, score: float) -> str:
@@ -73,7 +77,7 @@ def _describe(prior: Prior, score: float) -> str:
 
 def _compare_with_stated(prior: Prior, score: float) -> str:
     text = _describe(prior, score)
-    if not prior.stated or (prior.shape == "share" and not prior.is_rate):
+    if prior.is_unknown or not prior.stated or (prior.shape == "share" and not prior.is_rate):
         return text
     return f"{text} instead of {format_quantity(prior.stated, prior.parameter.dimension)}"
 

@@ -50,7 +50,7 @@ from spn.core.formatting import count
 from spn.core.note import Note
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
-from spn.sgd.empirical import CONTENTION_ERROR, GUESS_ERROR, MEASUREMENT_ERROR, RUN_ERROR
+from spn.sgd.empirical import CONTENTION_ERROR, GUESS_ERROR, MEASUREMENT_ERROR, RUN_ERROR, SLOW_LINK
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
@@ -80,6 +80,10 @@ FIT_SEED = 1
 # An iteration takes up to n * k simulations, and a halving n, so both are limited.
 MAX_ITERATIONS = 8
 MAX_HALVINGS = 2
+# A bottleneck is found in a few interpolations. Its fit is then close, and more than a few iterations
+# would only follow the noise of collisions.
+MAX_INTERPOLATIONS = 3
+MAX_REFINEMENTS = 2
 # Simulated costs are noisy. A difference of 1 is that of one run that is off by one deviation.
 COST_TOLERANCE = 1.0
 # This lies well beyond the plausible scores, so a resource is the bottleneck there if it can be.
@@ -89,19 +93,15 @@ RESTART_SCORE = 4.0
 SUSPECT_SCORE = 1.0
 # In deviations of one run: in 95 % of the cases, noise makes a run slower than another by less.
 SIGNIFICANT_SLOWDOWN = Z * math.sqrt(2)
-OVERLOAD_FACTOR = (
-    400  # A resource that took 1 % of a step is surely the bottleneck if so much slower.
-)
-MIN_LOAD = (
-    0.4  # Even workers in lockstep can use half of a server's link, so less does not limit them.
-)
-FULL_LOAD = (
-    0.8  # With workers that collide, a link hardly gains from more of them beyond this load.
-)
+OVERLOAD_FACTOR = 1000  # A resource that is so much slower is the bottleneck, if it ever can be.
+# Below the first load, a server's link does not limit its workers, even if they are in lockstep.
+# Above the second, more workers hardly raise its throughput.
+MIN_LOAD = 0.4
+FULL_LOAD = 0.8
 # The least deviation of a run that a server's link has to explain. Two workers that take turns on it
 # lose nothing, and two that collide lose 10 %, although four workers are equally slow in both cases.
 PATTERN_ERROR = 0.05
-MAX_INTERPOLATIONS = 3
+PASS_INPUTS = ("compute", "fixed_share")
 MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
 # The runs inform an input if they narrow the deviation of its score from 1 to below the first value,
 # or if they move the score by more than the second.
@@ -223,6 +223,8 @@ class _Fit:
     has_overshot : bool
         Whether a move has ever raised the cost. That happens where a link becomes the bottleneck
         and the derivatives jump, so from then on even small moves are simulated.
+    max_iterations : int
+        The limit for each descent from this point.
     """
 
     def __init__(
@@ -248,6 +250,7 @@ class _Fit:
         self.measured = np.array([run.step_time for run in runs])
         self.batches = np.array([run.work for run in runs])
         self.has_overshot = False
+        self.max_iterations = MAX_ITERATIONS
         self.free = np.ones(len(self.priors), dtype=bool)
         self.jacobian = np.zeros((len(runs), len(self.priors)))
         self.scores = np.array([self._choose_start(prior) for prior in self.priors])
@@ -312,7 +315,7 @@ class _Fit:
         has_server = any(run.plan.mechanism.updates_on_arrival for run in self.runs)
         if not (has_server and any(prior.shape == "guessed" for prior in resources)):
             return {}
-        self._measure_jacobian(only={"compute", *by_name})
+        self._measure_jacobian(only={*PASS_INPUTS, *by_name})
         noise = np.maximum(self.noise, RUN_ERROR)
         if (self._list_slowdowns() < SIGNIFICANT_SLOWDOWN * noise).all():
             return {}
@@ -323,14 +326,16 @@ class _Fit:
         return {prior: fits[prior] for prior in ranked if misfits[prior] < MAX_RESIDUAL}
 
     def _suspect_guessed_link(self) -> dict[Prior, _Fit]:
-        """Return a link of unknown speed and the scaling loss, if either can explain the runs.
+        """Return the guessed link within a node and the scaling loss, if either explains the runs.
 
         Two cards that take 4.5 s longer than one have a loss of 33 %, or a slow link between them.
         A guess is no evidence against the link, so it comes first unless the loss is ordinary. An
         ordinary loss is questioned only if the prediction has other settings than the runs: with
-        fewer passes per step, a loss would shrink, but an exchange would not.
+        fewer passes per step, a loss would shrink, but an exchange would not. No link within a
+        machine is taken to be slower than gigabit Ethernet.
         """
-        link = next((p for p in self.priors if p.is_rate and p.deviation == GUESS_ERROR), None)
+        in_node = [run for run in self.priors_by_run if all(p.name != "bandwidth" for p in run)]
+        link = next((p for p in chain(*in_node) if p.is_rate and p.deviation == GUESS_ERROR), None)
         is_loss = np.array([p.name == "scaling_loss" and not p.is_unknown for p in self.priors])
         if link is None or not is_loss.any():
             return {}
@@ -341,7 +346,8 @@ class _Fit:
             return {}
         start = np.where(is_loss, 0.0, self.scores)
         fit = self._move(start, ~is_loss)._fit_bottleneck(link)
-        if fit._measure_misfit(link) >= MAX_RESIDUAL:
+        rate = link.compute_value(fit.scores[self.priors.index(link)])
+        if rate < SLOW_LINK or fit._measure_misfit(link) >= MAX_RESIDUAL:
             return {}
         if not is_large:
             return {loss: self, link: fit}
@@ -365,6 +371,7 @@ class _Fit:
         fits = []
         for _ in range(MAX_INTERPOLATIONS):
             fit = self._move(self._assign_demand(prior, demand), self.free)
+            fit.max_iterations = MAX_REFINEMENTS
             fits.append(fit)
             error = math.log(fit.times[i] / self.measured[i])
             if error > 0:
@@ -398,14 +405,13 @@ class _Fit:
         return self._refit_compute(scores)
 
     def _refit_compute(self, scores: Floats) -> Floats:
-        """Return the scores with ``compute`` fitted to the least loaded run, in the linear model."""
-        is_compute = np.array([prior.name == "compute" for prior in self.priors])
-        return self._minimise(scores, left_out=self._mark_loaded_runs(), free=is_compute)
+        """Return the scores with the time of a pass fitted to the smallest runs alone."""
+        is_pass = np.array([prior.name in PASS_INPUTS for prior in self.priors])
+        return self._minimise(scores, left_out=self._mark_larger_runs(), free=is_pass)
 
-    def _mark_loaded_runs(self) -> Flags:
-        """Return which runs completed more steps per second than the slowest."""
-        rates = np.array([run.value for run in self.runs])
-        return np.asarray(rates > rates.min())
+    def _mark_larger_runs(self) -> Flags:
+        workers = np.array([run.workers for run in self.runs])
+        return np.asarray(workers > workers.min())
 
     def _list_slowdowns(self) -> Floats:
         """Return the logarithm of the factor by which each run is slower than ``compute`` explains."""
@@ -474,7 +480,7 @@ class _Fit:
         """Move to a local minimum of the cost by successive linearisation."""
         if not self.free.any():
             return
-        for iteration in range(MAX_ITERATIONS):
+        for iteration in range(self.max_iterations):
             if iteration > 0 or not has_jacobian:
                 self._measure_jacobian()
             proposal = self._minimise(self.scores)
@@ -623,8 +629,8 @@ class _Fit:
         """
         scores = self._assign_demand(prior, self._find_saturating_demand(prior))
         j = self.priors.index(prior)
-        changes = self._list_residuals(scores, self._mark_loaded_runs())
-        changes -= self._list_residuals(self.scores, self._mark_loaded_runs())
+        changes = self._list_residuals(scores, self._mark_larger_runs())
+        changes -= self._list_residuals(self.scores, self._mark_larger_runs())
         changes[len(self.runs) + j] = 0.0  # The guess itself is no evidence.
         return scores if scores[j] > end[j] and abs(changes).max() < MAX_RESIDUAL else end
 
