@@ -18,7 +18,8 @@ import pandas as pd
 import spn
 from tests.validation.published import like, read_table
 
-TITLES = "task", "points", "mean error", "baseline", "covered", "median half-width"
+TITLES = "task", "points", "mean error", "baseline", "covered", "median half-width", "three seeds"
+SEEDS = 1, 2, 3
 SIZES = {"bert": 440e6, "cifar10": 44.8e6, "imagenet": 102e6}
 
 
@@ -211,9 +212,9 @@ TASKS = {
 }
 
 
-def predict(request):
+def predict(request, seed):
     workers = list(request.measured)
-    table = spn.predict(workers=workers, seed=1, n_jobs=1, explain=False, **request.options)
+    table = spn.predict(workers=workers, seed=seed, n_jobs=1, explain=False, **request.options)
     points = []
     for n, row in zip(workers, table.rows, strict=True):
         step = row.measures["step_time"]
@@ -227,10 +228,11 @@ def predict(request):
     return points
 
 
-def score(title):
+def score(title, seed=1):
     """Return a record for each point, with errors relative to the measured step time."""
     with ProcessPoolExecutor(2) as pool:
-        points = [point for part in pool.map(predict, TASKS[title]()) for point in part]
+        parts = pool.map(partial(predict, seed=seed), TASKS[title]())
+        points = [point for part in parts for point in part]
     names = "name,workers,error,low,high,baseline,covered,width,in_node"
     return np.rec.fromrecords(points, names=names)
 
@@ -241,21 +243,34 @@ def summarise(title, points):
     return title, len(points), *errors, f"{points.covered.mean():.0%}", width
 
 
-def tabulate():
-    """Return a row for each task, and then rows that pool the two files of scaling series."""
-    scores = {title: score(title) for title in TASKS}
+def pool_series(scores):
+    """Return the points of the rows that pool the two files of scaling series."""
 
     def pool(word):
         parts = [points for title, points in scores.items() if word in title]
         return np.concatenate(parts).view(np.recarray)
 
     both = pool("series")
-    scores |= {
+    return {
         "both sets of series": both,
         "of these, within a node": both[both.in_node],
         "of these, with small runs": pool("series, with small runs"),
     }
-    return [summarise(title, points) for title, points in scores.items()]
+
+
+def tabulate():
+    """Return the rows for the first seed, with the range of the mean error if they are calibrated."""
+    first = {title: score(title, SEEDS[0]) for title in TASKS}
+    calibrated = [title for title in TASKS if any("measured" in r.options for r in TASKS[title]())]
+    others = [first | {title: score(title, seed) for title in calibrated} for seed in SEEDS[1:]]
+    by_seed = [scores | pool_series(scores) for scores in (first, *others)]
+    rows = []
+    for title, points in by_seed[0].items():
+        errors = [abs(scores[title].error).mean() for scores in by_seed]
+        error_range = f"{100 * min(errors):.1f} to {max(errors):.1%}"
+        is_repeated = title in calibrated or title not in TASKS
+        rows.append((*summarise(title, points), error_range if is_repeated else ""))
+    return rows
 
 
 if __name__ == "__main__":

@@ -33,6 +33,8 @@ def _find_missing(inputs: Inputs) -> str:
     if not terms.hidden_bytes:
         return "-p batch=N -p sequence=N"
     if not (terms.peak_flops or inputs.cluster.peak_flops):
+        if inputs.cluster.name:
+            return "the peak rate of a device as -p peak_flops=N"
         return "a preset as --cluster, or -p peak_flops=N"
     # In 32 bits, an A100 has a half or a sixteenth of its rate, with or without TF32.
     if not (terms.peak_flops or inputs.has_half_precision):

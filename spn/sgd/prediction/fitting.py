@@ -98,8 +98,8 @@ OVERLOAD_FACTOR = 1000  # A resource that is so much slower is the bottleneck, i
 # Above the second, more workers hardly raise its throughput.
 MIN_LOAD = 0.4
 FULL_LOAD = 0.8
-# The least deviation of a run that a server's link has to explain. Two workers that take turns on it
-# lose nothing, and two that collide lose 10 %, although four workers are equally slow in both cases.
+# The least deviation of a run that a server's link has to explain. On a link that fits the runs of
+# CM-DARE, two workers lose nothing if they take turns, and 10 % if they collide.
 PATTERN_ERROR = 0.05
 PASS_INPUTS = ("compute", "fixed_share")
 MEDIAN_SCORE = 1e-6  # For an input that is not free, exactly 0 would mean its stated value.
@@ -390,13 +390,13 @@ class _Fit:
         update of 400 ms makes a run 16 times slower than measured. Then the result is 25 ms.
         """
         scores = self.label_scores(self.scores)
-        demand = OVERLOAD_FACTOR * _to_demand(prior, prior.compute_value(scores.get(prior, 0.0)))
-        changes = {prior.name: prior.clip(_to_demand(prior, demand))}
+        factor = 1 / OVERLOAD_FACTOR if prior.is_rate else OVERLOAD_FACTOR
+        value = prior.clip(factor * prior.compute_value(scores.get(prior, 0.0)))
         affected = [i for i, priors in enumerate(self.priors_by_run) if prior in priors]
-        plans = [self._build_plan(i, scores).with_params(changes) for i in affected]
+        plans = [self._build_plan(i, scores).with_params({prior.name: value}) for i in affected]
         rates = list_throughputs(try_plans(self.inputs, plans, self.context))
         slowdowns = [self.runs[i].value for i in affected] / rates
-        return demand / max(1.0, np.nan_to_num(slowdowns).max())
+        return _to_demand(prior, value) / max(1.0, float(np.nan_to_num(slowdowns).max()))
 
     def _assign_demand(self, prior: Prior, demand: float) -> Floats:
         """Return the scores at which an input has this demand, and ``compute`` makes room for it."""

@@ -345,11 +345,16 @@ def _describe_update(
     job = inputs.job
     update = values["update"]
     work = values.get("compute", 0.0)  # of one pass, since more of them do not lengthen an update
-    if job is None and runs and "compute" not in inputs.params:
-        work = min(run.step_time for run in runs) / values.get("accumulation", 1)
+    passes = values.get("accumulation", 1)
+    is_timed_by_runs = job is None and runs and "compute" not in inputs.params
+    if is_timed_by_runs:
+        work = min(run.step_time for run in runs) / passes
     # A worker's optimizer says little about that of a server.
     has_new_server = not any(Trait.COLLECTIVES in run.plan.mechanism.traits for run in runs)
     if runs and has_new_server and not (job and Trait.SERVER in job.traits):
+        if is_timed_by_runs and any("accumulation" in run.plan.overrides for run in runs):
+            # A fitted value reaches the prediction only if both have the same prior.
+            work *= passes
         guess = update or empirical.OVERHEAD[0] * work
         yield Prior("update", update, "guessed", guess, 0.0, empirical.GUESS_ERROR, p)
     elif job is None and work and not is_stated:
