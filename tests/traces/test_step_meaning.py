@@ -85,8 +85,8 @@ def test_groups_of_rows_with_starts_and_ends(tmp_path):
 
 def test_second_part_of_a_concatenated_table(tmp_path):
     rows = [f"{n},{size},200" for size in (1, 8) for n in range(1500)]
-    profile = read(tmp_path, "t.csv", ["step,world_size,step_time_ms", *rows])
-    assert any("different sizes" in warning for warning in profile.warnings)
+    with pytest.raises(spn.DataError, match=r"different sizes.*1 to 8"):
+        read(tmp_path, "t.csv", ["step,world_size,step_time_ms", *rows])
 
 
 @pytest.mark.parametrize("period", [10, 30])

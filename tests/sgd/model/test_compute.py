@@ -104,6 +104,15 @@ def test_a_run_on_one_node_decides(predict, factor, cause):
     assert "time 8 workers" not in str(table)
 
 
+@pytest.mark.heavy
+def test_two_inputs_that_are_far_off_are_both_named(predict):
+    """One node takes ten times the estimate, and two nodes take 11 times as long again."""
+    one_node = 10 * 3 * FORWARD / A100
+    table = predict({}, workers=16, measured={8: one_node, 16: 11 * one_node})
+    assumed = str(table.alerts[0]).split(". ")[1]
+    assert "a forward and backward pass takes" in assumed and "the network between" in assumed
+
+
 FOUR_NODES = {"size": "5.26 GB", "per_node": 8}  # 1.3 billion parameters
 
 

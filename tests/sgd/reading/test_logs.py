@@ -244,3 +244,68 @@ def test_a_log_with_tensor_parallelism(tmp_path):
     )
     assert prediction["samples_per_second"] == pytest.approx([32], rel=0.01)
     assert inputs_of(prediction)["size"][0] == pytest.approx(1e6)
+
+
+def write_run(folder, name, header, seconds, prefix=""):
+    """Write the log of 60 steps, which vary by 5 ms."""
+    times = np.random.default_rng(1).normal(seconds, 0.005, 60)
+    lines = [f"{prefix}step {i} loss 2.1 step_time: {t:.4f} s" for i, t in enumerate(times)]
+    (path := folder / name).write_text("\n".join([header, *lines]))
+    return path
+
+
+@pytest.mark.parametrize("form", ["files", "reversed", "folder", "profile"])
+def test_logs_of_two_sizes_are_two_runs(tmp_path, form):
+    logs = [
+        write_run(tmp_path, "run2.log", "world_size: 2", 0.3),
+        write_run(tmp_path, "run16.log", "world_size: 16", 0.6),
+    ]
+    source = {"files": logs, "reversed": logs[::-1], "folder": tmp_path}.get(form)
+    options = {"params": {"size": "100 MB"}, "bandwidth": "10 Gbit/s", "workers": 16}
+    table = spn.predict(source or spn.read_profile(logs), **options, seed=1, explain=False)
+    measured = {run.workers: run.step_time for run, _ in table.runs}
+    assert measured == pytest.approx({2: 0.3, 16: 0.6}, rel=0.01)
+    assert table["step_time"][0] == pytest.approx(0.6, rel=0.02)
+
+
+def test_a_log_of_one_worker_calibrates_the_network(tmp_path):
+    """At half its nominal rate, the ring of 4 workers takes 300 ms, and that of 8 takes 350 ms."""
+    logs = [
+        write_run(tmp_path, "a.log", "world_size: 1", 0.2),
+        write_run(tmp_path, "b.log", "world_size: 4", 0.5),
+    ]
+    table = spn.predict(logs, workers=[1, 8], **RING, seed=1, explain=False)
+    assert table["step_time"] == pytest.approx([0.2, 0.55], rel=0.05)
+
+
+def test_a_smaller_log_that_cannot_be_used_is_reported(tmp_path):
+    logs = [write_run(tmp_path, f"{n}.log", f"world_size: {n}", 0.1 * n) for n in (2, 4)]
+    table = spn.predict(logs, workers=4, params={"compute": 0.1, "size": 1e8}, explain=False)
+    assert "--measured 2=0.199" in " ".join(table.warnings())
+
+
+@pytest.mark.parametrize(
+    ("header", "options", "advice"),
+    [
+        ("", {}, "WORKERS=0.299"),
+        ("world_size: 2", {"layout": "data=16"}, "2=0.299"),
+        ("world size: 8, tensor-model-parallel size: 4", {}, "8=0.299"),
+    ],
+)
+def test_logs_of_different_runs_are_refused_if_a_size_is_in_doubt(
+    tmp_path, header, options, advice
+):
+    small = write_run(tmp_path, "small.log", header, 0.3)
+    large = write_run(tmp_path, "large.log", "world_size: 16", 0.6)
+    with pytest.raises(spn.DataError, match="different runs") as raised:
+        spn.read_profile([small, large], **options)
+    assert f"give only {large}, and add --measured {advice}" in raised.value.diagnostics[0].help
+
+
+@pytest.mark.parametrize(
+    ("header", "prefix"), [("", ""), ("", "[rank3]: "), ("n_gpu: 1", ""), ("gpus=8", "")]
+)
+def test_the_logs_of_one_run_may_disagree_about_its_size(tmp_path, header, prefix):
+    first = write_run(tmp_path, "first.log", "world_size: 16", 0.6)
+    job = spn.read_profile([first, write_run(tmp_path, "other.log", header, 0.6, prefix)])
+    assert (job.devices, len(job.steps), job.smaller_runs) == (16, 120, {})
