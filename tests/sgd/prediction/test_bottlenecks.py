@@ -91,7 +91,8 @@ def test_runs_before_saturation_leave_the_limit_open():
     [
         ({8: 8 / 34.2}, {}, 34.2),
         ({}, {"update": 2 / 34.2}, 34.2),
-        ({}, {"update": "2 ms", "bandwidth": "10 Gbit/s", "exact": "bandwidth"}, 16 / UNSLOWED[2]),
+        # With a fast server and link, 16 workers lose another 4.8 %, as 4 workers did against one.
+        ({}, {"update": "2 ms", "bandwidth": "10 Gbit/s", "exact": "bandwidth"}, 107),
         ({}, {"compute": "134 ms"}, 16 / UNSLOWED[2]),
     ],
 )
