@@ -13,9 +13,11 @@ from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
 from tests.validation.gpu import time_all_reduce
 
 PRESETS = sorted((Path(__file__).parents[3] / "models" / "clusters").glob("*.toml"))
+# The preset for PCIe has no times, and is tested in tests/sgd/prediction/test_bottlenecks.py.
+TIMED_PRESETS = [file for file in PRESETS if "all_reduce]" in file.read_text()]
 
 
-@pytest.mark.parametrize("file", PRESETS, ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", TIMED_PRESETS, ids=lambda file: file.stem)
 def test_a_preset_reproduces_its_times(file):
     fields = tomllib.loads(file.read_text())
     levels = [fields["node"], fields["network"]]
