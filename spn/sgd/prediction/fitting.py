@@ -80,10 +80,7 @@ FIT_SEED = 1
 # An iteration takes up to n * k simulations, and a halving n, so both are limited.
 MAX_ITERATIONS = 8
 MAX_HALVINGS = 2
-# A bottleneck is found in a few interpolations. Its fit is then close, and more than a few iterations
-# would only follow the noise of collisions.
-MAX_INTERPOLATIONS = 3
-MAX_REFINEMENTS = 2
+MAX_INTERPOLATIONS = 3  # in the search for a bottleneck, each of which takes n simulations
 # Simulated costs are noisy. A difference of 1 is that of one run that is off by one deviation.
 COST_TOLERANCE = 1.0
 # This lies well beyond the plausible scores, so a resource is the bottleneck there if it can be.
@@ -223,8 +220,9 @@ class _Fit:
     has_overshot : bool
         Whether a move has ever raised the cost. That happens where a link becomes the bottleneck
         and the derivatives jump, so from then on even small moves are simulated.
-    max_iterations : int
-        The limit for each descent from this point.
+    is_close : bool
+        Whether the point results from the search for a bottleneck. A descent then ends after two
+        iterations if it reproduces the runs, since more would only follow the noise of collisions.
     """
 
     def __init__(
@@ -250,7 +248,7 @@ class _Fit:
         self.measured = np.array([run.step_time for run in runs])
         self.batches = np.array([run.work for run in runs])
         self.has_overshot = False
-        self.max_iterations = MAX_ITERATIONS
+        self.is_close = False
         self.free = np.ones(len(self.priors), dtype=bool)
         self.jacobian = np.zeros((len(runs), len(self.priors)))
         self.scores = np.array([self._choose_start(prior) for prior in self.priors])
@@ -371,7 +369,7 @@ class _Fit:
         fits = []
         for _ in range(MAX_INTERPOLATIONS):
             fit = self._move(self._assign_demand(prior, demand), self.free)
-            fit.max_iterations = MAX_REFINEMENTS
+            fit.is_close = True
             fits.append(fit)
             error = math.log(fit.times[i] / self.measured[i])
             if error > 0:
@@ -480,7 +478,7 @@ class _Fit:
         """Move to a local minimum of the cost by successive linearisation."""
         if not self.free.any():
             return
-        for iteration in range(self.max_iterations):
+        for iteration in range(MAX_ITERATIONS):
             if iteration > 0 or not has_jacobian:
                 self._measure_jacobian()
             proposal = self._minimise(self.scores)
@@ -490,7 +488,9 @@ class _Fit:
                 self.scores = proposal
                 return
             is_finished = self._move_towards(proposal)
-            if is_finished or is_small:
+            errors = abs(np.log(self.times / self.measured)) / self.noise
+            is_close_enough = self.is_close and iteration > 0 and errors.max() < MAX_RESIDUAL
+            if is_finished or is_small or is_close_enough:
                 return
 
     def _move_towards(self, proposal: Floats) -> bool:
