@@ -342,8 +342,9 @@ class _Fit:
         is_extrapolated = not all(run.is_comparable for run in self.runs)
         if not (is_large or (is_extrapolated and (self.scores[is_loss] > 0).any())):
             return {}
-        start = np.where(is_loss, 0.0, self.scores)
-        fit = self._move(start, ~is_loss)._fit_bottleneck(link)
+        # The loss or contention would take the blame back from a link that is so far from its guess.
+        is_stated = is_loss | [prior.name == "contention" for prior in self.priors]
+        fit = self._move(np.where(is_stated, 0.0, self.scores), ~is_stated)._fit_bottleneck(link)
         rate = link.compute_value(fit.scores[self.priors.index(link)])
         if rate < SLOW_LINK or fit._measure_misfit(link) >= MAX_RESIDUAL:
             return {}
