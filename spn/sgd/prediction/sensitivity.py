@@ -23,7 +23,7 @@ from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import TrainingPlan
 from spn.sgd.model.settings import Values
-from spn.sgd.prediction.fitting import SMALL_INPUT_CHANGE, compare_variants
+from spn.sgd.prediction.fitting import MIN_LOAD, SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import CalibratedInputs
@@ -33,9 +33,8 @@ from spn.sgd.prediction.result import format_quantity
 # An input is worth measuring if its ends differ by 20 % of a step. This is a judgement: the model's
 # own error is about as large, and no measurement of an input removes it.
 WIDE = math.log(1.2)
-# The queue of a server's link matters only between these loads. Even workers in lockstep can use
-# half of the link. Near a full link, the queue changed three or more workers by under 3 % in our models.
-MIN_LOAD = 0.4
+# The queue of a server's link matters only between MIN_LOAD and this load. Near a full link, the
+# queue changed three or more workers by under 3 % in our models.
 MAX_LOAD = 0.95
 
 # What is unknown about each input. The braces stand for its interval.
@@ -131,9 +130,16 @@ def _select_sizes(prior: Prior, plans: Sequence[TrainingPlan]) -> Sequence[Train
     """Return the plans between which an effect can be interpolated.
 
     The effect of a server's queue peaks at the size that nearly fills the link, so it needs all sizes.
+    That of its update begins beyond the largest run, and needs a size for each doubling from there.
     """
     if prior.name == QUEUE or len(plans) <= 2:
         return plans
+    if prior.tested_workers and plans[0].mechanism.updates_on_arrival:
+        by_doublings = {
+            max(0, math.ceil(math.log2(plan.workers / prior.tested_workers))): plan
+            for plan in plans[1:]
+        }
+        return [plans[0], *by_doublings.values()]
     if len(plans) > 4:
         return [plans[0], plans[(len(plans) - 1) // 2], plans[-1]]
     return [plans[0], plans[-1]]
@@ -259,7 +265,9 @@ def suggest_measurement(
     if (plan.mechanism, workers) in timed:
         return ""
     advice = f"time {run} and add --measured {plan.mechanism}:{workers}=TIME"
-    if prior.name.endswith("bandwidth"):
+    if prior.tested_workers:
+        advice += ", or give the server's time for a gradient as -p update=TIME"
+    elif prior.name.endswith("bandwidth"):
         advice += f", or add the output of {'iperf3' if has_server else 'nccl-tests'}"
     return _format_suggestion(calibrated, prior, advice)
 
@@ -278,6 +286,10 @@ def describe_cause(calibrated: CalibratedInputs, prior: Prior) -> str:
     """Say in plain words what is unknown about an input."""
     if prior.name in calibrated.inputs.derived:
         return "no run shows which share of this device's peak speed the job reaches (mfu)"
+    if prior.tested_workers:
+        return "the runs do not show how many gradients per second the server can handle"
+    if calibrated.extremes[prior][2:]:
+        return "the runs have more than one explanation"
     values = describe_range(calibrated, prior)
     if prior.name in _SHARE_CAUSES:
         percentages = (100 * share for share in calibrated.ranges[prior.name])
