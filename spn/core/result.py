@@ -541,7 +541,9 @@ class Result(Tabular):
             if not (is_wide and e.confidence) or e.note:
                 continue
             if name not in (options.get("precise_for") or self.measures):
-                reason = "the run ended once other measures were precise; use --for to wait for more"
+                reason = (
+                    "the run ended once other measures were precise; use --for to wait for more"
+                )
             elif runs := options.get("replications"):
                 reason = f"there were only {runs} runs; raise --replications"
             elif (e.half_width or 0.0) <= (target := options.get("absolute") or NEAR_ZERO):
