@@ -183,9 +183,12 @@ def _choose_deciding_run(explanations: Mapping[Prior, _Fit]) -> int:
         # A slow link keeps gaining from more workers until it is full, unlike a saturated server.
         load = max(outcome.load for fit in explanations.values() for outcome in fit.outcomes)
         return 2 * tested_workers if load < FULL_LOAD else 0
-    # In the largest run that lacks one of the inputs, only the others can have an effect.
+    # In the largest new run that lacks one of the inputs, only the others can have an effect.
     sizes = {prior.min_workers for prior in explanations}
-    return max(sizes) - 1 if len(sizes) > 1 else 0
+    if len(sizes) == 1:
+        return 0
+    timed = {run.workers for fit in explanations.values() for run in fit.runs}
+    return max(set(range(max(sizes))) - timed)
 
 
 def _warn_unexplained(run: Run, modelled: float) -> Note:

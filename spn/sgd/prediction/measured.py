@@ -436,7 +436,7 @@ def _read_table(
     has_columns = "workers" in header and set(names) & set(header)
     if not (rows and has_columns) or len(set(header)) < len(header):
         problem = f"must have rows with distinct columns: workers and one of {', '.join(names)}"
-        raise _error(path, problem)
+        raise _error(path, problem, "give the log of a run like a trace, without --measured")
     used = (*parameters, *names, "workers", "mechanism", "tensor", "sequence")
     unused = [name for name in header if name not in used]
     warnings += _describe_unused(unused, parameters)

@@ -9,13 +9,13 @@ Logs that state different numbers of workers are different runs, and are not poo
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from spn.core.arrays import Ints
+from spn.core.arrays import Floats, Ints
 from spn.core.formatting import count, join_names
+from spn.core.grouping import group_pairs
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
 from spn.sgd.empirical import MEASUREMENT_ERROR, RUN_ERROR
@@ -37,8 +37,9 @@ def separate_runs(
     """Return the steps of the largest run, and the mean step time of each other by its workers.
 
     The logs of one run can disagree about its size, as when only rank 0 prints it. Their steps then
-    take equally long, so such files stay together. Raises DataError (E0840) if the steps differ and
-    a size is in doubt. It is so if the user gives one layout for all files.
+    take equally long, so such files stay together, unless each states the size of its whole run.
+    Raises DataError (E0840) if the steps differ and a size is in doubt. It is so if the user gives
+    one layout for all files.
     """
     if table.is_local:
         return table, {}
@@ -47,29 +48,53 @@ def separate_runs(
         raise make_job_error(
             f"{trace.path} mixes runs of different sizes: {mixed.example}", help=help
         )
-    by_size = defaultdict(list)
-    for run in table.runs:
-        if len(run.number):
-            by_size[_read_stated_size(trace.parts[run.part])].append(run)
+    runs = [run for run in table.runs if len(run.number)]
+    by_size = group_pairs((_read_stated_size(trace.parts[run.part]), run) for run in runs)
+    if by_size.keys() == {0} and all(run.rank < 0 for run in runs):
+        _check_unlabelled_files(trace, runs)
     if len(by_size) < 2:
         return table, {}
-    seconds = {
-        size: np.concatenate([run.compute + run.update for run in by_size[size]]) * NS
-        for size in sorted(by_size)
-    }
-    difference = np.ptp(np.log([np.median(times) for times in seconds.values()]))
-    if difference < (2 * RUN_ERROR if 0 in by_size else MEASUREMENT_ERROR):
+    seconds = {size: _list_seconds(by_size[size]) for size in sorted(by_size)}
+    # A line such as "gpus=8" may describe one machine of a larger run, unlike "world_size=8".
+    # The Trainer of Hugging Face prints "n_gpu: 1" in each process of a run.
+    is_certain = min(by_size) > 1 and all(x.about.get("states_total", True) for x in trace.parts)
+    tolerance = 2 * RUN_ERROR if 0 in by_size else MEASUREMENT_ERROR
+    if not is_certain and _measure_difference(seconds.values()) < tolerance:
         return table, {}
     means = {size: float(times.mean()) for size, times in seconds.items()}
     *smaller, largest = means
     has_groups = any(part.about.get("devices_per_worker", 1) > 1 for part in trace.parts)
     if 0 in by_size or has_groups or has_layout:
-        paths = {size: trace.parts[runs[0].part].path for size, runs in by_size.items()}
+        paths = {size: trace.parts[own[0].part].path for size, own in by_size.items()}
         steps = ", ".join(f"{means[size]:.3g} s in {paths[size]}" for size in means)
         options = " ".join(f"--measured {size or 'WORKERS'}={means[size]:.4g}s" for size in smaller)
         help = f"give only {paths[largest]}, and add {options}"
         raise make_job_error(f"the files are of different runs, with steps of {steps}", help=help)
     return table._replace(runs=by_size[largest]), {size: means[size] for size in smaller}
+
+
+def _check_unlabelled_files(trace: Trace, runs: Sequence[Run]) -> None:
+    """Refuse to pool files that name neither their size nor their rank, if their steps differ."""
+    by_path = group_pairs((trace.parts[run.part].path, run) for run in runs)
+    seconds = {path: _list_seconds(own) for path, own in by_path.items()}
+    if _measure_difference(seconds.values()) < 2 * RUN_ERROR:
+        return
+    steps = ", ".join(f"{times.mean():.3g} s in {path}" for path, times in seconds.items())
+    options = " ".join(f"--measured WORKERS={times.mean():.4g}s" for times in seconds.values())
+    raise make_job_error(
+        f"the files state no sizes or ranks, and their steps differ: {steps}",
+        help=f"if they are runs of different sizes, replace them by {options}; if they are ranks of "
+        "one run, give only the slowest",
+    )
+
+
+def _list_seconds(runs: Sequence[Run]) -> Floats:
+    return np.concatenate([run.compute + run.update for run in runs]) * NS
+
+
+def _measure_difference(samples: Iterable[Floats]) -> float:
+    """Return the logarithm of the ratio between the largest and the smallest median."""
+    return float(np.ptp(np.log([np.median(sample) for sample in samples])))
 
 
 def _read_stated_size(file: Origin) -> int:

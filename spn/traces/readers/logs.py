@@ -169,7 +169,8 @@ def _collect(
     lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = ""
 ) -> tuple[dict[tuple[Timer, int, str], list[Line]], int, dict[str, int]]:
     """Group lines by timer, rank and length of a bar. Also count all lines, and the run's
-    ``workers`` and the ``devices_per_worker``. ``states_size`` is false if only the ranks show them.
+    ``workers`` and the ``devices_per_worker``. ``states_size`` is false if only the ranks show them,
+    and ``states_total`` also if the log gives only the devices of its machine.
     """
     groups = defaultdict(list)
     sizes: dict[str, int] = defaultdict(lambda: 1)
@@ -191,11 +192,12 @@ def _collect(
             line = Line(position, text.strip(), fields, step, samples, batch.total > 0)
             groups[timer, rank, fields.get("length", "")].append(line)
             sizes["ranks"] = max(sizes["ranks"], rank + 1)
-    states_size = not sizes.keys().isdisjoint({"world", "data", "nodes", "per_node"})
+    states_total = not sizes.keys().isdisjoint({"world", "data", "nodes"})
+    states = {"states_size": states_total or "per_node" in sizes, "states_total": states_total}
     world = max(sizes["world"], sizes["ranks"], sizes["nodes"] * sizes["per_node"])
     devices = sizes["tensor"] * sizes["pipeline"]
     workers = max(1, sizes.get("data", world // devices))
-    layout = {"workers": workers, "devices_per_worker": devices, "states_size": states_size}
+    layout = {"workers": workers, "devices_per_worker": devices, **states}
     return groups, position + 1, layout
 
 

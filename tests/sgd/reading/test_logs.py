@@ -309,3 +309,16 @@ def test_the_logs_of_one_run_may_disagree_about_its_size(tmp_path, header, prefi
     first = write_run(tmp_path, "first.log", "world_size: 16", 0.6)
     job = spn.read_profile([first, write_run(tmp_path, "other.log", header, 0.6, prefix)])
     assert (job.devices, len(job.steps), job.smaller_runs) == (16, 120, {})
+
+
+def test_stated_sizes_separate_the_runs_of_a_job_that_scales_well(tmp_path):
+    logs = [write_run(tmp_path, f"{n}.log", f"world_size: {n}", 0.3) for n in (2, 8)]
+    job = spn.read_profile(logs)
+    assert (job.devices, job.smaller_runs) == (8, pytest.approx({2: 0.3}, rel=0.01))
+
+
+def test_logs_without_sizes_or_ranks_are_not_averaged_if_they_differ(tmp_path):
+    logs = [write_run(tmp_path, f"{x}.log", "", t) for x, t in (("a", 0.3), ("b", 0.385))]
+    with pytest.raises(spn.DataError, match="state no sizes or ranks") as raised:
+        spn.read_profile(logs)
+    assert "--measured WORKERS=0.299" in raised.value.diagnostics[0].help
