@@ -98,7 +98,6 @@ def fit_basis(
     earlier stages are kept in the result.
     """
     unknown = [name for name in params if name not in inputs.params]
-    require(bool(runs) or not unknown, "measured runs", "given to fit a parameter", "none")
     if "fixed_share" in params and all(run.work == 1 for run in runs):
         message = "fixed_share needs a measured run with another batch"
         raise make_parameter_error(message, help="add a column batch to --measured")
@@ -123,6 +122,7 @@ def fit_basis(
             f"only the log of the largest run is used: to calibrate on the others, add {options}"
         )
         warnings.append(make_caveat(message))
+    require(bool(runs) or not unknown, "measured runs", "given to fit a parameter", "none")
 
     # The time of a pass is fitted even without compute=fit if only the runs can give it.
     given_names = {*inputs.params, *(name for run in runs for name, _ in run.params)}

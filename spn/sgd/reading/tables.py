@@ -84,7 +84,7 @@ def _check_unlabelled_files(trace: Trace, runs: Sequence[Run]) -> None:
     raise make_job_error(
         f"the files state no sizes or ranks, and their steps differ: {steps}",
         help=f"if they are runs of different sizes, replace them by {options}; if they are ranks of "
-        "one run, give only the slowest",
+        "one run, give only the slowest, with its --measured option and -p compute=fit",
     )
 
 

@@ -317,6 +317,13 @@ def test_stated_sizes_separate_the_runs_of_a_job_that_scales_well(tmp_path):
     assert (job.devices, job.smaller_runs) == (8, pytest.approx({2: 0.3}, rel=0.01))
 
 
+def test_logs_count_as_the_runs_that_a_fitted_parameter_needs(tmp_path):
+    logs = [write_run(tmp_path, f"{n}.log", f"world_size: {n}", t) for n, t in ((2, 0.3), (8, 0.4))]
+    params = {"size": "100 MB", "compute": "fit"}
+    table = spn.predict(logs, workers=8, params=params, seed=1, explain=False)
+    assert table["step_time"][0] == pytest.approx(0.4, rel=0.03)
+
+
 def test_logs_without_sizes_or_ranks_are_not_averaged_if_they_differ(tmp_path):
     logs = [write_run(tmp_path, f"{x}.log", "", t) for x, t in (("a", 0.3), ("b", 0.385))]
     with pytest.raises(spn.DataError, match="state no sizes or ranks") as raised:
