@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from fractions import Fraction
 from functools import cached_property
 
 from spn.core.errors import OPEN_QUESTION, Diagnostic, Severity
@@ -104,7 +105,7 @@ class GradientMeasures:
             name=SHARE_NAMES[1] if is_name_taken else DISCARDED,
             body=self._discards.derive_share(),
             unit="%",
-            unit_factor=0.01,
+            unit_factor=Fraction(1, 100),
             doc="Share of the started gradients that are never applied.",
             is_supplementary=True,
         )
