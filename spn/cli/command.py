@@ -332,13 +332,15 @@ class AnalysisCommand(ModelCommand):
 
     def describe_inputs(self, model: Model) -> Iterator[str | Note]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
-        from spn.core.training import describe_layers
-        from spn.routes.gradients.description import describe_gradients
+        from spn.core.training import describe_layers, is_training
         from spn.routes.jobs.delays import describe_job_routes
 
         yield from describe_layers({model.name: model})
         yield from (f"Fitted {fit}." for fit in model.fits)
-        yield from describe_gradients(model, is_brief=not self.verbose)
+        if is_training(model):
+            from spn.routes.gradients.description import describe_gradients
+
+            yield from describe_gradients(model, is_brief=not self.verbose)
         if self.verbose:
             yield from repr(model).splitlines()[:2]
             yield from describe_job_routes(model)

@@ -73,7 +73,6 @@ from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 from spn.lang.syntax.parse import parse
 from spn.lang.template import check_file
 from spn.lang.unused import warn_isolated
-from spn.routes.gradients.measures import GradientMeasures
 from spn.structural.lint.checks import SourceHints, check_dead_nodes, lint_net
 from spn.structural.restarts import note_clock_defaults, reset_restarted_clocks
 
@@ -190,16 +189,21 @@ class Builder:
 
     def _prepare_gradients(self) -> None:
         """Prepare the measures about gradients, and add the mean staleness if the roles give it."""
+        roles = self.expander.roles
         names = self.evaluator.names
-        has_gradients = bool(self.expander.roles.gradient)
-        if has_gradients and not self.report.errors:
+        if roles.gradient and not self.report.errors:
             names.verify()
         if self.report.errors:
             return
+        self.evaluator.declared_roles = roles
+        if not roles.gradient:
+            return
+        from spn.routes.gradients.measures import GradientMeasures
+
         gradients = GradientMeasures(self._net, is_bundled=self.source.template.has_bundled_net)
         self.evaluator.gradients = gradients
         statement = self.scope.derived_measure
-        if statement is None or not has_gradients:
+        if statement is None:
             return
         is_used = (Kind.MEASURE, STALENESS) in self.scope.used
         body = gradients.mean_staleness
@@ -604,22 +608,21 @@ class Builder:
         is_examined = net.folding and self.source.template.has_bundled_net
         lint = check_dead_nodes if is_examined else lint_net
         hints = SourceHints(servers=self.explicit_servers, varying=varying)
-        gradients = self.evaluator.gradients
-        assert gradients is not None
-        statement = self.scope.derived_measure
-        found = (
+        found = [
             *warn_isolated(self.file, net),
             *self.source.template.warnings,
             *lint(net, hints),
             *self.distributions.warnings,
-            *gradients.list_warnings(self.measures, statement.span if statement else None),
-        )
+        ]
+        notes = () if is_examined else note_clock_defaults(net, self._restored)
+        if gradients := self.evaluator.gradients:
+            statement = self.scope.derived_measure
+            found += gradients.list_warnings(self.measures, statement.span if statement else None)
+            notes += gradients.note_discards(self.measures)
         warnings = drop_accepted(found, net.acceptances)
         # With other values, such as a single client, an accepted warning may rightly be absent.
         if not is_examined and not self.source.given:
             warnings += warn_unmatched(found, net.acceptances, self.file.source)
-        notes = () if is_examined else note_clock_defaults(net, self._restored)
-        notes += gradients.note_discards(self.measures)
         return replace(model, warnings=tuple(deduplicate(warnings)), notes=notes)
 
     def _position(self, d: Diagnostic) -> tuple[bool, int]:

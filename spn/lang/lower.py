@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -22,6 +23,7 @@ from spn.core.measure import (
     Utilisation,
 )
 from spn.core.net.folding import ReplicaClass
+from spn.core.net.model import Roles
 from spn.lang.arithmetic import to_exact, to_scalar
 from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, Value, check_type
 from spn.lang.infer import is_about_staleness, is_discarded_share
@@ -30,8 +32,10 @@ from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
-from spn.routes.gradients.measures import GradientMeasures
 from spn.routes.gradients.roles import check_roles
+
+if TYPE_CHECKING:
+    from spn.routes.gradients.measures import GradientMeasures
 
 MAX_NESTED_FORMULAS = 40
 TARGETS = {
@@ -50,8 +54,9 @@ class Lowering(Evaluator):
         self.measures: dict[str, Node] = {}
         self.frames: dict[str, Frame] = {}  # of the file and of each instance, by prefix
         self._open_formulas = 0
-        # The builder sets this once the net is complete, unless the net has errors.
-        self.gradients: GradientMeasures | None = None
+        # The builder sets these once the net is complete, unless the net has errors.
+        self.declared_roles: Roles | None = None
+        self.gradients: GradientMeasures | None = None  # if the net has the role gradient
         self._rules |= {
             ast.Marking: self._marking,
             ast.Timed: self._transient,
@@ -213,14 +218,15 @@ class Lowering(Evaluator):
 
     def _require_gradients(self, node: ast.Call) -> GradientMeasures:
         """Check that the roles allow a measure about gradients, and return what supplies it."""
-        gradients = self.gradients
-        if gradients is None:  # The net has errors, which are already reported.
+        if self.declared_roles is None:  # The net has errors, which are already reported.
             raise EvaluationError
         try:
-            check_roles(gradients.net.roles)
+            check_roles(self.declared_roles)
         except UnsupportedError as error:
             message = f"gradients cannot be followed, because {error.reason}"
             raise InvalidValueError("E0433", message, node.span, error.advice) from None
+        gradients = self.gradients
+        assert gradients is not None
         if self.partition and not (gradients.is_followed or gradients.is_unclear):
             raise NotSymmetricError  # Perhaps they can be followed in the whole net.
         return gradients

@@ -31,7 +31,7 @@ SHARE_NAMES = (DISCARDED, f"P({DISCARDED})")
 
 
 class GradientMeasures:
-    """Supplies ``staleness``, ``P(discarded)`` and ``applied`` while a model is built.
+    """Supplies ``staleness``, ``P(discarded)`` and ``applied`` for a net with the role gradient.
 
     If gradients cannot be followed, these measures get the atoms that only a simulation computes, and
     the simulation reports the obstacle. The model thus loads, and its other measures can be solved.
@@ -47,7 +47,7 @@ class GradientMeasures:
 
     def __init__(self, net: Net, *, is_bundled: bool) -> None:
         self.net = net
-        self.is_unclear = bool(net.roles.gradient and not is_bundled and find_question(net))
+        self.is_unclear = not is_bundled and find_question(net) is not None
         self._counts_applied = False  # whether some measure uses `applied`
 
     @property
@@ -139,7 +139,7 @@ class GradientMeasures:
             return
         has_mean = any(m.name == STALENESS for m in measures)
         is_needed = not has_mean or any(map(follows_gradients, measures))
-        obstacle = find_obstacle(self.net) if self.net.roles.gradient and is_needed else None
+        obstacle = find_obstacle(self.net) if is_needed else None
         if obstacle is None:
             return
         message = f"staleness and discarded gradients are not measured, because {obstacle.reason}"

@@ -58,7 +58,6 @@ from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
-from spn.routes.gradients.flow import check_gradient_measures
 from spn.routes.jobs.delays import UNDEFINED_DELAY, expand_mean_delays
 from spn.solvers import joint, simulation
 from spn.solvers.auto import components, counters, lumped, preview, truncation
@@ -185,13 +184,22 @@ def solve_measures(model: Model, method: str | Solver, options: Options) -> Resu
         check_precise_for(model, options)
         check_targets(options)
         # An open question about gradients stops only the measures that depend on its answer.
-        failures = find_unsupported(model, check_gradient_measures)
+        failures = _find_unfollowed(model)
         if not failures or options.get("until"):
             return _solve_together_or_in_groups(model, method, options)
         others = [name for name in model.measure_names if name not in failures]
         part, part_options = _select_measures(model, others, options)
         result = _solve_together_or_in_groups(part, method, part_options)
         return with_failures(result, model.measures, failures)
+
+
+def _find_unfollowed(model: Model) -> dict[str, Diagnostic]:
+    """Return the measures whose gradients cannot be followed, or raise AnalysisError for all."""
+    if not any(map(follows_gradients, model.measures)):
+        return {}
+    from spn.routes.gradients.flow import check_gradient_measures
+
+    return find_unsupported(model, check_gradient_measures)
 
 
 def _solve_together_or_in_groups(model: Model, method: str | Solver, options: Options) -> Result:
