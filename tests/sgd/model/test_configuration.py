@@ -193,10 +193,10 @@ def test_time_between_marks(tmp_path):
 def test_tables_with_and_without_step_numbers_are_pooled(tmp_path):
     (tmp_path / "a.csv").write_text("duration_ms\n" + "100\n" * 20)
     (tmp_path / "b.csv").write_text(
-        "step,duration_ms\n" + "".join(f"{i},46.4\n" for i in range(20))
+        "step,duration_ms\n" + "".join(f"{i},96.4\n" for i in range(20))
     )
     text = str(spn.predict([tmp_path / "b.csv", tmp_path / "a.csv"], workers=1, **QUICK))
-    assert "73.2 ms" in text and "not used" not in text and "0000" not in text
+    assert "98.2 ms" in text and "not used" not in text and "0000" not in text
 
 
 def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):

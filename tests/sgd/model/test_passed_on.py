@@ -187,7 +187,8 @@ def test_heavy_tail_keeps_the_expected_maximum() -> None:
 
 def test_files_that_differ(table: str) -> None:
     np.savetxt("slow.csv", 3 * TIMES, header="step_time_s", comments="")
-    assert "s in one file and" in str(spn.read_profile([table, "slow.csv"]).warnings)
+    with pytest.raises(spn.DataError, match="their steps differ"):
+        spn.read_profile([table, "slow.csv"])
     Path("train.log").write_text("".join(f"iter {i}: loss 1.0, time 9{i}ms\n" for i in range(9)))
     with pytest.raises(spn.DataError, match="do not record the same durations"):
         spn.read_profile([table, "train.log"])

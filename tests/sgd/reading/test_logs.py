@@ -324,6 +324,11 @@ def test_logs_count_as_the_runs_that_a_fitted_parameter_needs(tmp_path):
     assert table["step_time"][0] == pytest.approx(0.4, rel=0.03)
 
 
+def test_logs_of_the_same_size_get_a_warning_if_they_differ(tmp_path):
+    logs = [write_run(tmp_path, f"{t}.log", "world_size: 4", t) for t in (0.3, 0.6)]
+    assert "s in one file and" in str(spn.read_profile(logs).warnings)
+
+
 def test_logs_without_sizes_or_ranks_are_not_averaged_if_they_differ(tmp_path):
     logs = [write_run(tmp_path, f"{x}.log", "", t) for x, t in (("a", 0.3), ("b", 0.385))]
     with pytest.raises(spn.DataError, match="state no sizes or ranks") as raised:
