@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 from typer import Argument
 
+from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, MaxStates, Method, flag, option
 from spn.cli.inputs import model_file, parse_assignments, parse_values
 from spn.cli.terminal import echo, print_blocks, status
@@ -32,7 +33,11 @@ class Compare(AnalysisCommand):
       intervals        confidence=C  uncertainty=N (bootstrap replicates)
       resources        n_jobs=N
 
+    With --require, the exit code is 1 if nothing meets the conditions.
+
     Examples:
+      spn compare desk.spn --over agents=1..12 --require "wait <= 2 min"
+      spn compare desk.spn --crossing "tickets=5/h..26/h" --require "wait <= 2 min"
       spn compare sgd/async_ps.spn sgd/ring.spn --over workers=1..16 -o scaling.svg
       spn compare sgd/ssp.spn sgd/async_ps.spn sgd/k_async.spn --staleness -o staleness.svg
       spn compare sgd/ssp.spn sgd/async_ps.spn --over bound=0..3 -O x=staleness_p99 -o trade.svg
@@ -48,6 +53,10 @@ class Compare(AnalysisCommand):
     measure: Annotated[
         str | None, option("The measure (default: the first that all models have).", "NAME")
     ] = None
+    require: Annotated[
+        list[str] | None,
+        option('Find what meets a limit, such as "wait <= 2 min". Repeatable.', "CONDITION"),
+    ] = None
     difference: Annotated[
         bool, flag("--difference", "Add differences from the first model or value.")
     ] = False
@@ -58,7 +67,11 @@ class Compare(AnalysisCommand):
         ),
     ] = False
     crossing: Annotated[
-        str | None, option("Find where one model overtakes another.", "NAME=LOW..HIGH")
+        str | None,
+        option(
+            "Find where one model overtakes another, or where --require stops holding.",
+            "NAME=LOW..HIGH",
+        ),
     ] = None
     method: Method = "auto"
     max_states: MaxStates = None
@@ -85,6 +98,8 @@ class Compare(AnalysisCommand):
                     ModelError, "E0904", f"expected name=low..high, got {self.crossing!r}"
                 )
             options["crossing"] = (name, *ends)
+        if self.require:
+            options["require"] = self.require
         paths = [model_file(file) for file in self.files]
         # A varied parameter replaces one from --params, but conflicts with -p.
         replaced = {*grid, *options.get("crossing", ())[:1]} - parse_assignments(
@@ -127,7 +142,16 @@ class Compare(AnalysisCommand):
                 points, _ = grid_points(sources, grid, params, is_shared=not table.x)
                 models = [replace(m, name=n) for n, m in first_models(points).items()]
         remaining = (block for block in table.blocks(self.verbose) if block not in shown)
-        return self.present(table, models, _to_json(table), remaining)
+        code = self.present(table, models, _to_json(table), remaining)
+        return _judge_requirements(table) if "require" in options and table.complete else code
+
+
+def _judge_requirements(table: ResultTable) -> Code:
+    """Return the exit code of a search for requirements, which may leave some points undecided."""
+    if all(row.meets is False for row in table):
+        return Code.NEGATIVE
+    is_answered = any(row.meets for row in table) and not any(row.error for row in table)
+    return Code.OK if is_answered else Code.FAILED
 
 
 def _to_json(table: ResultTable) -> dict[str, Any]:

@@ -115,6 +115,10 @@ class TextDefinition(Definition):
     def parse_measure(self, text: str) -> Measure:
         """Parse a measure such as ``E(#q)`` in the scope of the model."""
 
+    @abstractmethod
+    def parse_condition(self, text: str) -> tuple[Model, Expectation]:
+        """Parse a condition such as ``wait <= 2 min``, and return it after the whole model."""
+
 
 @immutable(kw_only=True, repr=False, enforced=True)
 class Model(NotebookDisplay):

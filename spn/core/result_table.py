@@ -20,6 +20,8 @@ from spn.core.table import Align, Column, Table, width
 
 Coordinates = Mapping[str, Any]  # numbers in base units, or labels
 MODEL = "model"  # the coordinate that names the model
+REQUIREMENTS = "requirements"  # the key in the details of a result, and of a table
+ANSWERS = {True: "yes", False: "no", None: "undecided"}
 MAX_WIDTH = 120  # of a table with models side by side
 
 
@@ -75,6 +77,21 @@ class Row:
     def measures(self) -> Mapping[str, Estimate]:
         """The estimates by name; empty if the point failed."""
         return self.result.measures if self.result else {}
+
+    @property
+    def findings(self) -> Mapping[str, Mapping[str, Any]]:
+        """For each requirement, its ``measure``, ``limits``, relative ``margin`` and its ``error``."""
+        return dict(self.result.details.get(REQUIREMENTS, {})) if self.result else {}
+
+    @property
+    def meets(self) -> bool | None:
+        """Whether the point meets all requirements of a comparison; None if that is not known."""
+        if not (self.result and self.findings):
+            return None
+        verdicts = [self.result.properties[text].holds for text in self.findings]
+        if False in verdicts:
+            return False
+        return all(verdicts) or None
 
     def with_measures(self, measures: Mapping[str, Estimate]) -> Row:
         """Return a copy with added or replaced estimates. A failed row is unchanged."""
@@ -207,7 +224,8 @@ class ResultTable(Tabular):
             if value not in (values := list(dict.fromkeys(self[name]))):
                 raise KeyError(f"{name} must be one of {values}, got {value!r}")
         rows = (r for r in self.rows if coordinates.items() <= r.coordinates.items())
-        return replace(self, rows=tuple(rows), summary=(), details={}, appendix=(), abridged={})
+        kept = {key: value for key, value in self.details.items() if key == REQUIREMENTS}
+        return replace(self, rows=tuple(rows), summary=(), details=kept, appendix=(), abridged={})
 
     def along(self, name: str) -> list[tuple[dict[str, Any], list[Row]]]:
         """Group rows that differ only in one coordinate, as (other coordinates, rows)."""
@@ -298,8 +316,13 @@ class ResultTable(Tabular):
             heading = model if model and name == self.measure else label_with_unit(name, first.unit)
             yield Column(heading, Align.POINT), [value for value, _ in cells]
             yield Column("", gap=1), [error for _, error in cells]
+            yield from _requirement_columns(rows, name)
+        yield from _requirement_columns(rows, None)
+        required = self.details.get(REQUIREMENTS, ())
+        if len(required) > 1:
+            yield Column("meets all"), [ANSWERS[r.meets] if r.result else "" for r in rows]
         verdicts = [row.result.properties if row.result else {} for row in rows]
-        for name in dict.fromkeys(name for own in verdicts for name in own):
+        for name in dict.fromkeys(name for own in verdicts for name in own if name not in required):
             yield Column(name), [own[name].cell() if name in own else "" for own in verdicts]
 
     def warnings(self) -> Iterator[str]:
@@ -338,8 +361,8 @@ class ResultTable(Tabular):
             if shown := block if verbose else self.abridged.get(block, block):
                 yield shown
         # In a histogram or a curve over time, which have no `call`, small values need no relative
-        # precision.
-        if self.call:
+        # precision. A run for a requirement ends as soon as that is decided.
+        if self.call and REQUIREMENTS not in self.details:
             yield from merge_notes(self._explain_wide_intervals())
         for row in self.rows:
             if verbose and (r := row.result):
@@ -525,6 +548,17 @@ def _reason(row: Row, measures: Container[object] = ()) -> str:
     failures = [e.failure for name, e in row.measures.items() if e.failure and name in measures]
     diagnostics = row.error.diagnostics[:1] if row.error else failures
     return "; ".join(f"{d.message} [{d.code}]" for d in diagnostics)
+
+
+def _requirement_columns(
+    rows: Sequence[Row], measure: str | None
+) -> Iterator[tuple[Column, list[str]]]:
+    """Yield a column for each limit on a measure. It follows that measure, so "<= 2 min" names it."""
+    texts = (text for row in rows for text, x in row.findings.items() if x["measure"] == measure)
+    for text in dict.fromkeys(texts):
+        verdicts = (row.result and row.result.properties.get(text) for row in rows)
+        cells = ["" if verdict is None else ANSWERS[verdict.holds] for verdict in verdicts]
+        yield Column(text.removeprefix(measure or "").strip()), cells
 
 
 def _from_columns(columns: Iterable[tuple[Column, list[str]]], title: str = "") -> Table:

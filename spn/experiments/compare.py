@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import partial
 from typing import Any
@@ -13,14 +14,22 @@ from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
 from spn.core.immutable import immutable
-from spn.core.keywords import convert_mapping
+from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
-from spn.core.result_table import MODEL, ResultTable, Row
+from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.experiments import derived
-from spn.experiments.crossover import add_crossovers, scan_values
+from spn.experiments.crossover import (
+    COMPARISONS,
+    SCAN_POINTS,
+    add_crossovers,
+    add_thresholds,
+    scan_values,
+)
 from spn.experiments.leaders import add_leaders
 from spn.experiments.ranking import add_best, select_best
+from spn.experiments.requirements import FIRST_FIRINGS, RequirementCheck, parse_requirement
 from spn.experiments.runner import Context, Point, describe_unused, run
+from spn.experiments.sizing import add_answer
 from spn.experiments.staleness import add_staleness, fill_discarded
 from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
@@ -33,6 +42,7 @@ from spn.solvers import Solver
 class Analyses:
     """The optional parts of a comparison. See :func:`compare`."""
 
+    require: tuple[str, ...] = ()
     difference: bool = False
     crossing: tuple[str, Setting, Setting] | None = None
     best: str | None = None
@@ -43,6 +53,16 @@ class Analyses:
     x: str | None = None
     staleness: bool | None = False  # None adds the columns only if there is a training mechanism
 
+    @classmethod
+    def take_from(cls, options: dict[str, Any]) -> Analyses:
+        """Remove the keywords that select analyses from `options`, and return their values."""
+        given = {f.name: options.pop(f.name) for f in fields(cls) if f.name in options}
+        if given.get("prices") is not None:
+            given["prices"] = dict(given["prices"])  # A Series has no truth value.
+        texts = given.get("require")
+        lines = [] if texts is None else [" ".join(text.split()) for text in list_names(texts)]
+        return cls(**given | {"require": tuple(dict.fromkeys(lines))})
+
     def check(self, points: list[Point], context: Context) -> None:
         """Reject requests that cannot be met, before any point is solved."""
         n_models = len({p.coordinates[MODEL] for p in points})
@@ -52,8 +72,15 @@ class Analyses:
         require(self.staleness in (None, True, False), "staleness", "true or false", self.staleness)
         if self.crossing or self.difference:
             require(not self.x, "x", "left out for a crossing or a difference", self.x)
-        if self.crossing:
-            require(n_models > 1, "the number of models", "at least 2 for a crossing", n_models)
+        if self.crossing and not self.require and n_models == 1:
+            message = "a crossing needs two models, or a requirement"
+            help = 'to find the value at which a limit is reached, add --require "wait <= 2 min"'
+            raise make_error(AnalysisError, "E0705", message, help=help)
+        if self.require:
+            allowed = "left out with a requirement"
+            require(self.indifference is None, "indifference", allowed, self.indifference)
+            if self.crossing:
+                require(not self.best, "best", "left out for the crossing of a limit", self.best)
         if self.difference or self.best:
             require(len(points) > 1, "the number of alternatives", "at least 2", len(points))
         if (delta := self.indifference) is not None:
@@ -97,11 +124,79 @@ class Analyses:
         self, table: ResultTable, points: list[Point], context: Context, sign: int
     ) -> ResultTable:
         """Name the best row, if that is requested."""
-        if table.interrupted:
-            return table
         if self.indifference:
             return select_best(table, points, context, sign, self.indifference)
         return add_best(table, sign) if self.best else table
+
+
+@immutable(kw_only=True)
+class _Question:
+    """What the requirements of a comparison ask for.
+
+    Attributes
+    ----------
+    sizes : list of str
+        The numeric parameters that vary, such as a number of servers.
+    is_ranked : bool
+        Whether the comparison's measure selects the answer. Otherwise the sizes alone do.
+    measure : str or None
+        The measure to show: the user's choice, or else the first that has a limit.
+    """
+
+    analyses: Analyses
+    sizes: list[str]
+    is_ranked: bool
+    measure: str | None
+
+    @classmethod
+    def read(
+        cls, analyses: Analyses, points: list[Point], models: Collection[Model], measure: str | None
+    ) -> _Question:
+        """Interpret the request, and raise ModelError if a model cannot read a requirement."""
+        required = [parse_requirement(m, text) for m in models for text in analyses.require]
+        numeric = {p.name for model in models for p in model.parameters if not p.word}
+        names = dict.fromkeys(name for point in points for name in point.coordinates)
+        varied = [name for name in names if len({p.coordinates.get(name) for p in points}) > 1]
+        sizes = [n for n in varied if n in numeric and all(n in p.coordinates for p in points)]
+        has_objective = analyses.best or not sizes or (measure and len(varied) > 1)
+        is_ranked = bool(varied and has_objective and not analyses.crossing)
+        limited = (m.name for requirement in required for m in requirement.measures)
+        if not (measure or is_ranked):
+            measure = next(limited, None)
+        return cls(analyses=analyses, sizes=sizes, is_ranked=is_ranked, measure=measure)
+
+    def add_checks(self, points: list[Point], measure: str) -> list[Point]:
+        """Return points that also decide the requirements, if there are any."""
+        if not self.analyses.require:
+            return points
+        check = RequirementCheck(
+            texts=self.analyses.require,
+            n_points=len(points),
+            ranked=measure if self.is_ranked else "",
+        )
+        if self.analyses.crossing:
+            # The search ends among several points that cannot be decided, so each gets a short run.
+            n_points = len(points) * math.ceil(COMPARISONS / SCAN_POINTS)
+            check = replace(check, n_points=n_points, max_firings=FIRST_FIRINGS)
+        return [replace(point, solve=check) for point in points]
+
+    def answer(
+        self,
+        table: ResultTable,
+        points: list[Point],
+        method: str | Solver,
+        context: Context,
+        sign: int,
+    ) -> ResultTable:
+        """Add the conclusions to ``table = run(points)``."""
+        table = table.annotate(**{REQUIREMENTS: list(self.analyses.require)})
+        if table.interrupted:
+            return table
+        if self.analyses.crossing:
+            return add_thresholds(table, points, self.analyses.crossing[0], method, context)
+        # Unless the user says whether more or less is better, both ends are named.
+        signs = [sign] if self.analyses.best else [sign, -sign]
+        return add_answer(table, self.sizes, signs if self.is_ranked else [])
 
 
 def run_comparison(
@@ -127,14 +222,9 @@ def run_comparison(
     )
     grid = convert_mapping(grid)
     params = convert_mapping(params)
-    if options.get("prices") is not None:
-        options["prices"] = dict(options["prices"])  # A Series has no truth value.
-    analyses = Analyses(
-        **{f.name: options.pop(f.name) for f in fields(Analyses) if f.name in options}
-    )
-    options.setdefault(
-        "paired", options.get("horizon") is not None and not {"precision", "absolute"} & {*options}
-    )
+    analyses = Analyses.take_from(options)
+    has_target = analyses.require or {"precision", "absolute"} & {*options}
+    options.setdefault("paired", options.get("horizon") is not None and not has_target)
     with Context.from_options(method, options).session() as context:
         if analyses.crossing:
             name, *ends = analyses.crossing
@@ -143,30 +233,33 @@ def run_comparison(
         points, caveats = grid_points(models, grid, params, is_shared=not analyses.x)
         analyses.check(points, context)
         loaded = first_models(points)
-        caveats += _describe_differences(loaded, grid)
-        caveats += _describe_sweeps(loaded)
-        points, measure, is_time = _select_measure(points, loaded, measure, analyses)
-        if analyses.properties and not any(m.properties for m in first_models(points).values()):
-            caveats.append("no model declares a property to check")
+        caveats += [*_describe_differences(loaded, grid), *_describe_sweeps(loaded)]
+        question = _Question.read(analyses, points, loaded.values(), measure)
+        points, measure, is_time = _select_measure(points, loaded, question.measure, analyses)
+        caveats += _describe_missing_properties(points, analyses)
         has_common_grid = all(name in p.coordinates for p in points for name in grid)
         over = next(iter(grid), "") if has_common_grid else ""
         sign = -1 if analyses.best == "min" or (is_time and not analyses.best) else 1
         derive = partial(analyses.derive, measure=measure, over=over, models=loaded.values())
         unused = describe_unused(points)
-        table = derive(run(points, method, context))
+        checked = question.add_checks(points, measure)
+        table = derive(run(checked, method, context))
         try:
             # After an interruption, the missing points could overturn any conclusion.
-            if analyses.crossing and not table.interrupted:
-                table = add_crossovers(table, points, over, method, context)
-            table = analyses.rank(table, points, context, sign)
-            if MODEL in table.varying and has_common_grid and not table.interrupted:
-                table = add_leaders(table, over, sign, [*loaded.values()])
-            if over and not table.interrupted:
-                table = derived.describe_curves(table, over)
+            if analyses.require:
+                table = question.answer(table, checked, method, context, sign)
+            elif not table.interrupted:
+                if analyses.crossing:
+                    table = add_crossovers(table, points, over, method, context)
+                table = analyses.rank(table, points, context, sign)
+                if MODEL in table.varying and has_common_grid:
+                    table = add_leaders(table, over, sign, [*loaded.values()])
+                if over:
+                    table = derived.describe_curves(table, over)
             solved = table.rows
             if analyses.uncertainty is not None:
                 table = add_input_uncertainty(
-                    table, points, method, context, analyses.uncertainty, derive
+                    table, checked, method, context, analyses.uncertainty, derive
                 )
                 caveats.append("these conclusions ignore the input uncertainty shown in the table")
             table = fill_discarded(analyses.add_staleness(table, points, context), points)
@@ -176,13 +269,13 @@ def run_comparison(
                 table = conclude(table, points, solved)
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
-    table = _add_caveats(table, caveats)
-    table = replace(
-        table,
+    return replace(
+        _add_caveats(table, caveats),
         appendix=(*table.appendix, *training.describe_layers(loaded), *_describe_routes(loaded)),
         call=describe_call(table),
+        notes=(*unused, *table.notes),
+        seconds=time.perf_counter() - started,
     )
-    return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
 
 
 def _add_caveats(table: ResultTable, caveats: Iterable[str]) -> ResultTable:
@@ -230,6 +323,12 @@ def _describe_routes(models: Mapping[str, Model]) -> Iterator[str]:
         for sentence in describe_gradients(model, is_brief=True):
             if isinstance(sentence, str):
                 yield f"In {name}, {sentence[0].lower()}{sentence[1:]}"
+
+
+def _describe_missing_properties(points: list[Point], analyses: Analyses) -> list[str]:
+    if analyses.properties and not any(m.properties for m in first_models(points).values()):
+        return ["no model declares a property to check"]
+    return []
 
 
 def _describe_sweeps(models: Mapping[str, Model]) -> list[str]:

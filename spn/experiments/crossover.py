@@ -1,4 +1,6 @@
-"""Parameter values at which two models perform equally.
+"""Parameter values at which two models perform equally, or a requirement stops holding.
+
+The *difference* is that between the two models, or the margin of the requirement.
 
 A scan finds neighbouring points at which the difference has significant, opposite signs. Each such
 bracket is then narrowed, and its ends move only to points with a significant sign. The tests of a
@@ -8,6 +10,7 @@ points are missed.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -16,18 +19,24 @@ from itertools import combinations, pairwise
 import numpy as np
 
 from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error, require
-from spn.core.formatting import with_unit
+from spn.core.formatting import estimate, number, with_unit
 from spn.core.note import Note
-from spn.core.result_table import MODEL, ResultTable, Row
+from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.experiments.paired import significant_difference
+from spn.experiments.requirements import find_least_margin, read_margin
 from spn.experiments.runner import Context, Point, run
+from spn.experiments.sizing import describe_nearest, name_requirements
+from spn.lang.overrides import Params
 from spn.solvers import Solver
 
 SCAN_POINTS = 17
 GEOMETRIC_RATIO = 100  # wider ranges are scanned in equal ratios
 BISECTIONS = 5  # for each end of a bracket
 COMPARISONS = SCAN_POINTS + 3 * BISECTIONS
-RESOLUTION = 1e-7  # relative half-width of the bracket of an exact root
+# Relative half-widths of the bracket of an exact root. A truncated queue needs one of the wider.
+RESOLUTIONS = (1e-7, 1e-5, 1e-4, 1e-3)
+EDGE_DIGITS = 4
+EDGE_ROUNDING = 5e-5  # A narrower interval, relative to its value, does not reach these digits.
 
 
 def scan_values(ends: Sequence[Point], name: str) -> list[float]:
@@ -75,8 +84,9 @@ class _Bracket:
             centre = self.root = float(
                 brentq(self.probe, self.low, self.high, xtol=1e-12 * scale, disp=False)
             )
-            if exact and all(self.probe(centre + side * RESOLUTION * scale) for side in (-1, 1)):
-                return
+            for width in RESOLUTIONS if exact else ():
+                if all(self.probe(centre + side * width * scale) for side in (-1, 1)):
+                    return
         for end in (self.low, self.high):
             certain = end
             uncertain = centre
@@ -101,9 +111,7 @@ def add_crossovers(
     crossings = []
 
     def solve_at(pair: Sequence[Point], x: float) -> float:
-        step = run([p.with_params({over: x}) for p in pair], solver, context)
-        if step.interrupted:
-            raise KeyboardInterrupt
+        step = _run_at(pair, {over: x}, solver, context)
         if not step.converged:
             raise make_error(AnalysisError, "E0906", "; ".join(step.warnings()))
         return _difference(step.rows, measure)
@@ -112,35 +120,22 @@ def add_crossovers(
         names = fixed[MODEL], other[MODEL]
         if fixed | {MODEL: names[1]} != other:
             continue
-        where = "".join(f" with {table.label({n: v})}" for n, v in fixed.items() if n != MODEL)
+        where = _describe_fixed(table, fixed)
         scan = [
             (pair[0].coordinates[over], gap)
             for pair in zip(first, second, strict=True)
             if (gap := _difference(pair, measure))
         ]
         difference = cache(partial(solve_at, [point_of[id(first[0])], point_of[id(second[0])]]))
-        brackets = [
-            _Bracket(a, b, after > 0, difference)
-            for (a, before), (b, after) in pairwise(scan)
-            if (before > 0) != (after > 0)
-        ]
+        brackets = _list_brackets(scan, difference)
         if not brackets:
             table = table.annotate(
                 f"No crossing of {names[0]} and {names[1]}{where} was found; "
                 f"they differ significantly at {len(scan)} of {len(first)} points."
             )
         for bracket in brackets:
-            try:
-                bracket.narrow(
-                    exact=not any(
-                        r.measures[measure].confidence for r in first + second if r.result
-                    )
-                )
-            except RunInterruptedError:
-                raise
-            except SpnError as error:
-                note = f"the search for a crossing stopped early: {error.diagnostics[0].message}"
-                table = replace(table, complete=False, notes=(*table.notes, Note(note)))
+            is_exact = not any(r.measures[measure].confidence for r in first + second if r.result)
+            table = _narrow(table, bracket, is_exact=is_exact)
             below, above = names if bracket.rising else names[::-1]
             low, high = (table.format_coordinate(over, x) for x in (bracket.low, bracket.high))
             location = f"at {over} = {low}" if low == high else f"between {over} = {low} and {high}"
@@ -158,6 +153,121 @@ def add_crossovers(
                 }
             )
     return table.annotate(crossings=crossings)
+
+
+def add_thresholds(
+    table: ResultTable, points: Sequence[Point], over: str, solver: str | Solver, context: Context
+) -> ResultTable:
+    """Locate the values at which the requirements of ``table = run(points)`` start or stop holding."""
+    point_of = {id(row): point for row, point in zip(table.rows, points, strict=True)}
+    if all(row.meets is False for row in table):
+        return table.annotate(describe_nearest(table), crossings=[])
+    goal = name_requirements(table)
+    crossings = []
+
+    def solve_at(point: Point, x: float) -> float:
+        return _read_certain_margin(_run_at([point], {over: x}, solver, context)[0])
+
+    for fixed, rows in table.along(over):
+        name = fixed[MODEL] if MODEL in table.varying else "The model"
+        subject = name + _describe_fixed(table, fixed)
+        scan = [(row[over], margin) for row in rows if (margin := _read_certain_margin(row))]
+        brackets = _list_brackets(scan, cache(partial(solve_at, point_of[id(rows[0])])))
+        if not brackets:
+            table = table.annotate(f"{subject} {_describe_scan(table, scan, over)}.")
+        for bracket in brackets:
+            # Points without a steady state are always simulated, and say nothing about the others.
+            near = (row for row in rows if row.meets and row[over] in (bracket.low, bracket.high))
+            is_exact = not any(e.confidence for row in near for e in row.measures.values())
+            table = _narrow(table, bracket, is_exact=is_exact)
+            table = table.annotate(
+                f"{subject} meets {goal} {_describe_edge(table, bracket, over)}."
+            )
+            crossings.append(
+                {
+                    "low": bracket.low,
+                    "high": bracket.high,
+                    "at": bracket.root,
+                    "holds": "above" if bracket.rising else "below",
+                    MODEL: fixed[MODEL],
+                    "parameters": {n: v for n, v in fixed.items() if n != MODEL},
+                }
+            )
+    return table.annotate(crossings=crossings)
+
+
+def _read_certain_margin(row: Row) -> float:
+    """Return the least margin of the requirements, or 0 if it is not known whether they hold."""
+    if row.meets is None:
+        return 0.0
+    # Root finding needs finite values, whose sign agrees with the verdict even at a tie.
+    size = min(1.0, max(abs(read_margin(find_least_margin(row))), sys.float_info.min))
+    return size if row.meets else -size
+
+
+def _describe_scan(table: ResultTable, scan: Sequence[tuple[float, float]], over: str) -> str:
+    """Describe a scan in which all decided points have the same verdict."""
+    goal = name_requirements(table)
+    if not scan:
+        return f"may or may not meet {goal}, since no value of {over} could be decided"
+    low, high = (table.format_coordinate(over, x) for x, _ in (scan[0], scan[-1]))
+    span = with_unit(f"{over} = {low} to {high}", table.unit(over)[0])
+    verb = "meets" if scan[0][1] > 0 else "does not meet"
+    return f"{verb} {goal} at {len(scan)} values of {span}. To find the edge, widen the range"
+
+
+def _describe_edge(table: ResultTable, bracket: _Bracket, over: str) -> str:
+    """Return a text such as "up to load = 8.1/s (between 8.0 and 8.2/s)"."""
+    unit, factor = table.unit(over)
+    side = "from" if bracket.rising else "up to"
+    if bracket.root is None:  # Only whole numbers were tried.
+        certain, other = (bracket.high, bracket.low)[:: 1 if bracket.rising else -1]
+        text = f"{side} {table.label({over: certain})}"
+        if bracket.high - bracket.low > 1:
+            text += f", and fails at {table.label({over: other})}; those between are undecided"
+        return text
+    half_width = (bracket.high - bracket.low) / 2 / factor
+    values = (x / factor for x in (bracket.root, bracket.low, bracket.high))
+    if half_width <= EDGE_ROUNDING * abs(bracket.root / factor):
+        return with_unit(f"{side} {over} = {number(next(values), EDGE_DIGITS)}", unit)
+    root, low, high = (with_unit(estimate(x, half_width)[0], unit) for x in values)
+    return f"{side} {over} = {root} (between {low} and {high})"
+
+
+def _run_at(
+    points: Sequence[Point], values: Params, solver: str | Solver, context: Context
+) -> ResultTable:
+    step = run([point.with_params(values) for point in points], solver, context)
+    if step.interrupted:
+        raise KeyboardInterrupt
+    return step
+
+
+def _describe_fixed(table: ResultTable, fixed: Coordinates) -> str:
+    return "".join(f" with {table.label({n: v})}" for n, v in fixed.items() if n != MODEL)
+
+
+def _list_brackets(
+    scan: Sequence[tuple[float, float]], difference: Callable[[float], float]
+) -> list[_Bracket]:
+    """Return the sign changes in a scan, which has a value and its difference for each point."""
+    return [
+        _Bracket(a, b, after > 0, difference)
+        for (a, before), (b, after) in pairwise(scan)
+        if (before > 0) != (after > 0)
+    ]
+
+
+def _narrow(table: ResultTable, bracket: _Bracket, *, is_exact: bool) -> ResultTable:
+    """Narrow a bracket, and return the table with a note if that has to stop early."""
+    try:
+        bracket.narrow(exact=is_exact)
+    except RunInterruptedError:
+        raise
+    except SpnError as error:
+        note = f"the search for a crossing stopped early: {error.diagnostics[0].message}"
+        return replace(table, complete=False, notes=(*table.notes, Note(note)))
+    return table
 
 
 def _difference(pair: Sequence[Row], measure: str) -> float:

@@ -178,8 +178,17 @@ def _evaluate(
     return ExpectationResult(e, left.value, right.value, error, method)
 
 
-def decide(e: Expectation, left: float, right: float, half_width: float | None) -> Outcome:
-    """Decide an expectation from its sides and the half-width of their difference."""
+def decide(
+    e: Expectation,
+    left: float,
+    right: float,
+    half_width: float | None,
+    separation: float = SEPARATION,
+) -> Outcome:
+    """Decide an expectation from its sides and the half-width of their difference.
+
+    The sides must be `separation` half-widths apart, which allows for looking repeatedly.
+    """
     if math.isnan(left) or math.isnan(right):
         return Outcome.UNDECIDED if half_width == math.inf else Outcome.FAIL
     finite = math.isfinite(left) and math.isfinite(right)
@@ -203,10 +212,10 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
         return Outcome.UNDECIDED
     if e.op == "==":
         passes = excess + half_width < tolerance
-        fails = excess - half_width * (1 if half_width < tolerance else SEPARATION) > tolerance
+        fails = excess - half_width * (1 if half_width < tolerance else separation) > tolerance
     else:
-        passes = excess <= -SEPARATION * half_width
-        fails = excess > SEPARATION * half_width
+        passes = excess <= -separation * half_width
+        fails = excess > separation * half_width
     if fails:
         return Outcome.FAIL
     return Outcome.PASS if passes else Outcome.UNDECIDED

@@ -101,7 +101,7 @@ def linear_combination(
         return replace(total, error=numerical or None)
     level = 1 - (1 - confidence) / comparisons
     samples = [result.details.get("pseudo_values", {}).get(measure) for _, result in terms]
-    errors = [w * _rescale_error(e, level) for w, e in weighted]
+    errors = [w * rescale_error(e, level) for w, e in weighted]
     if not all(samples):
         error = math.hypot(*errors) + numerical
     elif len({len(sample) for sample in samples}) > 1:  # cut short: assume the worst correlation
@@ -157,7 +157,7 @@ def significant_difference(
     return gap.value if abs(gap.value) > (gap.error or 0.0) + rounding else 0.0
 
 
-def _rescale_error(estimate: Estimate, confidence: float) -> float:
+def rescale_error(estimate: Estimate, confidence: float) -> float:
     """Return the sampling error at another confidence level."""
     if not estimate.confidence or estimate.error is None:
         return 0.0

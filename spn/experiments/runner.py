@@ -52,6 +52,7 @@ from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.selection import resolve_method
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
+OPERATORS = frozenset("(+-*/")  # Any of these makes the name of a measure an expression.
 STALENESS_COLUMNS = {STALENESS_P99: "quantile(0.99, staleness)", DISCARDED: "P(discarded)"}
 
 
@@ -85,6 +86,8 @@ class Point:
         Whether the whole point fails if one of its measures cannot be computed.
     keeps_discards : bool
         Whether to compute the discarded share beside `measures`, if the model has such a measure.
+    solve : callable, optional
+        Takes the place of :func:`spn.solve`. A checkpoint recognises a dataclass by its fields.
     """
 
     coordinates: Coordinates
@@ -98,6 +101,7 @@ class Point:
     options: Mapping[str, Any] = field(default_factory=dict)
     needs_all_measures: bool = True
     keeps_discards: bool = False
+    solve: Callable[..., Result] | None = None
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -156,7 +160,7 @@ def _add_expressions(model: Model, names: Sequence[str]) -> Model:
     added = []
     for name in names:
         text = STALENESS_COLUMNS.get(name, name)
-        if model.text_definition and name not in declared and "(" in text:
+        if model.text_definition and name not in declared and not OPERATORS.isdisjoint(text):
             added.append(replace(model.text_definition.parse_measure(text), name=name))
     return replace(model, measures=(*model.measures, *added)) if added else model
 
@@ -375,6 +379,7 @@ def _solve_task(task: _Task) -> _Outcome:
                     model.parameters,
                     model.properties,
                     task.solver,
+                    task.point.solve,
                     options,
                     __version__,
                 )
@@ -383,7 +388,8 @@ def _solve_task(task: _Task) -> _Outcome:
                     # An override may matter only at other points; see describe_unused.
                     model = replace(model, overrides=())
                     options = _assign_seed(task, model)
-                    result = solve(replace(model, sweeps=()), task.solver, **options)
+                    solve_model = task.point.solve or solve
+                    result = solve_model(replace(model, sweeps=()), task.solver, **options)
                 if task.point.needs_all_measures:
                     result.require_all_measures()
                 outcome.result = result

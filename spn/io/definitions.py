@@ -12,7 +12,7 @@ from typing import Any
 
 from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.immutable import immutable
-from spn.core.measure import Measure
+from spn.core.measure import Expectation, Measure
 from spn.core.model import RECORDED_STEPS, Definition, Model, Override, TextDefinition
 from spn.core.training import STEP, is_training
 from spn.io.files import Files
@@ -23,7 +23,7 @@ from spn.lang.build import Instantiation
 from spn.lang.dependencies import has_effect
 from spn.lang.elaborate import elaborate
 from spn.lang.overrides import Params
-from spn.lang.syntax.ast import File, Param
+from spn.lang.syntax.ast import Expect, File, Param
 from spn.lang.syntax.parse import parse as parse_text
 from spn.structural.extrapolation import flag_extrapolation
 
@@ -112,11 +112,28 @@ class ModelText(TextDefinition):
         query = parse_text(make_source("<query>", f"measure {unique_name} = {text}"))
         if len(query.statements) != 1:
             raise make_error(ModelError, "E0101", f"expected one measure expression, got {text!r}")
+        model = self._build_with(query)
+        return replace(next(m for m in model.measures if m.name == unique_name).unfold(), name=text)
+
+    def parse_condition(self, text: str) -> tuple[Model, Expectation]:
+        """Parse what may follow ``expect``, except ``where``. Return it after the whole model."""
+        source = make_source("<requirement>", f"expect {text}")
+        help = "write one comparison, such as `wait <= 2 min`. For several conditions, repeat --require"
+        try:
+            query = parse_text(source)
+        except ModelError as error:
+            raise ModelError(replace(error.diagnostics[0], help=help)) from None
+        statement, *others = query.statements
+        if others or not isinstance(statement, Expect) or statement.where:
+            raise make_error(ModelError, "E0101", f"{text!r} is not one comparison", help=help)
+        model = self._build_with(query)
+        return model, model.expectations[-1].compact
+
+    def _build_with(self, query: File) -> Model:
         file = replace(self.file, statements=(*self.file.statements, *query.statements))
-        model = elaborate(
+        return elaborate(
             self.check(file, self.instance.name, self.files.base, self.settings).instance
         )
-        return replace(next(m for m in model.measures if m.name == unique_name).unfold(), name=text)
 
 
 @immutable(eq=False, repr=False)

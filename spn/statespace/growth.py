@@ -43,6 +43,7 @@ _UNKNOWN = frozenset({math.nan})
 MAX_NAMED = 4  # places in a note
 # A finite limit is accepted if the simulated value is this close to it; the value is a judgement.
 AGREEMENT = 0.01
+UNSETTLED = "unsettled"  # In the details of a result, the values that the run had reached.
 
 
 def find_limit(body: Node, net: Net, growing: Collection[str]) -> float | None:
@@ -168,4 +169,10 @@ def apply_growth(result: Result, model: Model) -> Result:
         is_obsolete = note.measures and all(m in decided or m in unknown for m in note.measures)
         if note.kind not in GROWTH_KINDS and not is_obsolete:
             notes.append(note)
-    return replace(result, measures={**result.measures, **decided, **unknown}, notes=tuple(notes))
+    reached = {name: e.value for name, e in result.measures.items() if e.is_provisional}
+    return replace(
+        result,
+        measures={**result.measures, **decided, **unknown},
+        details={**result.details, UNSETTLED: reached},
+        notes=tuple(notes),
+    )

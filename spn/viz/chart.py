@@ -21,6 +21,7 @@ Kind = Literal[
     "spans",
     "measured",
     "cells",
+    "rings",
 ]
 
 
@@ -54,7 +55,8 @@ class Series:
         "line" (markers and an interval band), "measured" (large markers),
         "curve", "step", "points", "band" (from ``low`` to
         ``high``), "ideal" (dashed reference line), "bars" (``x`` holds category indices),
-        "cumulative" (a distribution function) or "cells" (positions on a map, with ``labels``).
+        "cumulative" (a distribution function), "cells" (positions on a map, with ``labels``) or
+        "rings" (around points of other series).
     colour : int, optional
         Index into the palette; by default the position in the chart.
     unstable : tuple of float
@@ -139,7 +141,7 @@ def table(chart: Chart) -> Table:
     ):
         names = "", "setting", chart.x.title, chart.y.title
         return Table(tuple(map(Column, names)), points, chart.title)
-    series = [s for s in chart.series if s.kind != "ideal"]
+    series = [s for s in chart.series if s.kind not in ("ideal", "rings")]
     keys = list(dict.fromkeys(x for s in series for x in s.x))
     if not chart.categories:
         keys.sort()

@@ -1,21 +1,27 @@
-"""Charts that only a comparison has: a map of the best model, and distributions of staleness."""
+"""What only a comparison plots: a map of the best model, staleness, and the limits of requirements."""
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import count
 from typing import Any
 
 import numpy as np
 
-from spn.core.formatting import label_with_unit, percent
+from spn.core.formatting import label_with_unit, number, percent, with_unit
 from spn.core.measure import STALENESS
-from spn.core.result_table import MODEL, ResultTable, Row
+from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series
 
 MAX_CURVES = 8  # with more rows than this, each model shows only its last one
 SHOWN_SHARE = 0.999  # The axis ends where every curve has reached this share.
+# Indices into the palette: black, green and orange.
+LIMIT_COLOUR = 6
+MEETS_COLOUR = 2
+ANSWER_COLOUR = 4
 
 
 def list_maps(table: ResultTable) -> list[Chart]:
@@ -114,3 +120,79 @@ def _name_row(table: ResultTable, row: Row) -> str:
 def _get_shares(row: Row) -> list[float]:
     shares: list[float] = row.result.details.get(STALENESS, []) if row.result else []
     return shares
+
+
+def list_limited(table: ResultTable) -> list[str]:
+    """Return the measures on which the requirements of a comparison set a limit."""
+    findings = (finding for row in table for finding in row.findings.values())
+    return list(dict.fromkeys(finding["measure"] for finding in findings if finding["measure"]))
+
+
+def mark_line_chart(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
+    """Add the limits on a measure, a ring around each point that meets them all, and the answer."""
+    if REQUIREMENTS not in table.details:
+        return chart
+    factor = table.unit(x)[1]
+    rows = [r for r in table if y in r.measures and isinstance(r.coordinates.get(x), int | float)]
+    rows.sort(key=lambda row: row[x])
+    marks: dict[tuple[Any, ...], Series] = {}
+    for _, curve in replace(table, rows=tuple(rows)).along(x):
+        for line in _list_limits(table, y, [(row[x] / factor, row) for row in curve]):
+            marks.setdefault((line.name, frozenset(line.y)), line)
+    series = list(marks.values())
+
+    def locate(name: str, chosen: Sequence[Row], **style: Any) -> None:
+        values = [row[y] / table.measures[y].unit_factor for row in chosen]
+        if values:
+            at = tuple(row[x] / factor for row in chosen)
+            series.append(Series(name=name, x=at, y=tuple(values), **style))
+
+    noun = "requirement" if len(table.details[REQUIREMENTS]) == 1 else "requirements"
+    meeting = [row for row in rows if row.meets]
+    undecided = [row for row in rows if row.meets is None]
+    locate(f"meets the {noun}", meeting, kind="rings", colour=MEETS_COLOUR)
+    locate("undecided", undecided, kind="rings", colour=ANSWER_COLOUR)
+    answer = [row for row in rows if row.coordinates in table.details.get("answer", ())]
+    if len(answer) == 1:
+        name = f"answer: {table.label(answer[0].coordinates, table.varying)}"
+        locate(name, answer, kind="measured", colour=ANSWER_COLOUR)
+    elif answer != meeting:  # A range needs no marks besides its rings.
+        locate("candidates", answer, kind="measured", colour=ANSWER_COLOUR)
+    heights = [v for s in chart.series for v in s.y if math.isfinite(v)] or [0.0]
+    for crossing in table.details.get("crossings", ()):
+        edge = crossing["at"] or crossing["low" if crossing["holds"] == "below" else "high"]
+        name = f"{x} = {with_unit(number(edge / factor, 4), table.unit(x)[0])}"
+        line = Series(name=name, x=(edge / factor,) * 2, y=(min(heights), max(heights)))
+        series.append(replace(line, kind="ideal", colour=ANSWER_COLOUR))
+    return replace(chart, series=(*chart.series, *series))
+
+
+def mark_bar_chart(table: ResultTable, chart: Chart, rows: Sequence[Row], y: str) -> Chart:
+    """Add the limits on a measure to a chart with one bar for each row, and the verdicts."""
+    if REQUIREMENTS not in table.details:
+        return chart
+    edges = [(k + side, row) for k, row in enumerate(rows) for side in (-0.5, 0.5)]
+    words = {True: "meets", False: "fails", None: "undecided"}
+    names = zip(chart.categories, rows, strict=True)
+    return replace(
+        chart,
+        series=(*chart.series, *_list_limits(table, y, edges)),
+        categories=tuple(f"{name} ({words[row.meets]})" for name, row in names),
+        flat=True,
+    )
+
+
+def _list_limits(table: ResultTable, y: str, points: Sequence[tuple[float, Row]]) -> list[Series]:
+    """Return a line for each limit on a measure. A limit may differ from point to point."""
+    lines = defaultdict(list)
+    for position, row in points:
+        for text, finding in row.findings.items():
+            for k, limit in enumerate(finding["limits"] if finding["measure"] == y else ()):
+                # The two ends of a tolerance share one entry in the legend.
+                lines["" if k else text, text].append((position, limit))
+    series = []
+    for (name, _), corners in lines.items():
+        x, limits = zip(*corners, strict=True)
+        heights = tuple(limit / table.measures[y].unit_factor for limit in limits)
+        series.append(Series(name=name, x=x, y=heights, kind="ideal", colour=LIMIT_COLOUR))
+    return series

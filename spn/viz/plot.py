@@ -40,7 +40,13 @@ from spn.core.note import GROWTH_KINDS
 from spn.core.result import MIN_SHORTFALL, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series
-from spn.viz.comparison import list_maps, list_staleness_charts
+from spn.viz.comparison import (
+    list_limited,
+    list_maps,
+    list_staleness_charts,
+    mark_bar_chart,
+    mark_line_chart,
+)
 from spn.viz.diagram.draw import choose_format
 
 if TYPE_CHECKING:
@@ -253,6 +259,8 @@ def table_charts(
     candidates = table.varying or table.coordinates or [""]
     axis = x or table.x or next((name for name in candidates if name in numeric), candidates[-1])
     measures = y or ([table.measure] if table.measure else [*table.measures][:MAX_CHARTS])
+    if not y:
+        measures = list(dict.fromkeys([*measures, *list_limited(table)]))
     for name, columns in (
         (axis, [*table.coordinates, *table.measures]),
         *((name, [*table.measures]) for name in measures),
@@ -350,7 +358,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
     shortfalls = [1 - v * first.unit_factor for v in ys]
     is_near_one = min(shortfalls) > -MIN_SHORTFALL and MIN_SHORTFALL < max(shortfalls) < 0.1
     is_availability = first.unit in ("", "%") and is_near_one
-    return Chart(
+    chart = Chart(
         title=y,
         x=Axis(
             title=label_with_unit(x, unit), whole=all(v.is_integer() for v in xs), log=is_geometric
@@ -362,6 +370,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         ),
         series=tuple(series),
     )
+    return mark_line_chart(table, chart, x, y)
 
 
 def _is_unstable(row: Row) -> bool:
@@ -402,7 +411,7 @@ def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
     for name, rows in _list_series_rows(table, x):
         labels = tuple(table.format_coordinate(x, row.coordinates.get(x)) for row in rows)
         bars = _estimate_series("", range(len(rows)), rows, y, first.unit_factor)
-        yield Chart(
+        chart = Chart(
             title=name or y,
             x=Axis(title=x),
             y=Axis(title=label_with_unit(y, first.unit)),
@@ -411,6 +420,7 @@ def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
             flat=max(map(len, labels)) > MAX_TICK_LABEL and not is_binned,
             is_binned=is_binned,
         )
+        yield mark_bar_chart(table, chart, rows, y)
 
 
 def _histogram_chart(table: ResultTable) -> Chart:

@@ -159,7 +159,10 @@ def _draw(axes: Axes, chart: Chart) -> None:
     if chart.x.ticks:
         _draw_map(axes, chart)
     elif chart.categories:
-        _bars(axes, chart)
+        _bars(axes, replace(chart, series=tuple(s for s in chart.series if s.kind != "ideal")))
+        for s in chart.series:
+            if s.kind == "ideal":
+                _series(axes, replace(s, x=s.y, y=s.x) if chart.flat else s, s.colour or 0, 1)
     else:
         patterns = _choose_patterns(chart)
         for i, s in enumerate(chart.series):
@@ -297,7 +300,7 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
     match s.kind:
         case "ideal":
             colour = GREY if s.colour is None else colour
-            axes.plot(s.x, s.y, color=colour, linestyle=style, linewidth=1, zorder=1, label=name)
+            axes.plot(s.x, s.y, color=colour, linestyle=style, linewidth=1, zorder=1.5, label=name)
         case "band":
             axes.fill_between(
                 s.x, s.low, s.high, color=COLOURS[5], alpha=0.25, linewidth=0, label=name
@@ -308,6 +311,11 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
             axes.plot(s.x, s.y, color=colour, linestyle=style, label=name)
         case "points":
             axes.plot(s.x, s.y, "o", color=colour, markersize=3, label=name)
+        case "rings":
+            ring = {"markersize": 13, "markerfacecolor": "none", "markeredgewidth": 1.2}
+            axes.plot(
+                s.x, s.y, "o", color=colour, zorder=4, label=name, clip_on=False, **cast(Any, ring)
+            )
         case "measured":
             axes.plot(
                 s.x,

@@ -575,7 +575,7 @@ function createPlotOption(text, kind, parameter = "") {
 }
 
 function showPlotTools() {
-  const { measure, kind, parameter, values } = state.plot;
+  const { measure, kind, parameter, values, limit } = state.plot;
   for (const menu of findAll("[name=measure]")) {
     const isOfPlot = Boolean(menu.closest("#plot"));
     const names = isOfPlot && kind === "distribution" ? state.distributions : state.measures;
@@ -601,14 +601,23 @@ function showPlotTools() {
     find("[name=over]").value = values;
     if (kind) find("#plot .tools").scrollIntoView({ block: "nearest" });
   });
+  const limitField = find("[name=limit]");
+  updateIfChanged(limitField, [kind, limit], () => {
+    limitField.parentElement.hidden = kind !== "parameter";
+    limitField.value = limit;
+  });
 }
 
-for (const menu of findAll("[name=measure]")) menu.onchange = () => changePlot({ measure: menu.value });
+for (const menu of findAll("[name=measure]")) {
+  // A limit belongs to the measure for which it was entered.
+  menu.onchange = () => changePlot({ measure: menu.value, limit: "" });
+}
 for (const field of findAll("#run input")) {
   field.onchange = () => change({ option: field.name, value: field.value });
 }
 find("[name=axis]").onchange = (event) => event.target.selectedOptions[0].choose();
 find("[name=over]").onchange = (event) => changePlot({ values: event.target.value });
+find("[name=limit]").onchange = (event) => changePlot({ limit: event.target.value });
 find("#copies select").onchange = (event) => change({ node: [state.node[0], event.target.value] });
 findAll(".panel").forEach(activatePanel);
 findAll(".diagram").forEach(activateDiagram);

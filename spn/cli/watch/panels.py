@@ -16,7 +16,7 @@ from spn.cli.watch.controls import list_controls
 from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
 from spn.core import budget
 from spn.core.display import ResultBlock
-from spn.core.errors import AnalysisError, DataError, SpnError, make_error, render
+from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, make_error, render
 from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.text import name as quote
@@ -393,21 +393,41 @@ def compare_models(task: Task, report: Report) -> Panel:
 def plot_over_parameter(task: Task, report: Report) -> Panel:
     """Plot a measure of one or several models over the values of a parameter."""
     options: PlotOptions = task.options
+    required = _complete_limit(task, options)
     table = _compare(
         task,
         options.measure,
+        require=required,
         grid={options.parameter: list(map(str, parse_values(options.values)))},
         guarantees=False,
         progress=lambda done, total: report(Panel(progress=f"{done} of {total} points")),
     )
-    chart = table_charts(table)[0]
-    flags = ["--over", f"{options.parameter}={options.values}", "--measure", table.measure]
+    charts = table_charts(table)
+    flags = ["--over", f"{options.parameter}={options.values}"]
+    if options.measure or not required:
+        flags += ["--measure", table.measure]
+    answer: tuple[str, ...] = ()
+    if required:
+        flags += ["--require", required]
+        answer = table.summary
     flags += [*_format_options(task), "-o", "plot.svg"]
     return Panel(
-        blocks=(chart, *_list_caveats(table)),
-        figure=Plot((chart,)),
+        blocks=(*answer, *charts, *_list_caveats(table)),
+        figure=Plot(charts),
         command=_format_command("compare", task.revisions, *flags),
     )
+
+
+def _complete_limit(task: Task, options: PlotOptions) -> str | None:
+    """Return the condition that the limit of a plot stands for, if there is one."""
+    limit = options.limit.strip()
+    if limit and set(limit).isdisjoint("<>="):
+        message = f"{limit} could be an upper or a lower limit"
+        raise make_error(ModelError, "E0101", message, help=f"write <= {limit} or >= {limit}")
+    if limit.startswith(("<", ">", "=")):
+        first = _add_default_measures(_load(task.revisions[0])).measure_names[0]
+        return f"{options.measure or first} {limit}"
+    return limit or None
 
 
 def _compare(task: Task, measure: str, **options: Any) -> ResultTable:

@@ -138,9 +138,12 @@ class PlotOptions:
         What the x axis shows. It is empty if there is no plot.
     values : str
         The values of `parameter` as for ``--over``, or the last time as for ``--transient``.
+    limit : str
+        A condition as for ``--require``. It may leave out the plotted measure, as ``<= 2 min`` does.
     """
 
     measure: str = ""
     kind: str = ""
     parameter: str = ""
     values: str = ""
+    limit: str = ""

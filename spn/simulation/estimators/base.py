@@ -758,9 +758,9 @@ class Estimation:
             yield note_undefined(undefined)
         if assessment.unseen:
             yield Note(
-                f"{', '.join(assessment.unseen)}: the estimate was never seen to vary in "
-                f"{self.control.firings:,} firings, though it may be possible; the interval "
-                "assumes Poisson events, and is infinite if no bound is known",
+                f"{', '.join(assessment.unseen)}: the estimate was never seen to vary, though that "
+                "may be possible; the interval assumes Poisson events, and is infinite if no bound "
+                "is known",
                 NoteKind.ROUGH_INTERVAL,
                 tuple(assessment.unseen),
             )

@@ -1,0 +1,321 @@
+"""Whether one point of an experiment meets its requirements.
+
+A *requirement* is a condition on measures, such as ``wait <= 2 min``, and is written like an
+``expect`` statement. At each point it holds, fails or is undecided. A point *meets* the
+requirements if all of them hold.
+
+A simulation runs until its interval lies on one side of the limit, so a point that is far from the
+limit needs only a short run. Each look at an interval is a chance to be wrong, and one wrong point
+can change the answer. All points, requirements and looks therefore share the error probability
+(Bonferroni). For example, 12 points and one requirement at 95 % lead to intervals of 99.96 %.
+
+The *margin* of a requirement is the distance from its limit, relative to that limit. A wait of 3 min
+has the margin -0.5 against a limit of 2 min.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import product
+from typing import Any
+
+from spn.core import budget
+from spn.core.errors import ModelError, make_error
+from spn.core.expr.nodes import constant
+from spn.core.expr.units import name_base_unit, read_literal_unit
+from spn.core.immutable import immutable
+from spn.core.measure import Expectation, Measure, Passage, atoms
+from spn.core.model import Model
+from spn.core.note import NoteKind
+from spn.core.result import Estimate, Result, Verdict
+from spn.core.result_table import REQUIREMENTS, Row
+from spn.experiments.expectations import Outcome, decide
+from spn.experiments.paired import rescale_error
+from spn.simulation.estimators.base import PRECISION
+from spn.simulation.estimators.transient import measure_kinds
+from spn.solvers import Solver, solve
+from spn.solvers.auto.options import SIMULATION_OPTIONS, check_targets
+from spn.solvers.auto.selection import resolve_method
+from spn.solvers.base import unused_option_note
+from spn.statespace.growth import UNSETTLED, find_limit
+
+# A sample grows by a factor of 1.6 between two looks, so 20 looks span 10^5 to 10^9 firings.
+LOOKS = 20
+# A value that equals its limit is never decided. Unless the user sets a precision or a limit, a run
+# ends at this relative half-width or after these firings, which take a few seconds.
+RESOLUTION = 0.001
+MAX_FIRINGS = 40_000_000
+# The convergence rules prolong a run whose estimate is doubtful, however far it is from the limit. A
+# first run therefore ends after these firings, which suffice to detect an overload.
+FIRST_FIRINGS = 5_000_000
+# An estimate that rests on a few episodes is taken to be right within this factor, by judgement. A
+# help desk with 12 agents for a load of 3 seldom has a queue, but plainly meets a limit of a minute.
+ROUGH_FACTOR = 10
+CONFIDENCE = 0.95
+HOLDS = {Outcome.PASS: True, Outcome.FAIL: False, Outcome.UNDECIDED: None}
+
+Estimates = Mapping[str, Estimate]
+
+
+@immutable()
+class Requirement:
+    """A condition in the scope of one model, with a measure for each side that is not a number."""
+
+    text: str
+    condition: Expectation
+    measures: tuple[Measure, ...]
+
+    def read_sides(self, estimates: Estimates) -> tuple[float, float, float | None]:
+        """Return the values of both sides, and the half-width of their difference."""
+        values = []
+        error = 0.0
+        bodies = self.condition.left, self.condition.right
+        for name, body in zip(self.condition.sides, bodies, strict=True):
+            if (value := constant(body)) is not None:
+                values.append(float(value))
+                continue
+            estimate = estimates[name]
+            values.append(estimate.value)
+            # Adding the errors allows for any correlation.
+            error += math.inf if estimate.is_provisional else (estimate.error or 0.0)
+        return values[0], values[1], error or None
+
+    def holds(self, estimates: Estimates) -> bool | None:
+        """Return whether the condition holds, or None if the intervals leave that open."""
+        if any(measure.name not in estimates for measure in self.measures):
+            return None  # Each kind of measure has a run of its own.
+        return HOLDS[decide(self.condition, *self.read_sides(estimates), separation=1)]
+
+    def describe(self, estimates: Estimates) -> dict[str, Any]:
+        """Return the measure, the limits on it, and the margin with its error."""
+        condition = self.condition
+        left, right, error = self.read_sides(estimates)
+        is_reversed = not self.measures or self.measures[0].name != condition.sides[0]
+        limit = left if is_reversed else right
+        limits = [limit]
+        if condition.op == "==":
+            tolerance = float(condition.tolerance) * (1 if condition.absolute else abs(right))
+            limits = [limit - tolerance, limit + tolerance]
+            slack = tolerance - abs(left - right)
+        elif condition.op.startswith("<"):
+            slack = right - left
+        else:
+            slack = left - right
+        scale = abs(limit) or 1.0
+        return {
+            "measure": self.measures[0].name if self.measures else None,
+            "limits": limits,
+            "margin": slack / scale,
+            "error": (error or 0.0) / scale,
+        }
+
+
+def parse_requirement(model: Model, text: str) -> Requirement:
+    """Read a condition in the scope of a model, or raise ModelError."""
+    definition = model.text_definition
+    if definition is None:
+        message = f"a requirement needs a model in the spn language, which {model.name} is not"
+        help = "convert it with `spn export FILE -o model.spn`"
+        raise make_error(ModelError, "E0904", message, help=help)
+    scope, condition = definition.parse_condition(text)
+    declared = {measure.name: measure for measure in scope.measures}
+    measures = []
+    sides = zip(condition.sides, (condition.left, condition.right), strict=True)
+    for (name, body), other in zip(sides, reversed(condition.sides), strict=True):
+        if name in declared:
+            measures.append(declared[name])
+            _check_percentage(declared[name], other)
+        elif constant(body) is None:
+            measures.append(_show_in_unit_of(definition.parse_measure(name), other))
+    return Requirement(text, condition, tuple(measures))
+
+
+def _check_percentage(measure: Measure, limit: str) -> None:
+    """Reject ``answered >= 90`` for a measure that is shown in %, since it would mean 9000 %."""
+    if measure.unit == "%" and read_literal_unit(limit) == ("", 1) and float(limit) >= 1:
+        message = f"{measure.name} is in %, but its limit {limit} has no unit"
+        raise make_error(ModelError, "E0301", message, help=f"write {limit} %")
+
+
+def _show_in_unit_of(measure: Measure, limit: str) -> Measure:
+    """Give a measure the unit in which its limit is written, such as ms for ``200 ms``."""
+    unit, factor = read_literal_unit(limit) or ("", 1.0)
+    if unit and name_base_unit(unit, factor) == measure.unit:
+        return replace(measure, unit=unit, unit_factor=factor)
+    return measure
+
+
+@immutable(kw_only=True)
+class RequirementCheck:
+    """A replacement for :func:`spn.solve` that also decides requirements.
+
+    The result has a verdict for each requirement in ``properties``, and the data of
+    :meth:`Requirement.describe` in ``details["requirements"]``.
+
+    Attributes
+    ----------
+    texts : tuple of str
+        The requirements.
+    n_points : int
+        The number of points that share the error probability.
+    ranked : str
+        The measure by which the points are ranked, if any. It needs the usual precision, unless
+        the point fails.
+    max_firings : int
+        The limit on a simulation, unless the user has set a precision or a limit.
+    """
+
+    texts: tuple[str, ...]
+    n_points: int
+    ranked: str = ""
+    max_firings: int = MAX_FIRINGS
+
+    def __call__(self, model: Model, method: str | Solver, **given: Any) -> Result:
+        """Solve a model for its own measures and those of the requirements."""
+        check_targets(given)
+        requirements = [parse_requirement(model, text) for text in self.texts]
+        measures = {m.name: m for m in model.measures}
+        measures |= {m.name: m for requirement in requirements for m in requirement.measures}
+        model = replace(model, measures=tuple(measures.values()))
+        solver_type = resolve_method(method, given)
+        accepted = solver_type.option_names() if solver_type else SIMULATION_OPTIONS
+        is_finished = partial(self._is_finished, requirements, given)
+        sequential = {"confidence": self._choose_confidence(given), "until": is_finished}
+        for limit in self._list_limits(model, given):
+            added = {name: x for name, x in (sequential | limit).items() if name in accepted}
+            result = solve(model, method, **given | added).require_all_measures()
+            verdicts = {r.text: _decide_finally(r, result, model) for r in requirements}
+            was_cut_short = limit and limit.keys() <= accepted and not result.converged
+            if result.interrupted or not (was_cut_short and self._needs_more(result, verdicts)):
+                break
+        return _add_verdicts(result, requirements, verdicts)
+
+    def _choose_confidence(self, given: Mapping[str, Any]) -> float:
+        """Return the level of the intervals, rounded up to a number such as 0.9996."""
+        n_chances = self.n_points * len(self.texts) * LOOKS
+        # Only one end of an interval can cause a wrong decision.
+        risk = 2 * (1 - given.get("confidence", CONFIDENCE)) / n_chances
+        step = 10 ** math.floor(math.log10(risk))
+        return float(1 - step * math.floor(risk / step))
+
+    def _list_limits(self, model: Model, given: Mapping[str, Any]) -> list[dict[str, float]]:
+        """Return the limits of a first, short run, and of the longer one that may follow it."""
+        if given.keys() & {"max_firings", "replications"}:
+            return [{}]
+        # The runs for different kinds of measures share a limit.
+        n_runs = len({kind for m in model.measures for kind in measure_kinds(m.compact.body)}) or 1
+        first = {"max_firings": n_runs * FIRST_FIRINGS}
+        if given.keys() & {"precision", "absolute"} or math.isfinite(budget.remaining()):
+            return [first, {}]
+        if self.max_firings <= FIRST_FIRINGS:
+            return [first]
+        return [first, {"max_firings": n_runs * self.max_firings}]
+
+    def _needs_more(self, result: Result, verdicts: Mapping[str, bool | None]) -> bool:
+        """Return whether a run that has reached its limit should be repeated with a higher one."""
+        if False in verdicts.values():
+            return False
+        # A queue that has stayed empty for so long is unlikely to get an interval in the longer run.
+        may_improve = any(e.is_provisional or e.error != math.inf for e in result.measures.values())
+        return may_improve and (None in verdicts.values() or bool(self.ranked))
+
+    def _is_finished(
+        self, requirements: Sequence[Requirement], given: Mapping[str, Any], estimates: Estimates
+    ) -> bool:
+        """Return whether a run can stop. It has the estimates of only one kind of measure."""
+        verdicts = [requirement.holds(estimates) for requirement in requirements]
+        if False in verdicts:
+            return True
+        targets = {self.ranked: PRECISION}
+        for requirement, verdict in zip(requirements, verdicts, strict=True):
+            if verdict is None:
+                targets |= {measure.name: RESOLUTION for measure in requirement.measures}
+        return all(
+            _is_precise(estimate, targets[name], given)
+            for name, estimate in estimates.items()
+            if name in targets
+        )
+
+
+def _is_precise(estimate: Estimate, default: float, given: Mapping[str, Any]) -> bool:
+    """Return whether the ordinary interval of an estimate meets the user's target, or a default."""
+    error = rescale_error(estimate, given.get("confidence", CONFIDENCE))
+    if given.keys() & {"precision", "absolute"}:
+        relative = given.get("precision", 0.0) * abs(estimate.value)
+        return bool(error <= max(relative, given.get("absolute", 0.0)))
+    return error <= default * abs(estimate.value)
+
+
+def _decide_finally(requirement: Requirement, result: Result, model: Model) -> bool | None:
+    """Decide a requirement after its run, even by a doubtful estimate that is far from the limit."""
+    verdict = requirement.holds(result.measures)
+    if verdict is not None:
+        return verdict
+    names = [measure.name for measure in requirement.measures]
+    choices = [_list_plausible(measure, result, model) for measure in requirement.measures]
+    verdicts = {requirement.holds(dict(zip(names, x, strict=True))) for x in product(*choices)}
+    return verdicts.pop() if len(verdicts) == 1 else None
+
+
+def _list_plausible(measure: Measure, result: Result, model: Model) -> list[Estimate]:
+    """Return values that span what a measure may be, or else only its estimate."""
+    estimate = result.measures[measure.name]
+    if not estimate.is_provisional:
+        return [estimate]
+    body = measure.unfold().body
+    queues = [*result.growing_places, *result.list_subjects(NoteKind.DRIFT)]
+    limit = find_limit(body, model.net.unfold(), queues) if queues else None
+    reached = result.details.get(UNSETTLED, {}).get(measure.name)
+    if limit is not None and reached is not None:
+        # No run shows whether a queue at load 1 would settle in the end. Its waits are, however,
+        # between those so far and those of a queue that grows for ever.
+        return [Estimate(value=x) for x in (reached, limit) if not math.isnan(x)] or [estimate]
+    has_few_episodes = any(
+        note.kind is NoteKind.UNRELIABLE_INTERVAL and measure.name in note.measures
+        for note in result.notes
+    )
+    # The mean time until an event may be infinite without any other sign of it.
+    if has_few_episodes and not any(isinstance(atom, Passage) for atom in atoms(body)):
+        value = estimate.value
+        ends = estimate.low, estimate.high, value / ROUGH_FACTOR, value * ROUGH_FACTOR
+        return [Estimate(value=x) for x in (value, *ends)]
+    return [estimate]
+
+
+def _add_verdicts(
+    result: Result, requirements: Sequence[Requirement], verdicts: Mapping[str, bool | None]
+) -> Result:
+    """Record the verdicts, and drop the notes on a precision that the requirements do not need."""
+    if False in verdicts.values():  # The run has not waited for the other requirements.
+        verdicts = {text: holds for text, holds in verdicts.items() if holds is not None}
+    properties = {text: Verdict(holds=holds, claim=text) for text, holds in verdicts.items()}
+    findings = {r.text: r.describe(result.measures) for r in requirements if r.text in verdicts}
+    unused = unused_option_note("confidence", result.method)
+    notes = [note for note in result.notes if note != unused]
+    is_sound = not any(estimate.is_provisional for estimate in result.measures.values())
+    is_simulated = result.seed is not None and not result.interrupted
+    is_finished = is_simulated and (is_sound or None not in verdicts.values())
+    if is_finished:
+        notes = [note for note in notes if note.measures or note.kind is not NoteKind.SHORT_RUN]
+        notes = [note for note in notes if note.kind is not NoteKind.NOT_CONVERGED]
+    return replace(
+        result,
+        converged=result.converged or is_finished,
+        properties={**result.properties, **properties},
+        details={**result.details, REQUIREMENTS: findings},
+        notes=tuple(notes),
+    )
+
+
+def find_least_margin(row: Row) -> Mapping[str, Any]:
+    """Return the finding of the requirement that a solved point is furthest from meeting."""
+    return min(row.findings.values(), key=read_margin)
+
+
+def read_margin(finding: Mapping[str, Any]) -> float:
+    """Return a margin. A value that is unknown, as under overload, is as far off as any can be."""
+    margin: float = finding["margin"]
+    return -math.inf if math.isnan(margin) else margin

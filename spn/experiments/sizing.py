@@ -1,0 +1,261 @@
+"""The answer to a set of requirements: which points of a table meet them, and which is best.
+
+:mod:`spn.experiments.requirements` decides each point. No measure is assumed to be monotone, so the
+sentences here only describe the verdicts. An undecided point may or may not meet the requirements.
+If that could change the answer, both candidates are named.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import combinations, groupby
+
+from spn.core.formatting import count, join_names, with_unit
+from spn.core.grouping import group_pairs
+from spn.core.note import GROWTH_KINDS
+from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
+from spn.experiments.leaders import EXTREMES, leaders
+from spn.experiments.requirements import find_least_margin, read_margin
+
+MAX_NAMED = 5  # points in a sentence
+DIGITS = 4
+AIMS = {1: "small", -1: "large"}
+
+
+def name_requirements(table: ResultTable) -> str:
+    """Refer to the requirements of a table in a sentence."""
+    texts = table.details[REQUIREMENTS]
+    if len(texts) == 1:
+        return f"`{texts[0]}`"
+    return "both requirements" if len(texts) == 2 else f"all {len(texts)} requirements"
+
+
+def add_answer(table: ResultTable, sizes: Sequence[str], signs: Sequence[int]) -> ResultTable:
+    """Say which points meet the requirements, in sentences and in ``details["answer"]``.
+
+    With `signs`, the answer has the highest (1) or the lowest (-1) value of the table's measure.
+    Without, it has the least generous values of `sizes`, the numeric parameters that vary.
+    """
+    # A value that the model has rejected was never converted to a number.
+    valid = (row for row in table if all(isinstance(row[n], int | float) for n in sizes))
+    answer, sentences = _find_answer(replace(table, rows=tuple(valid)), sizes, signs)
+    return table.annotate(
+        *sentences, *_describe_undecided(table), answer=[dict(row.coordinates) for row in answer]
+    )
+
+
+def _find_answer(
+    table: ResultTable, sizes: Sequence[str], signs: Sequence[int]
+) -> tuple[list[Row], list[str]]:
+    goal = name_requirements(table)
+    if all(row.meets is False for row in table):
+        return [], [describe_nearest(table)]
+    if signs:
+        answer = _find_best(table, signs[0])
+        sentences = [_describe_best(table, goal, signs)]
+    elif len(table.varying) > 1:
+        answer = _find_frontier(table, sizes)
+        sentences = [_describe_frontier(table, goal, sizes, answer)]
+    elif sizes:
+        answer, sentence = _describe_curve(table, goal, sizes[0], table.rows)
+        sentences = [sentence]
+    else:
+        answer = list(table.rows)
+        verdict = "meets" if answer[0].meets else "may or may not meet"
+        sentences = [f"{_name_points(table, answer)} {verdict} {goal}."]
+    if len(sizes) == 1 and table.varying == [MODEL, *sizes]:
+        for others, rows in table.along(sizes[0]):
+            _, sentence = _describe_curve(table, goal, sizes[0], rows)
+            sentences.append(f"In {others[MODEL]}, {sentence[0].lower()}{sentence[1:]}")
+    return answer, sentences
+
+
+def _name_points(table: ResultTable, rows: Sequence[Row], conjunction: str = "or") -> str:
+    """List points, as in "agents = 5 or 6", or "(ring, workers = 8) or (ssp, workers = 4)"."""
+    first, *others = names = table.varying or [MODEL]
+    if not others and first in table.units:
+        return f"{first} = {_list_values(table, first, rows, conjunction)}"
+    labels = [table.label(row.coordinates, names) for row in rows]
+    if others and len(labels) > 1:
+        labels = [f"({label})" for label in labels]
+    return _join(labels, conjunction)
+
+
+def _list_values(table: ResultTable, name: str, rows: Sequence[Row], conjunction: str) -> str:
+    values = [table.format_coordinate(name, row[name]) for row in rows]
+    return _join([with_unit(value, table.unit(name)[0]) for value in values], conjunction)
+
+
+def _join(names: list[str], conjunction: str) -> str:
+    if len(names) > MAX_NAMED:
+        names = [*names[: MAX_NAMED - 1], f"{len(names) - MAX_NAMED + 1} others"]
+    *others, last = names
+    return f"{', '.join(others)} {conjunction} {last}" if others else last
+
+
+def _format_measure(table: ResultTable, row: Row, name: str) -> str:
+    return str(replace(row.measures[name].in_unit_of(table.measures[name]), digits=DIGITS))
+
+
+def describe_nearest(table: ResultTable) -> str:
+    """Say that no point meets the requirements, and which misses them least."""
+    goal = name_requirements(table)
+    stable = [
+        row
+        for row in table
+        if row.result and all(note.kind not in GROWTH_KINDS for note in row.result.notes)
+    ]
+    if len(table) == 1:
+        opening = f"{_name_points(table, table.rows)} does not meet {goal}"
+    else:
+        opening = f"None of the {len(table)} alternatives meets {goal}"
+    if not stable:
+        return f"{opening}: the net is overloaded."
+    findings = [find_least_margin(row) for row in stable]
+    floor = max(read_margin(finding) - finding["error"] for finding in findings)
+    nearest = [
+        row
+        for row, finding in zip(stable, findings, strict=True)
+        if read_margin(finding) + finding["error"] >= floor
+    ]
+    nearest.sort(key=lambda row: -read_margin(find_least_margin(row)))
+    name = find_least_margin(nearest[0])["measure"]
+    value = f"`{name}` is {_format_measure(table, nearest[0], name)}" if name else ""
+    if len(table) == 1:
+        return ": ".join(filter(None, (opening, value))) + "."
+    if len(nearest) > 1:
+        return f"{opening}. The nearest is {_name_points(table, nearest)}."
+    return f"{opening}. The nearest is {_name_points(table, nearest)}{value and ', where '}{value}."
+
+
+def _describe_curve(
+    table: ResultTable, goal: str, over: str, rows: Sequence[Row]
+) -> tuple[list[Row], str]:
+    """Return the answer along one parameter, and a sentence that gives it."""
+    rows = sorted(rows, key=lambda row: row[over])
+    verdicts = [row.meets for row in rows]
+    if True not in verdicts:
+        undecided = [row for row in rows if row.meets is None]
+        if not undecided:
+            return [], f"No value of {over} meets {goal}."
+        return undecided, f"No value of {over} is known to meet {goal}."
+    for extreme, ordered in (("smallest", rows), ("largest", rows[::-1])):
+        first = next(k for k, row in enumerate(ordered) if row.meets)
+        before = ordered[:first]
+        after = [row.meets for row in ordered[first:]]
+        has_edge = any(row.meets is False for row in before) or (before and all(after))
+        if has_edge and False not in after:
+            candidates = [row for row in ordered[: first + 1] if row.meets is not False]
+            candidates.sort(key=lambda row: row[over])
+            answer = _list_values(table, over, candidates, "or")
+            return candidates, f"The {extreme} value of {over} that meets {goal} is {answer}."
+    meeting = [row for row in rows if row.meets]
+    spans = []
+    for meets, group in groupby(rows, lambda row: row.meets):
+        values = [table.format_coordinate(over, row[over]) for row in group]
+        if meets:
+            span = " to ".join(dict.fromkeys((values[0], values[-1])))
+            spans.append(with_unit(span, table.unit(over)[0]))
+    if len(meeting) == len(rows):
+        return meeting, f"Every value of {over} from {spans[0]} meets {goal}."
+    if len(meeting) == 1:
+        return meeting, f"The only value of {over} that is known to meet {goal} is {spans[0]}."
+    return meeting, f"The values of {over} that meet {goal} are {join_names(spans)}."
+
+
+def _find_direction(table: ResultTable, name: str) -> int:
+    """Return -1 if raising a parameter only ever breaks the requirements, as a load does, else 1."""
+    changes = set()
+    for _, rows in table.along(name):
+        verdicts = [row.meets for row in sorted(rows, key=lambda row: row[name])]
+        changes |= set(combinations(verdicts, 2))
+    return -1 if (True, False) in changes and (False, True) not in changes else 1
+
+
+def _find_frontier(table: ResultTable, sizes: Sequence[str]) -> list[Row]:
+    """Return the points that may meet the requirements, and that no point improves upon for certain.
+
+    A point improves upon another if it needs less of one parameter, and no more of any other.
+    """
+    directions = {name: _find_direction(table, name) for name in sizes}
+
+    def improves(row: Row, other: Row) -> bool:
+        savings = [sign * (other[name] - row[name]) for name, sign in directions.items()]
+        return min(savings) >= 0 and max(savings) > 0
+
+    meeting = [row for row in table if row.meets]
+    candidates = (row for row in table if row.meets is not False)
+    return [row for row in candidates if not any(improves(rival, row) for rival in meeting)]
+
+
+def _describe_frontier(
+    table: ResultTable, goal: str, sizes: Sequence[str], frontier: Sequence[Row]
+) -> str:
+    n_meeting = sum(row.meets is True for row in table)
+    if not n_meeting:
+        return f"No alternative is known to meet {goal}."
+    aims = group_pairs((_find_direction(table, name), name) for name in sizes)
+    wishes = [f"{join_names(names)} should be {AIMS[sign]}" for sign, names in aims.items()]
+    sentence = (
+        f"{_introduce(n_meeting, goal)}, the best is {_name_points(table, frontier)}, "
+        f"if {' and '.join(wishes)}."
+    )
+    if sum(row.meets is True for row in frontier) > 1:
+        sentence += " To choose among these, add --measure COST -O best=min."
+    return sentence
+
+
+def _introduce(n_meeting: int, goal: str) -> str:
+    verb = "meets" if n_meeting == 1 else "meet"
+    return f"Of the {count(n_meeting, 'alternative')} that {verb} {goal}"
+
+
+def _find_best(table: ResultTable, sign: int) -> list[Row]:
+    """Return the best points that meet the requirements, and the undecided ones that rival them."""
+    measure = table.measure
+    best = leaders([row for row in table if row.meets], measure, sign)
+
+    def may_win(row: Row) -> bool:
+        is_unknown = not row.result or math.isnan(row[measure])
+        return is_unknown or any(x is row for x in leaders([*best, row], measure, sign))
+
+    return [*(row for row in table if row.meets is None and may_win(row)), *best]
+
+
+def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:
+    meeting = [row for row in table if row.meets]
+    if not meeting:
+        return f"No alternative is known to meet {goal}."
+    if len(meeting) == 1 and all(row.meets is not None for row in table):
+        return f"Only {_name_points(table, meeting)} meets {goal}."
+    parts = []
+    for sign in signs:
+        best = _find_best(table, sign)
+        if not best:
+            return f"{_introduce(len(meeting), goal)}, none has a value of `{table.measure}`."
+        part = f"{EXTREMES[sign]} for {_name_points(table, best)}"
+        if len(best) == 1:
+            part += f" ({_format_measure(table, best[0], table.measure)})"
+        parts.append(part)
+    return f"{_introduce(len(meeting), goal)}, `{table.measure}` is {', and '.join(parts)}."
+
+
+def _describe_undecided(table: ResultTable) -> Iterator[str]:
+    """Name the undecided points, and say why they are."""
+    close = []
+    unknown = []
+    for row in table:
+        if row.meets is None:
+            errors = [finding["error"] for finding in row.findings.values()]
+            (close if errors and math.isfinite(sum(errors)) else unknown).append(row)
+    if close:
+        verb = "is" if len(close) == 1 else "are"
+        sentence = f"{_name_points(table, close, 'and')} {verb} too close to call."
+        if any(row.result and row.result.seed is not None for row in close):
+            sentence += " A longer run may decide that: set --max-seconds or a small --precision."
+        yield sentence
+    if unknown:
+        verb = "is" if len(unknown) == 1 else "are"
+        yield f"{_name_points(table, unknown, 'and')} {verb} undecided; the notes below say why."
