@@ -77,6 +77,7 @@ nav:
       - how-to/watch.md
       - how-to/solve.md
       - how-to/compare.md
+      - how-to/size.md
       - how-to/prove.md
       - how-to/traces.md
       - how-to/clusters.md

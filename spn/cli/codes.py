@@ -9,7 +9,7 @@ class Code(IntEnum):
     """Exit status of the ``spn`` command."""
 
     OK = 0
-    NEGATIVE = 1  # an expectation failed, or `check` found errors
+    NEGATIVE = 1  # an expectation or a requirement failed, or `check` found errors
     USAGE = 2  # invalid command line or input
     FAILED = 3  # the analysis is unsupported, failed or did not converge
     INTERNAL = 70  # a bug (EX_SOFTWARE of sysexits.h)

@@ -291,7 +291,7 @@ class Expectation(Unfoldable):
 
     ``op`` is one of ``== < <= > >=``. The tolerance applies to ``==`` and is relative to ``right``
     unless ``absolute`` is set. ``where`` holds parameter overrides in base units. The display unit
-    is that of the measure named by ``left``, if any. ``sides`` has both sides as they were written.
+    is that of the measure named by ``left``, if any.
     """
 
     left: Node
@@ -302,7 +302,6 @@ class Expectation(Unfoldable):
     where: tuple[tuple[str, Exact], ...] = ()
     unit: str = field(default="", compare=False)
     unit_factor: Exact = field(default=1.0, compare=False)
-    sides: tuple[str, str] = field(default=("", ""), compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 
 

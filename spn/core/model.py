@@ -116,8 +116,8 @@ class TextDefinition(Definition):
         """Parse a measure such as ``E(#q)`` in the scope of the model."""
 
     @abstractmethod
-    def parse_condition(self, text: str) -> tuple[Model, Expectation]:
-        """Parse a condition such as ``wait <= 2 min``, and return it after the whole model."""
+    def parse_condition(self, text: str) -> tuple[Model, list[str]]:
+        """Return the model with a last expectation such as ``wait <= 2 min``, and its two sides."""
 
 
 @immutable(kw_only=True, repr=False, enforced=True)

@@ -556,7 +556,7 @@ def _requirement_columns(
     """Yield a column for each limit on a measure. It follows that measure, so "<= 2 min" names it."""
     texts = (text for row in rows for text, x in row.findings.items() if x["measure"] == measure)
     for text in dict.fromkeys(texts):
-        verdicts = (row.result and row.result.properties.get(text) for row in rows)
+        verdicts = (row.result.properties.get(text) if row.result else None for row in rows)
         cells = ["" if verdict is None else ANSWERS[verdict.holds] for verdict in verdicts]
         yield Column(text.removeprefix(measure or "").strip()), cells
 

@@ -32,7 +32,7 @@ from spn.core.model import Model
 from spn.core.note import NoteKind
 from spn.core.result import Estimate, Result, Verdict
 from spn.core.result_table import REQUIREMENTS, Row
-from spn.experiments.expectations import Outcome, decide
+from spn.experiments.expectations import SEPARATION, Outcome, decide
 from spn.experiments.paired import rescale_error
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.estimators.transient import measure_kinds
@@ -66,6 +66,7 @@ class Requirement:
 
     text: str
     condition: Expectation
+    sides: list[str]  # as they are written, which are also the names of their measures
     measures: tuple[Measure, ...]
 
     def read_sides(self, estimates: Estimates) -> tuple[float, float, float | None]:
@@ -73,7 +74,7 @@ class Requirement:
         values = []
         error = 0.0
         bodies = self.condition.left, self.condition.right
-        for name, body in zip(self.condition.sides, bodies, strict=True):
+        for name, body in zip(self.sides, bodies, strict=True):
             if (value := constant(body)) is not None:
                 values.append(float(value))
                 continue
@@ -83,17 +84,17 @@ class Requirement:
             error += math.inf if estimate.is_provisional else (estimate.error or 0.0)
         return values[0], values[1], error or None
 
-    def holds(self, estimates: Estimates) -> bool | None:
+    def holds(self, estimates: Estimates, separation: float = 1) -> bool | None:
         """Return whether the condition holds, or None if the intervals leave that open."""
         if any(measure.name not in estimates for measure in self.measures):
             return None  # Each kind of measure has a run of its own.
-        return HOLDS[decide(self.condition, *self.read_sides(estimates), separation=1)]
+        return HOLDS[decide(self.condition, *self.read_sides(estimates), separation)]
 
     def describe(self, estimates: Estimates) -> dict[str, Any]:
         """Return the measure, the limits on it, and the margin with its error."""
         condition = self.condition
         left, right, error = self.read_sides(estimates)
-        is_reversed = not self.measures or self.measures[0].name != condition.sides[0]
+        is_reversed = not self.measures or self.measures[0].name != self.sides[0]
         limit = left if is_reversed else right
         limits = [limit]
         if condition.op == "==":
@@ -120,17 +121,18 @@ def parse_requirement(model: Model, text: str) -> Requirement:
         message = f"a requirement needs a model in the spn language, which {model.name} is not"
         help = "convert it with `spn export FILE -o model.spn`"
         raise make_error(ModelError, "E0904", message, help=help)
-    scope, condition = definition.parse_condition(text)
+    scope, sides = definition.parse_condition(text)
+    condition = scope.expectations[-1].compact
     declared = {measure.name: measure for measure in scope.measures}
     measures = []
-    sides = zip(condition.sides, (condition.left, condition.right), strict=True)
-    for (name, body), other in zip(sides, reversed(condition.sides), strict=True):
+    bodies = condition.left, condition.right
+    for name, body, other in zip(sides, bodies, reversed(sides), strict=True):
         if name in declared:
             measures.append(declared[name])
             _check_percentage(declared[name], other)
         elif constant(body) is None:
             measures.append(_show_in_unit_of(definition.parse_measure(name), other))
-    return Requirement(text, condition, tuple(measures))
+    return Requirement(text, condition, sides, tuple(measures))
 
 
 def _check_percentage(measure: Measure, limit: str) -> None:
@@ -201,7 +203,7 @@ class RequirementCheck:
         step = 10 ** math.floor(math.log10(risk))
         return float(1 - step * math.floor(risk / step))
 
-    def _list_limits(self, model: Model, given: Mapping[str, Any]) -> list[dict[str, float]]:
+    def _list_limits(self, model: Model, given: Mapping[str, Any]) -> list[dict[str, int]]:
         """Return the limits of a first, short run, and of the longer one that may follow it."""
         if given.keys() & {"max_firings", "replications"}:
             return [{}]
@@ -251,10 +253,11 @@ def _is_precise(estimate: Estimate, default: float, given: Mapping[str, Any]) ->
 
 def _decide_finally(requirement: Requirement, result: Result, model: Model) -> bool | None:
     """Decide a requirement after its run, even by a doubtful estimate that is far from the limit."""
-    verdict = requirement.holds(result.measures)
-    if verdict is not None:
-        return verdict
+    # A run that a limit has ended may not have passed the checks on its intervals.
+    verdict = requirement.holds(result.measures, 1 if result.converged else SEPARATION)
     names = [measure.name for measure in requirement.measures]
+    if verdict is not None or not any(result.measures[name].is_provisional for name in names):
+        return verdict
     choices = [_list_plausible(measure, result, model) for measure in requirement.measures]
     verdicts = {requirement.holds(dict(zip(names, x, strict=True))) for x in product(*choices)}
     return verdicts.pop() if len(verdicts) == 1 else None
@@ -297,10 +300,13 @@ def _add_verdicts(
     notes = [note for note in result.notes if note != unused]
     is_sound = not any(estimate.is_provisional for estimate in result.measures.values())
     is_simulated = result.seed is not None and not result.interrupted
-    is_finished = is_simulated and (is_sound or None not in verdicts.values())
+    is_decided = None not in verdicts.values()
+    is_finished = is_simulated and (is_sound or is_decided)
     if is_finished:
         notes = [note for note in notes if note.measures or note.kind is not NoteKind.SHORT_RUN]
         notes = [note for note in notes if note.kind is not NoteKind.NOT_CONVERGED]
+    if is_decided:
+        notes = [note for note in notes if note.kind is not NoteKind.ROUGH_INTERVAL]
     return replace(
         result,
         converged=result.converged or is_finished,

@@ -41,9 +41,8 @@ def add_answer(table: ResultTable, sizes: Sequence[str], signs: Sequence[int]) -
     # A value that the model has rejected was never converted to a number.
     valid = (row for row in table if all(isinstance(row[n], int | float) for n in sizes))
     answer, sentences = _find_answer(replace(table, rows=tuple(valid)), sizes, signs)
-    return table.annotate(
-        *sentences, *_describe_undecided(table), answer=[dict(row.coordinates) for row in answer]
-    )
+    table = replace(table, summary=(*sentences, *_describe_undecided(table), *table.summary))
+    return table.annotate(answer=[dict(row.coordinates) for row in answer])
 
 
 def _find_answer(
@@ -96,7 +95,8 @@ def _join(names: list[str], conjunction: str) -> str:
 
 
 def _format_measure(table: ResultTable, row: Row, name: str) -> str:
-    return str(replace(row.measures[name].in_unit_of(table.measures[name]), digits=DIGITS))
+    estimate = row.measures[name].in_unit_of(table.measures[name])
+    return str(replace(estimate, digits=DIGITS, error=estimate.error or None))
 
 
 def describe_nearest(table: ResultTable) -> str:
@@ -161,7 +161,8 @@ def _describe_curve(
     if len(meeting) == len(rows):
         return meeting, f"Every value of {over} from {spans[0]} meets {goal}."
     if len(meeting) == 1:
-        return meeting, f"The only value of {over} that is known to meet {goal} is {spans[0]}."
+        verb = "is known to meet" if None in verdicts else "meets"
+        return meeting, f"The only value of {over} that {verb} {goal} is {spans[0]}."
     return meeting, f"The values of {over} that meet {goal} are {join_names(spans)}."
 
 
@@ -183,7 +184,7 @@ def _find_frontier(table: ResultTable, sizes: Sequence[str]) -> list[Row]:
 
     def improves(row: Row, other: Row) -> bool:
         savings = [sign * (other[name] - row[name]) for name, sign in directions.items()]
-        return min(savings) >= 0 and max(savings) > 0
+        return bool(min(savings) >= 0 and max(savings) > 0)
 
     meeting = [row for row in table if row.meets]
     candidates = (row for row in table if row.meets is not False)
@@ -249,12 +250,15 @@ def _describe_undecided(table: ResultTable) -> Iterator[str]:
     for row in table:
         if row.meets is None:
             errors = [finding["error"] for finding in row.findings.values()]
-            (close if errors and math.isfinite(sum(errors)) else unknown).append(row)
+            if errors and math.isfinite(sum(errors)):
+                close.append(row)
+            else:
+                unknown.append(row)
     if close:
         verb = "is" if len(close) == 1 else "are"
         sentence = f"{_name_points(table, close, 'and')} {verb} too close to call."
         if any(row.result and row.result.seed is not None for row in close):
-            sentence += " A longer run may decide that: set --max-seconds or a small --precision."
+            sentence += " A longer run may decide that, as with --precision 0.01%."
         yield sentence
     if unknown:
         verb = "is" if len(unknown) == 1 else "are"

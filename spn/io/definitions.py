@@ -12,7 +12,7 @@ from typing import Any
 
 from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.immutable import immutable
-from spn.core.measure import Expectation, Measure
+from spn.core.measure import Measure
 from spn.core.model import RECORDED_STEPS, Definition, Model, Override, TextDefinition
 from spn.core.training import STEP, is_training
 from spn.io.files import Files
@@ -115,8 +115,8 @@ class ModelText(TextDefinition):
         model = self._build_with(query)
         return replace(next(m for m in model.measures if m.name == unique_name).unfold(), name=text)
 
-    def parse_condition(self, text: str) -> tuple[Model, Expectation]:
-        """Parse what may follow ``expect``, except ``where``. Return it after the whole model."""
+    def parse_condition(self, text: str) -> tuple[Model, list[str]]:
+        """Return the model with a last statement ``expect TEXT``, and the texts of its sides."""
         source = make_source("<requirement>", f"expect {text}")
         help = "write one comparison, such as `wait <= 2 min`. For several conditions, repeat --require"
         try:
@@ -126,8 +126,12 @@ class ModelText(TextDefinition):
         statement, *others = query.statements
         if others or not isinstance(statement, Expect) or statement.where:
             raise make_error(ModelError, "E0101", f"{text!r} is not one comparison", help=help)
-        model = self._build_with(query)
-        return model, model.expectations[-1].compact
+        # The span of an expression leaves out its parentheses, so the text is cut at the keywords.
+        written = source.text
+        operator = written.index(statement.op, statement.left.span.end)
+        end = written.index("within", statement.right.span.end) if statement.tolerance else None
+        sides = written[len("expect") : operator], written[operator + len(statement.op) : end]
+        return self._build_with(query), [side.strip() for side in sides]
 
     def _build_with(self, query: File) -> Model:
         file = replace(self.file, statements=(*self.file.statements, *query.statements))

@@ -359,7 +359,6 @@ class Builder:
                 where=tuple(self._study().settings(e.where, self.frame).items()),
                 unit=named.unit if named is not None else "",
                 unit_factor=named.unit_factor if named is not None else Fraction(1),
-                sides=(e.left.span.text, e.right.span.text),
                 span=e.span,
             )
         )

@@ -112,3 +112,17 @@ def test_compare_prints_its_measures_once_and_before_any_proof(spn, monkeypatch)
     assert "steps [1/s]\n" in before and "model  steps" not in after
     assert "guarantees, proved for all N" in after and " yes " in after
     assert "yes (all N)" in Path("all.md").read_text()
+
+
+@pytest.mark.parametrize(
+    ("limit", "code", "sentence"),
+    [
+        ("0.45/s", 0, "The smallest value of room that meets `rate >= 0.45/s` is 3."),
+        ("0.49/s", 1, "The nearest is room = 4, where `rate` is 0.4839/s."),
+    ],
+)
+def test_the_exit_code_says_whether_a_requirement_can_be_met(spn, limit, code, sentence):
+    """With room for 1 to 4 jobs, the rates are 1/3, 3/7, 7/15 and 15/31 per second."""
+    done = spn("compare", "mm1k.spn", "--over", "room=1..4", "--require", f"rate >= {limit}")
+    assert done.code == code
+    assert sentence in " ".join(done.out.split())

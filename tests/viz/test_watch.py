@@ -274,6 +274,25 @@ def test_a_plot_follows_edits_and_is_reproducible(page, file):
     assert download(page, "plot", "SVG") == (file.parent / "plot.svg").read_bytes()
 
 
+def test_a_plot_with_a_limit_marks_the_answer(page, file):
+    expect(page.locator("[name=limit]")).to_be_hidden()
+    page.get_by_label("Plot over machines").click()
+    page.locator("[name=over]").fill("1..8")
+    page.keyboard.press("Enter")
+    expect(page.locator("#plot .command")).to_contain_text("1..8")
+    page.locator("[name=limit]").fill("3")
+    page.keyboard.press("Enter")
+    expect(page.locator("#plot .error")).to_contain_text("write <= 3 or >= 3")
+    page.locator("[name=limit]").fill(">= 3")
+    page.keyboard.press("Enter")
+    needed = next(n for n in range(1, 9) if mean_working(n) >= 3)
+    expect(page.locator("#plot:not(.outdated)")).to_contain_text(f"working >= 3 is {needed}.")
+    run_shown_command(page, "plot", file.parent)
+    svg = download(page, "plot", "SVG")
+    assert svg == (file.parent / "plot.svg").read_bytes()
+    assert f"answer: machines = {needed}".encode() in svg
+
+
 def test_a_mechanism_is_opened_zoomed_and_downloaded(page, file):
     file.write_text('import "sgd/async_ps.spn"')
     expect(page.locator("#guarantees")).to_contain_text("unbounded")

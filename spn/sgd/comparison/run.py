@@ -59,10 +59,18 @@ def compare(
 
     Other Parameters
     ----------------
+    require : str or sequence of str
+        Conditions on measures, written as in ``expect``, such as ``"wait <= 2 min"``. The summary
+        then names the smallest or largest values of the parameters that meet them all. With `best`,
+        it names the best of the rows that do. A simulated point runs until it is decided, or is too
+        close to call. ``row.meets`` is True, False or None, and ``details["answer"]`` lists the
+        coordinates of the answer, or of all its candidates. The error probability of all verdicts
+        together is ``1 - confidence``, so the single intervals have a higher level.
     difference : bool
         Add differences and ratios to the first model or, for one model, the first grid value.
     crossing : (str, value, value)
-        A parameter and a range in which to find where two models are equal.
+        A parameter and a range in which to find where two models are equal or, with `require`, where
+        the conditions start or stop holding.
     best : {"max", "min"}
         Name the best of all rows.
     indifference : float

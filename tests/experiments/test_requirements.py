@@ -1,0 +1,198 @@
+"""Answers to requirements, against Erlang's C formula and that of Pollaczek and Khinchine.
+
+Each simulated answer is wrong with a probability of at most 1e-3.
+"""
+
+import math
+from pathlib import Path
+
+import pytest
+from scipy.optimize import brentq
+
+import spn
+from tests.experiments.queues import erlang_c, mean_response, single_server, source
+
+DESK = Path(__file__).parents[1] / "data/pictures/desk.spn"
+SURE = {"method": "simulate", "seed": 1, "confidence": 0.999, "n_jobs": 1}
+
+
+def wait(agents, tickets=20):
+    """Return the mean wait of the desk in minutes, for tickets per hour."""
+    load = tickets * 9 / 60
+    return erlang_c(agents, load) * 9 / (agents - load) if load < agents else math.inf
+
+
+def in_2_min(agents, tickets=20):
+    load = tickets * 9 / 60
+    return 1 - erlang_c(agents, load) * math.exp(-(agents - load) * 2 / 9) if load < agents else 0
+
+
+def list_answers(table, *names):
+    return [tuple(point[name] for name in names) for point in table.details["answer"]]
+
+
+def compare_curve(rate, require, **options):
+    return spn.compare(source("net", rate, "count"), {"x": range(1, 8)}, require=require, **options)
+
+
+def test_the_number_of_agents_agrees_with_erlang_c():
+    sizes = range(2, 8)  # Two agents are overloaded, and three have a load of exactly 1.
+    table = spn.compare(DESK, {"agents": sizes}, require="in_2_min >= 90 %", seed=1)
+    assert [row.meets for row in table] == [in_2_min(n) >= 0.9 for n in sizes]
+    assert table.summary == ("The smallest value of agents that meets `in_2_min >= 90 %` is 6.",)
+    assert table.measure == "in_2_min" and table.converged
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "wait <= 1 min",
+        "60 s >= wait",
+        "sojourn(queue) < 1 min",
+        "(wait + 9 min) * 2 <= (19 + 1) * 1 min",
+        "E(#queue) <= tickets * 1 min",
+        "9 * E(#queue) <= E(#talking)",
+    ],
+)
+def test_equivalent_conditions_have_one_answer(text):
+    table = spn.compare(DESK, {"agents": [7, 5, 6]}, require=text, n_jobs=1)
+    assert [row.meets for row in table] == [wait(n) <= 1 for n in (7, 5, 6)]
+    assert list_answers(table, "agents") == [(6,)]
+
+
+def test_the_highest_load_agrees_with_erlang_c():
+    table = spn.compare(DESK, crossing=("tickets", "5/h", "19/h"), require="wait <= 2 min")
+    (crossing,) = table.details["crossings"]
+    expected = brentq(lambda tickets: wait(4, tickets) - 2, 5, 19)
+    assert crossing["low"] <= expected / 3600 <= crossing["high"] <= 1.0001 * crossing["low"]
+    assert table.summary[0] == f"The model meets `wait <= 2 min` up to tickets = {expected:.4g}/h."
+
+
+@pytest.mark.parametrize(
+    ("rate", "require", "sentence"),
+    [
+        ("x", "rate <= 3.5/s", "The largest value of x that meets `rate <= 3.5/s` is 3."),
+        ("x", "rate >= 1/s", "Every value of x from 1 to 7 meets `rate >= 1/s`."),
+        ("x", "rate > 3/s", "The smallest value of x that meets `rate > 3/s` is 4."),
+        ("x * (8 - x)", "rate >= 15/s", "The values of x that meet `rate >= 15/s` are 3 to 5."),
+        ("x * (8 - x)", "rate <= 12/s", "that meet `rate <= 12/s` are 1 to 2 and 6 to 7."),
+        ("x", "rate == 4.2/s within 10 %", "that meets `rate == 4.2/s within 10 %` is 4."),
+        ("x", ["rate >= 2/s", "x <= 3"], "that meet both requirements are 2 to 3."),
+        ("x * (8 - x)", "rate >= 17/s", "The nearest is x = 4, where `rate` is 16/s."),
+    ],
+)
+def test_no_measure_is_taken_to_be_monotone(rate, require, sentence):
+    assert compare_curve(rate, require, n_jobs=1).summary[0].endswith(sentence)
+
+
+def test_both_edges_of_a_range_are_found():
+    model = source("net", "x * (8 - x)")
+    table = spn.compare(model, crossing=("x", 1, 7), require="rate >= 14/s", n_jobs=1)
+    found = [(crossing["holds"], crossing["at"]) for crossing in table.details["crossings"]]
+    assert found == [("above", pytest.approx(4 - 2**0.5)), ("below", pytest.approx(4 + 2**0.5))]
+
+
+def test_the_best_of_several_parameters():
+    grid = {"agents": [4, 5, 6], "tickets": ["10/h", "15/h"]}
+    meeting = [(n, x) for n in grid["agents"] for x in (10, 15) if wait(n, x) <= 0.5]
+    assert meeting == [(4, 10), (5, 10), (5, 15), (6, 10), (6, 15)]
+    table = spn.compare(DESK, grid, require="wait <= 30 s")
+    assert list_answers(table, "agents", "tickets") == [(4, 10 / 3600), (5, 15 / 3600)]
+    assert "if agents should be small and tickets should be large" in table.summary[0]
+    table = spn.compare(DESK, grid, require="wait <= 30 s", measure="agents / tickets", best="min")
+    assert list_answers(table, "agents", "tickets") == [(5, 15 / 3600)]
+
+
+def test_the_best_of_several_models():
+    models = [source(name, rate) for name, rate in {"a": "1", "b": "2", "c": "3"}.items()]
+    table = spn.compare(models, require="rate <= 2.5/s", n_jobs=1)
+    assert table.summary[0].endswith("`rate` is highest for b (2/s), and lowest for a (1/s).")
+    assert spn.plot(table).charts[0].categories == ("a (meets)", "b (meets)", "c (fails)")
+    assert spn.plot(table).render()
+
+
+def test_a_simulation_runs_only_as_long_as_its_verdict_needs():
+    loads = [0.2, 0.5, 0.6, 1, 1.2]
+    limit = 1.02 * mean_response(0.5)
+    table = spn.compare(single_server(), {"load": loads}, require=f"response <= {limit} s", **SURE)
+    assert [row.meets for row in table] == [True, True, False, False, False]
+    far, near, _, critical, overloaded = (row.result.details["firings"] for row in table)
+    assert 10 * far < near
+    assert max(critical, overloaded) < 6e6
+    assert table.converged and "NOT CONVERGED" not in str(table)
+
+
+def test_a_value_at_the_limit_leaves_two_candidates():
+    limit = mean_response(0.5)
+    grid = {"load": [0.4, 0.5, 0.6]}
+    table = spn.compare(
+        single_server(), grid, require=f"response <= {limit} s", precision=0.01, **SURE
+    )
+    assert [row.meets for row in table] == [True, None, False]
+    assert table.summary[0].endswith("is 0.4 or 0.5.")
+    assert table.summary[1].startswith("load = 0.5 is too close to call.")
+    best = spn.compare(
+        single_server(),
+        grid,
+        require=f"response <= {limit} s",
+        measure="10 * load",
+        best="max",
+        precision=0.01,
+        **SURE,
+    )
+    assert sorted(list_answers(best, "load")) == [(0.4,), (0.5,)]
+
+
+def test_a_wait_that_is_seldom_seen_plainly_meets_its_limit():
+    assert wait(12) < 1e-4
+    table = spn.compare(DESK, {"agents": [4, 12]}, require="wait <= 1 min", **SURE)
+    assert [row.meets for row in table] == [False, True]
+    assert table[1].result.details["firings"] < 6e6
+
+
+def test_an_infinite_mean_meets_no_limit():
+    model = single_server("pareto(alpha = 1.5, scale = 1/3 * 1 s)")
+    table = spn.compare(model, require="response <= 1000 s", max_firings=3e6, **SURE)
+    assert table[0].meets is not True
+
+
+def test_the_table_and_the_plot_show_the_limit():
+    table = compare_curve("x", "rate >= 2.5/s * (1 + x / 100)", n_jobs=1)
+    assert [cells[-1] for cells in table.to_table().rows] == ["no"] * 2 + ["yes"] * 5
+    _, limit, rings, answer = spn.plot(table).charts[0].series
+    assert limit.y == pytest.approx([2.5 + x / 40 for x in range(1, 8)])
+    assert rings.x == (3, 4, 5, 6, 7)
+    assert (answer.x, answer.y) == ((3,), (3,))
+
+
+def test_a_checkpoint_keeps_verdicts_only_for_the_same_requirement(tmp_path):
+    options = {"checkpoint": tmp_path / "points", "n_jobs": 1}
+    for limit, answer, is_resumed in ((2.5, 3, False), (2.5, 3, True), (4.5, 5, False)):
+        table = compare_curve("x", f"rate >= {limit}/s", **options)
+        assert list_answers(table, "x") == [(answer,)]
+        assert ("resumed" in str(table)) == is_resumed
+
+
+def test_an_invalid_point_is_not_taken_for_a_failure():
+    table = spn.compare(source("net", "x", "count"), {"x": [0, 1, 2]}, require="rate >= 2/s")
+    assert [row.meets for row in table] == [None, False, True]
+    assert table.summary[1].startswith("x = 0 is undecided")
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [
+        ("waiting <= 2 min", "E0201"),
+        ("wait <= 2", "E0302"),
+        ("wait <= 2/s", "E0302"),
+        ("in_2_min >= 90", "E0301"),
+        ("wait", "E0115"),
+        ("wait <= 2 min and busy <= 80 %", "E0101"),
+        ("wait <= 2 min where agents = 3", "E0101"),
+    ],
+)
+def test_a_bad_condition_is_refused_before_any_point_is_solved(text, code):
+    solved = []
+    with pytest.raises(spn.ModelError, match=code):
+        spn.compare(DESK, {"agents": [4, 5]}, require=text, progress=lambda *x: solved.append(x))
+    assert not solved
