@@ -28,10 +28,13 @@ PRINTED_BY = {
     "core/budget": f"{SOLVING} simulate",
     "core/result": "solve simulate compare",
     "experiments": SOLVING,
+    "experiments/compare": "compare",
     "experiments/leaders": "compare",
+    "experiments/sizing": "compare",
     "experiments/sensitivity": "sensitivity",
     "experiments/stationary": "states",
     "io": "export",
+    "io/definitions": "compare",
     "sgd": "predict",
     "sgd/prediction/frameworks": "",  # These are the flags of launchers.
     "sgd/comparison": "compare",
