@@ -41,7 +41,7 @@ STYLES = {
     r"^error(?=:)|error\[\w+\]|\bFAIL(S|ED)?\b|NOT [A-Z]+ED|(?<= )\^+(?= |$)": "bold red",
     r"warning\[\w+\]|\bundecided\b": "bold yellow",
     r"^ *(help|note)(?=:)": "bold blue",
-    r"^.*(?=\n-[- ]+$)": "bold",  # the heading of a table
+    r"^( .*\n)?.*(?=\n-[- ]+$)": "bold",  # the heading of a table, on one or two lines
 }
 
 

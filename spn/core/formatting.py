@@ -21,6 +21,7 @@ from spn.core.expr.units import TIME_UNITS
 from spn.core.immutable import immutable
 
 DIGITS: Final = 6
+PERCENTAGE_POINTS: Final = "percentage points"
 
 _ONE = Fraction(1)
 _KILO = Fraction(1000)
@@ -67,8 +68,8 @@ _BANDWIDTH: Final = (
 _SCALES: Final = {TIME: _TIME, DATA: _DATA, RATE: _PER_TIME, BANDWIDTH: _BANDWIDTH}
 
 
-def number(value: float, digits: int = DIGITS) -> str:
-    """Format to ``digits`` significant digits, without trailing zeros.
+def number(value: float, digits: int = DIGITS, *, keep_zeros: bool = False) -> str:
+    """Format to ``digits`` significant digits, by default without trailing zeros.
 
     Magnitudes outside 1e-4 to 1e9 use scientific notation.
     """
@@ -79,8 +80,10 @@ def number(value: float, digits: int = DIGITS) -> str:
     exponent = math.floor(math.log10(abs(value)))
     if not -5 < exponent < 9:
         return _scientific(value, digits)
+    if keep_zeros:  # 9.99996 has one decimal fewer once it is rounded to 10.00.
+        exponent = int(f"{value:.{digits - 1}e}".partition("e")[2])
     text = f"{value:.{max(0, digits - 1 - exponent)}f}"
-    return _strip_zeros(text)
+    return text if keep_zeros else _strip_zeros(text)
 
 
 def _scientific(value: float, digits: int) -> str:
@@ -116,6 +119,11 @@ def estimate(value: float, half_width: float | None, digits: int = DIGITS) -> tu
 def percent(share: float, digits: int = 3) -> str:
     """Format a fraction as a percentage, such as ``98.7 %``."""
     return f"{number(100 * share, digits)} %"
+
+
+def difference_unit(unit: str) -> str:
+    """Return the unit of a difference, since "5 % higher" would be read as a relative change."""
+    return PERCENTAGE_POINTS if unit == "%" else unit
 
 
 def count(n: int, noun: str, plural: str = "") -> str:

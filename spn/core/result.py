@@ -14,6 +14,7 @@ from spn.core.expr.dimensions import TIME
 from spn.core.expr.units import name_base_unit
 from spn.core.formatting import (
     DIGITS,
+    PERCENTAGE_POINTS,
     describe_marking,
     duration,
     estimate,
@@ -104,6 +105,8 @@ class Estimate:
     @property
     def base_unit(self) -> str:
         """The unit of the value and its interval, such as "s" if they are displayed in "ms"."""
+        if self.unit == PERCENTAGE_POINTS:
+            return ""
         return name_base_unit(self.unit, self.unit_factor)
 
     @property
@@ -134,12 +137,14 @@ class Estimate:
         return replace(self, unit=other.unit, unit_factor=other.unit_factor)
 
     def cells(self) -> tuple[str, str]:
-        """Format the value and its error. Numerical errors beyond the last digit are omitted."""
+        """Format the value and its error. A numerical error below the printed digits is omitted."""
         if self.failure:
             return FAILED, ""
         e = self.scaled(1 / self.unit_factor)
         negligible = not e.confidence and (e.half_width or 0.0) <= abs(e.value) * 10**-e.digits
         width = None if negligible else e.half_width
+        if width and (certain := self._format_certain_digits()):
+            return certain, ""
         noise = e.kind == "exact" and width and abs(e.value) < width < math.inf
         value, error = estimate(0.0 if noise else e.value, width, self._count_digits())
         if e.interval and all(float(x).is_integer() for x in (e.value, *e.interval)):
@@ -149,6 +154,23 @@ class Estimate:
         if e.value == 0 and width == 0:  # such as a staleness that is proved to be 0
             return value, ""
         return value, error and f"± {error}"
+
+    def _format_certain_digits(self) -> str:
+        """Return the digits that a numerical error cannot change, or "" if they are too few.
+
+        For example, every value within 4.58490 ± 0.00039 is rounded to 4.585.
+        """
+        if self.confidence or self.interval or self.kind == "statistical":
+            return ""
+        ends = self.low / self.unit_factor, self.high / self.unit_factor
+        is_below_one = self.unit in ("", "%") and self.high < 1 - MIN_SHORTFALL
+        for digits in range(self._count_digits(), ROUGH_DIGITS - 1, -1):
+            low, high = (number(end, digits, keep_zeros=True) for end in ends)
+            if is_below_one and float(high) * self.unit_factor >= 1:
+                break
+            if low == high:
+                return low
+        return ""
 
     def _count_digits(self) -> int:
         """Return the digits to show. An availability of 99.999963 % must not be rounded to 100 %."""
@@ -650,17 +672,20 @@ class Result(Tabular):
 
 def describe_accuracy(estimates: Iterable[Estimate], seed: int | None) -> str:
     """Say how values were obtained, as in ``The values are exact (method: ctmc).``."""
-    groups: dict[str | float, dict[str, None]] = {}  # methods, by confidence level or else by kind
-    for e in estimates:
-        if not e.failure:
-            groups.setdefault(e.confidence or e.kind, {})[e.method] = None
+    computed = [e for e in estimates if not e.failure]
+    # One method can give both exact and approximate values, which then share a sentence.
+    is_exact = all(e.confidence or e.kind == "exact" for e in computed)
+    groups: dict[float | None, dict[str, None]] = {}  # methods, by confidence level
+    for e in computed:
+        groups.setdefault(e.confidence, {})[e.method] = None
     seeded = "" if seed is None else f" with seed {seed}"
     sentences = []
     subject = "Some values" if len(groups) > 1 else "The values"
-    for kind, names in groups.items():
+    for confidence, names in groups.items():
         methods = f"{'methods' if len(names) > 1 else 'method'}: {', '.join(names)}"
-        if isinstance(kind, str):
-            sentences.append(f"{subject} are {kind} ({methods}).")
+        if confidence is None:
+            origin = "are exact" if is_exact else "were computed numerically"
+            sentences.append(f"{subject} {origin} ({methods}).")
         else:
             origin = (
                 f"simulated{seeded}"
@@ -668,7 +693,7 @@ def describe_accuracy(estimates: Iterable[Estimate], seed: int | None) -> str:
                 else f"estimated{seeded} ({methods})"
             )
             sentences.append(
-                f"{subject} were {origin} and have {percent(kind, 5)} confidence intervals."
+                f"{subject} were {origin} and have {percent(confidence, 5)} confidence intervals."
             )
         subject = "The others" if len(sentences) == len(groups) - 1 else "Some"
     return " ".join(sentences)

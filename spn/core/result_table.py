@@ -418,7 +418,10 @@ class ResultTable(Tabular):
         for name, estimates in measures.items():
             yield name, [e.value for e in estimates]
         for name, estimates in measures.items():
-            if any(e.confidence or e.cells()[1] for e in estimates):
+            if any(
+                e.confidence or e.cells()[1] or (e.kind == "approximate" and e.error)
+                for e in estimates
+            ):
                 yield f"{name}_low", [e.low for e in estimates]
                 yield f"{name}_high", [e.high for e in estimates]
         verdicts = [row.result.properties if row.result else {} for row in self.rows]

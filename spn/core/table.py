@@ -1,13 +1,18 @@
-"""Tables and their fixed-width text rendering. Cells are never wrapped or truncated."""
+"""Tables and their fixed-width text rendering. Cells are never truncated."""
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from collections.abc import Sequence
 from enum import StrEnum
+from itertools import product
 
 from spn.core.immutable import immutable
 
+TERMINAL_WIDTH = 80
+_HEADING_BREAK = re.compile(r" (?!%)|(?<=\w-)(?=\w)")
+_TEXT_BREAK = re.compile(r"(?<=[a-z,;:]) (?=[a-z])")  # between words, so that formulas stay whole
 _MARKDOWN = str.maketrans({c: "\\" + c for c in "|*<"})
 
 
@@ -54,15 +59,71 @@ def cells_wide(text: str) -> int:
 
 
 def format_table(grid: Table) -> str:
-    """Render a table as text."""
+    """Render a table as text.
+
+    If it takes that to fit a terminal of 80 columns, headings and then texts get a second line.
+    """
     visible = drop_empty_columns(grid)
-    columns = [_column(c, [row[i] for row in visible.rows]) for i, c in enumerate(visible.columns)]
-    gaps = [" " * c.gap if i else "" for i, c in enumerate(visible.columns)]
-    lines = [
-        "".join(gap + cell for gap, cell in zip(gaps, cells, strict=True)).rstrip()
-        for cells in zip(*columns, strict=True)
-    ]
-    return "\n".join([*([visible.title] if visible.title else []), *lines])
+    columns = visible.columns
+    # The texts of each column, beginning with its heading.
+    texts = [[c.name, *(row[i] for row in visible.rows)] for i, c in enumerate(columns)]
+    for column, own in zip(columns, texts, strict=True):
+        if column.align is Align.POINT:
+            own[1:] = align_decimals(own[1:])
+    texts = _wrap_columns(columns, texts)
+    widths = list(map(_measure_column, texts))
+
+    def format_line(cells: Sequence[str]) -> str:
+        padded = (
+            " " * column.gap + _pad(cell, width, column.align is Align.LEFT)
+            for column, cell, width in zip(columns, cells, widths, strict=True)
+        )
+        return "".join(padded)[columns[0].gap :].rstrip()
+
+    lines = [visible.title] if visible.title else []
+    for index, row in enumerate(zip(*texts, strict=True)):
+        if index == 0:  # Headings end on the same line.
+            upper, _, lower = zip(*(text.rpartition("\n") for text in row), strict=True)
+            parts = [upper, lower, ["-" * width for width in widths]]
+        else:
+            upper, _, lower = zip(*(text.partition("\n") for text in row), strict=True)
+            parts = [upper, lower]
+        lines += [format_line(cells) for cells in parts if any(cells)]
+    return "\n".join(lines)
+
+
+def _wrap_columns(columns: Sequence[Column], texts: list[list[str]]) -> list[list[str]]:
+    """Break headings and then texts, from the right, until the table fits the terminal.
+
+    The first column names the rows, and stays whole. So does a table that would still be too wide.
+    """
+    excess = sum(map(_measure_column, texts)) + sum(c.gap for c in columns[1:]) - TERMINAL_WIDTH
+    wrapped = list(texts)
+    for breaks_cells, i in product((False, True), range(len(columns) - 1, 0, -1)):
+        if excess <= 0:
+            break
+        heading, *cells = texts[i]
+        shortest = [_break_in_two(heading, _HEADING_BREAK), *cells]
+        if breaks_cells and columns[i].align is Align.LEFT:
+            shortest[1:] = [_break_in_two(cell, _TEXT_BREAK) for cell in cells]
+        before = _measure_column(wrapped[i])
+        limit = max(_measure_column(shortest), before - excess)
+        wrapped[i] = [
+            whole if cells_wide(whole) <= limit else broken
+            for whole, broken in zip(texts[i], shortest, strict=True)
+        ]
+        excess -= before - _measure_column(wrapped[i])
+    return wrapped if excess <= 0 else texts
+
+
+def _break_in_two(text: str, breaks: re.Pattern[str]) -> str:
+    """Insert the line break that makes a text narrowest, if it has a place for one."""
+    candidates = (f"{text[: m.start()]}\n{text[m.end() :]}" for m in breaks.finditer(text))
+    return min(candidates, key=lambda broken: _measure_column([broken]), default=text)
+
+
+def _measure_column(texts: Sequence[str]) -> int:
+    return max(cells_wide(line) for text in texts for line in text.split("\n"))
 
 
 def width(grid: Table) -> int:
@@ -80,17 +141,6 @@ def drop_empty_columns(grid: Table) -> Table:
         tuple(tuple(row[i] for i in nonempty) for row in grid.rows),
         grid.title,
     )
-
-
-def _column(column: Column, texts: Sequence[str]) -> list[str]:
-    aligned = align_decimals(texts) if column.align is Align.POINT else list(texts)
-    width = max(cells_wide(t) for t in (*aligned, column.name))
-    left = column.align is Align.LEFT
-    return [
-        _pad(column.name, width, left),
-        "-" * width,
-        *(_pad(t, width, left) for t in aligned),
-    ]
 
 
 def _pad(text: str, width: int, left: bool) -> str:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from numbers import Real
 
 from spn.core.errors import ModelError, make_error, require, suggest
-from spn.core.formatting import count, join_names, percent
+from spn.core.formatting import count, difference_unit, join_names, percent
 from spn.core.note import Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result
 from spn.core.result_table import MODEL, ResultTable, Row
@@ -56,6 +56,7 @@ def add_differences(table: ResultTable, along: str) -> ResultTable:
                 gap = linear_combination(
                     [(1, row.result), (-1, base.result)], table.measure, len(others)
                 )
+                gap = replace(gap, unit=difference_unit(gap.unit))
                 ratio = _ratio(row.result, base.result, table.measure, len(others))
                 columns[id(row)] = {"difference": gap, "ratio": ratio}
                 label = table.label(
@@ -81,7 +82,7 @@ def add_differences(table: ResultTable, along: str) -> ResultTable:
 
 def describe_gap(measure: str, gap: Estimate, name: str, baseline: str) -> str:
     """Describe a difference, as in "steps is 3.865/s higher for ring than for async_ps"."""
-    gap = replace(gap, digits=4)
+    gap = replace(gap, digits=4, unit=difference_unit(gap.unit))
     if math.isnan(gap.value):
         return (
             f"{name} cannot be compared with {baseline}, because a value of {measure} is undefined"

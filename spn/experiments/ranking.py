@@ -17,7 +17,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
-from spn.core.formatting import number, percent, with_unit
+from spn.core.formatting import difference_unit, number, percent, with_unit
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.leaders import leaders
 from spn.experiments.paired import DEFAULT_SECONDS, unseen_variance
@@ -116,7 +116,7 @@ def select_best(
     table = _name_best(table, [table.rows[i] for i in remaining])
     if len(remaining) > 1:
         return replace(table, complete=False).annotate("Allow more time or a larger indifference.")
-    lead = with_unit(number(indifference / estimate.unit_factor), estimate.unit)
+    lead = with_unit(number(indifference / estimate.unit_factor), difference_unit(estimate.unit))
     return table.annotate(
         f"This is right with probability {percent(confidence)} if the best leads by at least {lead}."
     )

@@ -45,7 +45,7 @@ BEND = 0.25  # relative disagreement of the two sides from which a large step is
 KINK = 1e-2  # relative disagreement of two formulas from which there is no derivative
 MAX_ROWS = 10  # that are printed by default
 LEGEND = (
-    "The elasticity is the change of the measure, in %, when the parameter grows by 1 %. "
+    "The elasticity is the relative change of the measure, in %, when the parameter grows by 1 %. "
     "The derivative counts all times in seconds and all sizes in bytes."
 )
 
@@ -139,7 +139,7 @@ def sensitivity(
     _, _, n_links = count_nodes(model.net)
     candidates = "transitions and links" if n_links else "transitions"
     for name in base.measures:
-        table = table.annotate(*_describe_strongest(ranked[name]))
+        table = table.annotate(*_describe_strongest(ranked[name], base))
         speeds = list(filter(_is_speed, ranked[name]))
         # At a kink, a speed without a derivative may matter most.
         if any(map(_needs_smaller_step, speeds)):
@@ -151,7 +151,7 @@ def sensitivity(
                 tie = f" ({join_names(rivals)} may matter as much)" if rivals else ""
                 sentence = (
                     f"Among the {candidates}, {bottlenecks[name]} affects {name} most{tie}: "
-                    f"making it 1 % faster {_describe_effect(row)}."
+                    f"making it 1 % faster {_describe_effect(row, base)}."
                 )
                 table = table.annotate(sentence)
                 if len(base.measures) > 1:
@@ -218,14 +218,14 @@ def _is_speed(row: Row) -> bool:
     return row.result is not None and row.result.details["kind"] == "speed"
 
 
-def _describe_strongest(rows: Sequence[Row]) -> Iterator[str]:
+def _describe_strongest(rows: Sequence[Row], base: Result) -> Iterator[str]:
     """Yield a sentence on the first of a measure's ranked rows, if its effect is significant."""
     if not (rows and _strength(rows[0]) and rows[0].result):
         return
     row = rows[0]
     kind = rows[0].result.details["kind"]
     name = f"The {row['parameter']}" if kind == "speed" else f"The parameter {row['parameter']}"
-    effect = f"1 % more {_describe_effect(row)}"
+    effect = f"1 % more {_describe_effect(row, base)}"
     if kind == "difference":  # A count or a Boolean cannot change by 1 %.
         effect = f"its elasticity is {number(row['elasticity'], 2)}"
     if _list_rivals(row, rows) or any(map(_needs_smaller_step, rows)):
@@ -234,10 +234,12 @@ def _describe_strongest(rows: Sequence[Row]) -> Iterator[str]:
         yield f"{name} has the largest effect on {row['of']}: {effect}."
 
 
-def _describe_effect(row: Row) -> str:
+def _describe_effect(row: Row, base: Result) -> str:
     # For a negative measure, such as a profit that is a loss, the elasticity has the opposite sign.
     verb = "raises" if row["derivative"] > 0 else "lowers"
-    return f"{verb} {row['of']} by {number(abs(row['elasticity']), 2)} %"
+    effect = f"{verb} {row['of']} by {number(abs(row['elasticity']), 2)} %"
+    is_percentage = base.measures[row["of"]].unit == "%"  # "by 2 %" would be read as points.
+    return f"{effect} of its value" if is_percentage else effect
 
 
 def _rank_factors(

@@ -91,7 +91,8 @@ class Chart:
     """A single chart; a bar chart if it has ``categories``.
 
     Bars are grouped unless ``stacked``. ``flat`` makes them horizontal, with the first on top.
-    A histogram ``is_binned``. If its categories are consecutive integers, ``origin`` is the first.
+    A histogram ``is_binned``. If its bars are ranges, ``edges`` labels their ends, of which an open one is
+    empty. If its categories are consecutive integers, ``origin`` is the first.
     """
 
     title: str
@@ -102,6 +103,7 @@ class Chart:
     stacked: bool = False
     flat: bool = False
     is_binned: bool = False
+    edges: tuple[str, ...] = ()
     origin: int | None = None
     note: str = ""
 

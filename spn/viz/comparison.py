@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.formatting import label_with_unit, percent
+from spn.core.formatting import label_with_unit, number, percent
 from spn.core.measure import STALENESS
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series
@@ -36,12 +36,14 @@ def list_maps(table: ResultTable) -> list[Chart]:
         if own:
             x, y, labels = zip(*own, strict=True)
             series.append(Series(name=model, x=x, y=y, labels=labels, kind="cells", colour=colour))
+    is_percentage = table.measures[table.measure].unit == "%"
+    label = "A number of percentage points (pt)" if is_percentage else "A percentage"
     chart = Chart(
         title=f"best model by {table.measure}",
         x=_create_axis(table, varied[0], columns),
         y=_create_axis(table, varied[1], rows),
         series=tuple(series),
-        note="A percentage is the lead of the best model over the second best. In a tie, the models "
+        note=f"{label} is the lead of the best model over the second best. In a tie, the models "
         "cannot be told apart, and ? marks a missing result.",
     )
     return [chart]
@@ -65,9 +67,11 @@ def _describe_lead(table: ResultTable, point: Mapping[str, Any], best: Sequence[
     values = {row[MODEL]: row[table.measure] for row in table.select(**point)}
     value = values.pop(best[0])
     second = min(values.values(), key=lambda other: abs(other - value))
+    sign = "+" if value > second else "−"
+    if table.measures[table.measure].unit == "%":
+        return f"{sign}{number(100 * abs(value - second), 2)} pt"
     if not second:
         return ""
-    sign = "+" if value > second else "−"
     return sign + percent(abs(value / second - 1), 2)
 
 

@@ -22,10 +22,11 @@ distribution with its sample.
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from itertools import compress
+from itertools import compress, pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -37,7 +38,7 @@ from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.note import GROWTH_KINDS
-from spn.core.result import MIN_SHORTFALL, Estimate
+from spn.core.result import MIN_SHORTFALL, ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.comparison import list_maps, list_staleness_charts
@@ -60,6 +61,7 @@ TIME_BINS: Final = 1000  # bins for downsampling a trajectory
 MAX_SERIES: Final = 7  # places in a trajectory by default; more colours are hard to tell apart
 MAX_CHARTS: Final = 12  # measures that are plotted by default, each in its own panel
 MAX_TICK_LABEL: Final = 5  # characters; longer names could collide, so they get horizontal bars
+PARTIAL: Final = "Partial results: the analysis was interrupted"
 
 
 @immutable(slots=False, repr=False, enforced=True)
@@ -152,7 +154,8 @@ def plot(
     measured : iterable of (x, y), or mapping of such, optional
         Observations of the first measure, in base units. A key that names a line takes its colour.
     title : str, optional
-        Title of the figure, or of the first of `ax`.
+        Title of the figure, or of the first of `ax`. If the table was interrupted, a line is added
+        that calls the results partial.
     ax : matplotlib.axes.Axes or array of them, optional
         Where to draw, one for each panel. By default a new figure is made, without pyplot.
 
@@ -181,6 +184,8 @@ def plot(
             charts = table_charts(table, x, names, measured)
         else:
             charts = _default_charts(table)
+        if table.interrupted:
+            title = f"{title}\n{PARTIAL}".strip()
     elif hasattr(table, "times") and x is None and not measured:
         charts = (trajectory_chart(table, names),)
     else:
@@ -398,7 +403,7 @@ def _trade_off_chart(table: ResultTable, x: str, y: str) -> Chart:
 def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
     """Yield a chart with one bar per value of `x`, for each combination of other coordinates."""
     first = table.measures[y]
-    is_binned = "bins" in table.details
+    bins = table.details.get("bins", ())
     for name, rows in _list_series_rows(table, x):
         labels = tuple(table.format_coordinate(x, row.coordinates.get(x)) for row in rows)
         bars = _estimate_series("", range(len(rows)), rows, y, first.unit_factor)
@@ -408,9 +413,22 @@ def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
             y=Axis(title=label_with_unit(y, first.unit)),
             series=(replace(bars, kind="bars"),),
             categories=labels,
-            flat=max(map(len, labels)) > MAX_TICK_LABEL and not is_binned,
-            is_binned=is_binned,
+            flat=max(map(len, labels)) > MAX_TICK_LABEL and not bins,
+            is_binned=bool(bins),
+            edges=_format_edges(bins),
         )
+
+
+def _format_edges(bins: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
+    """Return the ends of a histogram's bins in few digits, or nothing if its bars are single values."""
+    if any(b["single"] for b in bins) or not bins:
+        return ()
+    edges = [bins[0]["low"], *(b["high"] for b in bins)]
+    for digits in range(ROUGH_DIGITS, sys.float_info.dig):
+        texts = tuple(number(edge, digits) if math.isfinite(edge) else "" for edge in edges)
+        if all(a != b for a, b in pairwise(texts)):
+            break
+    return texts
 
 
 def _histogram_chart(table: ResultTable) -> Chart:

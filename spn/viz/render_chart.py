@@ -249,7 +249,7 @@ def _draw_map(axes: Axes, chart: Chart) -> None:
     }
     for x, y in product(range(len(chart.x.ticks)), range(len(chart.y.ticks))):
         text = labels.get((x, y), "?")
-        if len(chart.x.ticks) > MAX_LABELLED_COLUMNS and "%" in text:
+        if len(chart.x.ticks) > MAX_LABELLED_COLUMNS and text not in ("tie", "?"):
             continue
         box = {"facecolor": "white", "edgecolor": "none", "alpha": 0.8, "pad": 1.5}
         axes.text(x, y, text, ha="center", va="center", fontsize=8, bbox=box)
@@ -391,7 +391,9 @@ def _bars(axes: Axes, chart: Chart) -> None:
     # A user's axes may already have bars, such as another histogram, which must remain visible.
     n_earlier = sum(isinstance(container, BarContainer) for container in axes.containers)
     count = len(chart.categories)
-    width = 0.8 if chart.stacked else 0.8 / len(chart.series)
+    width = 1.0 if chart.edges else 0.8
+    if not chart.stacked:
+        width /= len(chart.series)
     base = [0.0] * count
     draw, towards = (axes.barh, "left") if chart.flat else (axes.bar, "bottom")
     for i, s in enumerate(chart.series):
@@ -443,11 +445,14 @@ def _bars(axes: Axes, chart: Chart) -> None:
 
 
 def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
-    count = len(chart.categories)
-    # A histogram may skip long names, since they follow from those that are shown.
-    width = 1 + max(map(len, chart.categories)) if chart.is_binned else 3
-    tick_indices = range(0, count, 1 if chart.flat else 1 + count * width // AXIS_CHARACTERS)
-    names = [_escape_math(_shorten_lines(chart.categories[i])) for i in tick_indices]
+    labels = chart.edges or chart.categories
+    step = 1 if chart.flat else 1 + len(labels) * 3 // AXIS_CHARACTERS
+    if chart.is_binned:  # A histogram may skip labels, since they follow from those that are shown.
+        # Matplotlib counts the labels of 3 em, or about 4.5 digits, for which the axis has room.
+        characters = 4.5 * max(1, axes.xaxis.get_tick_space())
+        step = math.ceil(len(labels) * (1 + max(map(len, labels))) / characters)
+    tick_indices = range(0, len(labels), step)
+    names = [_escape_math(_shorten_lines(labels[i])) for i in tick_indices]
     earlier = axes.get_yticklabels() if chart.flat else axes.get_xticklabels()
     if is_overlaid and names != [label.get_text() for label in earlier]:
         help = "use separate axes, or give histograms of counts enough `bins` for one bar per value"
@@ -458,7 +463,8 @@ def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
         axes.axvline(0, color="#555555", linewidth=0.8)
         axes.grid(visible=False, axis="y")
     else:
-        axes.set_xticks([i + (chart.origin or 0) for i in tick_indices], names)
+        first = -0.5 if chart.edges else chart.origin or 0
+        axes.set_xticks([first + i for i in tick_indices], names)
         axes.grid(visible=False, axis="x")
 
 

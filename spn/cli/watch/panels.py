@@ -275,7 +275,10 @@ def _report_provisional(
 
 
 def _describe_change(old: Estimate | None, new: Estimate) -> str:
-    """Return a text such as "+3.4 % from 3.008", or "" if the values cannot be compared."""
+    """Return a text such as "+3.4 % from 3.008", or "" if the values cannot be compared.
+
+    A percentage changes by points, because "+10 % from 50 %" could mean either 55 % or 60 %.
+    """
     if old is None or old.base_unit != new.base_unit or not math.isfinite(old.high + new.high):
         return ""
     old = old.in_unit_of(new)
@@ -289,6 +292,8 @@ def _describe_change(old: Estimate | None, new: Estimate) -> str:
     if abs(difference) <= math.hypot(old.half_width or 0.0, new.half_width or 0.0):
         return f"within error of {old_text}"
     sign = "+" if difference > 0 else "−"
+    if new.unit == "%":
+        return f"{sign}{number(100 * abs(difference), 2)} points from {old_text} %"
     return f"{sign}{percent(abs(difference / old.value), 2)} from {old_text}"
 
 

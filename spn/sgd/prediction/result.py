@@ -22,7 +22,7 @@ from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
-from spn.core.table import Align, Column, Table, drop_empty_columns
+from spn.core.table import TERMINAL_WIDTH, Align, Column, Table, drop_empty_columns, width
 from spn.sgd.caveat import GENERAL_CODE, IMPLAUSIBLE_CODE, get_weight
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile, Recording
@@ -402,7 +402,12 @@ class Prediction(ResultTable):
         return [pair for pair in self.runs if pair not in shown]
 
     def _format_table(self, verbose: bool) -> Table:
-        return self.to_table()
+        table = self.to_table()
+        if verbose or width(table) <= TERMINAL_WIDTH:
+            return table
+        # The summary gives the rate of a progress bar, which is the reciprocal of the step time.
+        names = [column.name for column in table.columns]
+        return tabulate([dict(zip(names, row, strict=True)) | {"it/s": ""} for row in table.rows])
 
     def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the leading blocks, the explanation and the inputs."""
