@@ -38,6 +38,11 @@ def test_the_home_page_shows_examples_that_the_readme_runs() -> None:
     assert model.text in (ROOT / "docs/tutorials/sgd-net.md").read_text(encoding="utf-8")
 
 
+def test_the_tables_of_the_readme_fit_a_terminal() -> None:
+    rules = re.findall(r"(?m)^-[- ]+$", (ROOT / "README.md").read_text(encoding="utf-8"))
+    assert max(map(len, rules)) <= 80
+
+
 def list_recipes() -> dict[str, str]:
     """Return the model text that the cookbook shows for each bundled file."""
     cookbook = (ROOT / "docs/cookbook.md").read_text(encoding="utf-8")

@@ -12,6 +12,7 @@ from spn.core.measure import Horizon, Passage, atoms
 from spn.core.model import Model, get_folded
 from spn.core.note import OVERRIDING_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
+from spn.statespace.ends import sum_end_probabilities
 
 MAX_STATED = 3  # measures; the table below the sentence has them all
 DIGITS = 4
@@ -38,14 +39,25 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
     clauses = join_names(f"`{name}` is {values[name]}" for name in names)
     if options.get("horizon") or not _are_long_run(model, names):
         yield f"The measure {clauses}."
-        return
-    yield f"In the long run, {clauses}."
+    else:
+        yield f"In the long run, {clauses}."
     # A long-run throughput of 0 is a surprise unless its cause stands beside it.
-    if probability := sum(c.probability for c in result.classes if c.kind == "dead"):
-        if all(estimate.kind == "exact" for estimate in result.measures.values()):
-            yield f"The net ends in a deadlock with probability {Estimate(value=probability, digits=DIGITS)}."
-        else:
-            yield "The net can end in a deadlock."
+    yield from _describe_ends(result, model)
+
+
+def _describe_ends(result: Result, model: Model) -> Iterator[str]:
+    deadlock, proper = (
+        Estimate(value=p, digits=DIGITS) for p in sum_end_probabilities(model, result.classes)
+    )
+    is_exact = all(estimate.kind == "exact" for estimate in result.measures.values())
+    if deadlock.value and is_exact:
+        yield f"The net ends in a deadlock with probability {deadlock}."
+    elif deadlock.value:
+        yield "The net can end in a deadlock."
+    if proper.value and is_exact:
+        yield f"The net reaches a proper end with probability {proper}."
+    elif proper.value:
+        yield "The net can reach a proper end."
 
 
 def describe_result(result: Result, model: Model, verbose: bool) -> list[ResultBlock]:

@@ -208,6 +208,7 @@ class RecurrentClass:
     kind: str
     marking: Mapping[str, int]  # a member: its non-empty places
     measures: Mapping[str, float]
+    is_proper_end: bool = False  # whether it is dead, and by the net's structure no token waits
 
 
 @immutable(kw_only=True, enforced=True)

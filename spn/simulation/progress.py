@@ -28,6 +28,8 @@ class Progress:
         Elapsed wall-clock time.
     measures : mapping of str to Estimate
         The current estimates.
+    growing : tuple of str
+        The places that have been found to grow without bound.
     worst, precision : float
         The largest relative half-width and its target. If ``relative`` is False, the largest ratio
         of a half-width to its absolute target, and 1.
@@ -44,6 +46,7 @@ class Progress:
     firings: int
     seconds: float
     measures: Mapping[str, Estimate]
+    growing: tuple[str, ...] = ()
     worst: float
     precision: float
     relative: bool = True

@@ -19,6 +19,7 @@ from spn.core.net.semantics import Rules
 from spn.core.table import Align, Column, Table
 from spn.statespace.batch import ClockCounter
 from spn.statespace.components import closed, strong_components
+from spn.statespace.ends import Ends
 from spn.statespace.graph import explore_graph
 from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed_net
 from spn.statespace.space import Graph, Limits
@@ -60,6 +61,9 @@ class States(Tabular):
         Numbers of arcs.
     dead, stuck : int
         Numbers of markings in which nothing is enabled, or in which every speed is 0.
+    proper_ends : int
+        Number of dead markings that the net is meant to reach, as when all its jobs are done. The
+        other dead markings are deadlocks.
     recurrent : int
         Number of terminal components, including dead and stuck markings.
     classes : tuple of Recurrent
@@ -92,6 +96,7 @@ class States(Tabular):
     immediate_firings: int
     dead: int
     stuck: int
+    proper_ends: int
     recurrent: int
     classes: tuple[Recurrent, ...]
     home: int
@@ -149,6 +154,7 @@ class States(Tabular):
             "firings": {"timed": self.timed_firings, "immediate": self.immediate_firings},
             "dead": self.dead,
             "stuck": self.stuck,
+            "proper_ends": self.proper_ends,
             "recurrent": self.recurrent,
             "classes": [
                 {
@@ -192,10 +198,11 @@ def states(
     r = semantics.rules(untimed_net(net.unfold()))
     with qualify_growth(net):
         graph = explore_graph(r.net, limits)
-    return _summary(name, net, r, graph)
+    ends = Ends(net, model if isinstance(model, Model) else None)
+    return _summary(name, net, r, graph, ends)
 
 
-def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
+def _summary(name: str, net: Net, r: Rules, graph: Graph, ends: Ends) -> States:
     n = len(graph.markings)
     indptr = compute_indptr(graph.source, n)
     dead, stuck = _absorbing_masks(r, graph, np.diff(indptr))
@@ -213,6 +220,10 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
         immediate_firings=immediate,
         dead=int(dead.sum()),
         stuck=int(stuck.sum()),
+        proper_ends=sum(
+            ends.is_proper(name_tokens(net, graph.markings[s].tolist()))
+            for s in np.flatnonzero(dead).tolist()
+        ),
         recurrent=len(final),
         classes=tuple(_classes(net, graph, label, final, fired, dead, stuck)),
         home=int(sizes[final[0]]) if len(final) == 1 else 0,
@@ -295,9 +306,12 @@ def _bounds(net: Net, graph: Graph) -> dict[str, tuple[int, int]]:
 def states_headline(summary: States) -> str:
     """Say how many markings and deadlocks there are."""
     scope = "If its delays are ignored, " if summary.approximate else ""
-    deadlocks = count(summary.dead, "deadlock") if summary.dead else "no deadlock"
+    counts = {"deadlock": summary.dead - summary.proper_ends, "proper end": summary.proper_ends}
+    ends = " and ".join(count(n, noun) for noun, n in counts.items() if n) or "no deadlock"
     stuck = f", but gets stuck in {count(summary.stuck, 'marking')}" if summary.stuck else ""
-    return f"{scope}{summary.name} can reach {count(len(summary), 'marking')} and has {deadlocks}{stuck}."
+    return (
+        f"{scope}{summary.name} can reach {count(len(summary), 'marking')} and has {ends}{stuck}."
+    )
 
 
 def _describe_graph(summary: States) -> Iterator[str]:

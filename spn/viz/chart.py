@@ -91,8 +91,8 @@ class Chart:
     """A single chart; a bar chart if it has ``categories``.
 
     Bars are grouped unless ``stacked``. ``flat`` makes them horizontal, with the first on top.
-    A histogram ``is_binned``. If its bars are ranges, ``edges`` labels their ends, of which an open one is
-    empty. If its categories are consecutive integers, ``origin`` is the first.
+    A histogram ``is_binned``. If its bars are ranges, ``edges`` labels their ends.
+    If its categories are consecutive integers, ``origin`` is the first.
     """
 
     title: str

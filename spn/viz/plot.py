@@ -428,6 +428,8 @@ def _format_edges(bins: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
         texts = tuple(number(edge, digits) if math.isfinite(edge) else "" for edge in edges)
         if all(a != b for a, b in pairwise(texts)):
             break
+    if math.isinf(edges[-1]):  # The bar of a whole tail must not pass for that of a short range.
+        return *texts[:-2], f"≥ {texts[-2]}"
     return texts
 
 

@@ -451,7 +451,9 @@ def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
         # Matplotlib counts the labels of 3 em, or about 4.5 digits, for which the axis has room.
         characters = 4.5 * max(1, axes.xaxis.get_tick_space())
         step = math.ceil(len(labels) * (1 + max(map(len, labels))) / characters)
-    tick_indices = range(0, len(labels), step)
+    tick_indices = list(range(0, len(labels), step))
+    if chart.is_binned:  # The last label says whether its bar holds the whole tail.
+        tick_indices[-1] = len(labels) - 1
     names = [_escape_math(_shorten_lines(labels[i])) for i in tick_indices]
     earlier = axes.get_yticklabels() if chart.flat else axes.get_xticklabels()
     if is_overlaid and names != [label.get_text() for label in earlier]:

@@ -425,7 +425,8 @@ function showRunOptions() {
   for (const field of findAll("#run input")) {
     const value = state.run[field.name] ?? "";
     updateIfChanged(field, value, () => (field.value = value));
-    field.parentElement.classList.toggle("advised", advised.includes(field.name));
+    const isFollowed = field.name === "horizon" && value !== "";
+    field.parentElement.classList.toggle("advised", advised.includes(field.name) && !isFollowed);
     field.parentElement.classList.toggle("set", Boolean(value));
   }
 }

@@ -9,6 +9,7 @@ import pytest
 import spn
 from spn.core.result import Estimate, Result, Verdict
 from spn.core.result_table import ResultTable, Row
+from spn.core.table import Column, Table
 from tests.experiments.queues import queue
 
 
@@ -19,6 +20,46 @@ from tests.experiments.queues import queue
 ])  # fmt: skip
 def test_digits_follow_the_error(fields, text):
     assert str(Estimate(value=1.2345678, **fields)) == text
+
+
+@pytest.mark.parametrize(("value", "error", "text"), [
+    (4.58490, 0.00039, "4.585"), (49.99999, 0.00074, "50.00"), (4.5845, 0.0003, "4.58"),
+    (9.99999, 0.0002, "10.00"), (4.585, 0.004, "4.5850 ± 0.0040"), (123456.7, 30, "123457 ± 30"),
+    (0.9999963, 0.000003, "0.9999963 ± 0.0000030"), (0.99962, 0.00001, "0.9996"),
+])  # fmt: skip
+def test_only_digits_that_a_numerical_error_cannot_change_stand_alone(value, error, text):
+    estimate = Estimate(value=value, error=error, kind="approximate")
+    assert str(estimate) == text
+    assert estimate.to_record()["half_width"] == error
+    assert "±" in str(replace(estimate, kind="statistical", confidence=0.95))
+
+
+def test_one_sentence_covers_exact_and_numerical_values():
+    measures = {"a": Estimate(value=1), "b": Estimate(value=2, error=1e-4, kind="approximate")}
+    text = repr(Result(method="ctmc", reason="", measures=measures))
+    assert text.endswith("\n\nThe values were computed numerically (method: ctmc).")
+
+
+def test_a_wide_table_gets_second_lines_only_if_it_then_fits():
+    columns = tuple(map(Column, ("name", "a rather long heading", "text")))
+    words = "some words that explain the row, and several more of them that follow"
+    table = Table(columns, (("first", "1", words),))
+    assert max(map(len, str(table).splitlines())) <= 80
+    assert sorted(str(table).replace("-", "").split()) == sorted(
+        f"name a rather long heading text first 1 {words}".split()
+    )
+    assert len(str(Table(columns, (("x" * 70, "1", words),))).splitlines()) == 3
+
+
+def test_a_difference_of_percentages_is_in_points():
+    """In an M/M/1 queue, the utilisation is the load."""
+    model = spn.parse("""param load : number = 0.5  place q
+        timed arrive : -> q ~ exp(rate = load / 1 s)  timed serve : q -> ~ exp(mean = 1 s)
+        measure busy in % = P(#q > 0)""")
+    table = spn.compare([model], {"load": [0.5, 0.6]}, difference=True, n_jobs=1)
+    assert "10 percentage points higher" in table.summary[0]
+    assert (table["difference"][1], table.base_units["difference"]) == (pytest.approx(0.1), "")
+    assert "raises busy by 1 % of its value" in repr(spn.sensitivity(model, n_jobs=1))
 
 
 @pytest.mark.parametrize(

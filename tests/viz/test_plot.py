@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
+from itertools import pairwise
 
 import numpy as np
 import pytest
@@ -12,6 +14,7 @@ from spn.core.errors import AnalysisError
 from spn.core.table import format_table
 from spn.viz.chart import Axis, Chart, Series, table
 from spn.viz.plot import fit_charts
+from spn.viz.render_chart import open_figure
 
 QUEUE = """param load : number = 0.5 in 0..10
 param room : count  = 2 in 1..100
@@ -250,3 +253,22 @@ def test_a_histogram_is_upright_and_its_ticks_do_not_collide(room):
     boxes = [label.get_window_extent() for label in plot.figure.axes[0].get_xticklabels()]
     assert not plot.charts[0].flat and len(boxes) > 2
     assert all(box.count_overlaps(boxes) == 1 for box in boxes)
+
+
+@pytest.mark.parametrize("scale", [0.6, 1])
+@pytest.mark.parametrize("expression", ["#q", "#q / 7", "1000 * #q + 123456", "#q / 30000"])
+def test_the_labels_of_a_histogram_do_not_collide(expression, scale):
+    model = spn.parse("""place q
+        timed arrive : -> q ~ exp(rate = 0.9/s) when #q < 90
+        timed serve : q -> ~ exp(rate = 1/s)""")
+    with open_figure(spn.plot(spn.histogram(model, expression)).charts, scale=scale) as figure:
+        figure.draw_without_rendering()
+        boxes = [label.get_window_extent() for label in figure.axes[0].get_xticklabels()]
+    assert len(boxes) >= 3
+    assert all(left.x1 < right.x0 for left, right in pairwise(boxes))
+
+
+def test_the_plot_of_an_interrupted_sweep_is_called_partial():
+    table = spn.sweep("sgd/async_ps.spn", {"workers": [1, 2]}, n_jobs=1)
+    assert spn.plot(table).figure.get_suptitle() == ""
+    assert "Partial" in spn.plot(replace(table, interrupted=True)).figure.get_suptitle()

@@ -574,8 +574,9 @@ def test_a_box_counts_its_jobs_and_opens_during_the_game(page, file):
 
 def test_a_deadlock_is_said_first(page, file):
     """The token stops for ever with probability 1 / (1 + 3)."""
-    file.write_text("""place start = 1, stopped, running
+    file.write_text("""place start = 1, stopped, running, key
         timed stop : start -> stopped ~ exp(rate = 1/s)
+        timed unlock : stopped, key -> running, key ~ exp(rate = 1/s)
         timed go : start -> running ~ exp(rate = 3/s)
         timed work : running -> running ~ exp(rate = 1/s)
         measure busy = E(#running)""")
@@ -583,6 +584,52 @@ def test_a_deadlock_is_said_first(page, file):
     expect(page.locator("#measures-0 .content > :first-child")).to_contain_text("probability 25 %")
     set_field(page, "Horizon", "1 s")
     expect(page.locator("#status")).to_have_text("Up to date")
+
+
+def test_a_net_that_is_meant_to_end_has_no_deadlock(page, file):
+    file.write_text("""place todo = 1, done
+        timed work : todo -> done ~ exp(rate = 1/s)
+        measure finished = E(#done)""")
+    expect(page.locator("#measures-0")).to_contain_text("proper end with probability 100 %")
+    expect(page.locator("#status")).to_have_text("Up to date")
+    page.get_by_role("button", name="Token game").click()
+    page.get_by_role("button", name="Step", exact=True).click()
+    expect(page.locator("#game")).to_contain_text("The net has reached a proper end.")
+
+
+def test_overload_is_shown_while_other_measures_are_computed(page, file):
+    set_field(page, "Precision", "0.001%")  # The run cannot reach this.
+    file.write_text(QUEUE.replace("0.5", "2") + TANDEM)
+    expect(page.locator("#status")).to_have_text("Overloaded: queue")
+    expect(page.locator("#measures-0")).to_contain_text("provisional value")
+
+
+def test_a_distribution_covers_the_horizon(page, file):
+    """An overloaded queue has no distribution of its delay in the long run."""
+    file.write_text(QUEUE.replace("0.5", "2") + "measure wait = sojourn(queue)")
+    set_field(page, "Horizon", "5 s")
+    expect(page.locator("#measures-0:not(.outdated)")).to_contain_text("wait")
+    choose_plot(page, "as a distribution", "wait")
+    expect(page.locator("#plot:not(.outdated)")).to_contain_text("only the jobs that finish")
+    expect(page.locator("#plot .command")).to_contain_text("--horizon")
+
+
+def test_a_percentage_changes_by_points(page, file):
+    """In an M/M/1 queue, the utilisation is the load."""
+    file.write_text(QUEUE + "measure busy in % = P(#queue > 0)")
+    expect_measure(page, "length", 1)
+    set_field(page, "load", "0.6")
+    expect(page.locator("#measures-0")).to_contain_text("+10 points from 50 %")
+
+
+def test_the_diagram_stays_in_view_beside_an_editor(page):
+    page.set_viewport_size({"width": 720, "height": 900})
+    click_node(page, "up")
+    expect(page.locator("#node .plot svg")).to_be_in_viewport(ratio=1)
+    frame = page.locator("#diagram-0 .content")
+    expect(frame).to_be_in_viewport(ratio=0.99)
+    box = frame.bounding_box()
+    assert page.locator("#source").bounding_box()["y"] >= box["y"] + box["height"]
 
 
 def test_a_chosen_plot_is_in_view(page):

@@ -58,6 +58,7 @@ from spn.simulation.history import path
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
+from spn.statespace.ends import sum_end_probabilities
 from spn.statespace.growth import name_places
 from spn.viz.diagram.draw import MAX_WRITTEN_OUT, Drawing, draw
 from spn.viz.diagram.schedule import align_schedules
@@ -73,9 +74,11 @@ OVERLOAD = (
     "Overloaded: tokens enter {} faster than they leave, so their number grows without bound. "
     "Lower the load, or set a horizon to study a limited time."
 )
-DEADLOCK = (
-    "Deadlock: with probability {}, the net ends in a marking in which nothing can fire. Long-run "
-    "values describe that end. Set a horizon to study the time before it, or play the token game."
+DEADLOCK = "Deadlock: with probability {}, the net ends in a marking in which nothing can fire."
+PROPER_END = "The net reaches a proper end with probability {}."
+AFTER_END = (
+    "Long-run values describe that end. Set a horizon to study the time before it, or play the "
+    "token game."
 )
 CHANGE_DIGITS = 4  # of the earlier value in the column "change"
 FIRST_VALUES = 1.0  # seconds until provisional values replace those of the last edit
@@ -199,19 +202,19 @@ def compute_measures(task: Task, report: Report) -> Panel:
         details += describe_gradients(model)
     else:  # Only the author can tell whether the route was understood.
         remarks += describe_gradients(model, is_brief=True)
-    # A place that nothing empties only counts tokens, such as finished jobs.
-    queues = [
-        name for name in result.growing_places if _list_neighbours(model, name, ArcKind.INPUT)
-    ]
-    if queues:
-        growth = [Note(OVERLOAD.format(name_places([f"`{name}`" for name in queues])))]
+    if queues := _list_queues(model, result.growing_places):
+        growth = [_note_overload(queues)]
     if growth:  # This is the reason for any other caveat, so it stands alone.
         details += remarks
         remarks = []
     blocks: list[Block] = [*growth, values, *remarks]
-    deadlock = sum(c.probability for c in result.classes if c.kind != "recurrent")
-    if deadlock:
-        blocks.insert(0, Note(DEADLOCK.format(percent(deadlock))))
+    deadlock, proper = sum_end_probabilities(model, result.classes)
+    deadlock += sum(c.probability for c in result.classes if c.kind == "stuck")
+    ends = [
+        text.format(percent(p)) for text, p in ((DEADLOCK, deadlock), (PROPER_END, proper)) if p
+    ]
+    if ends:
+        blocks.insert(0, Note(" ".join([*ends, AFTER_END])))
     if details:
         blocks.append(Folded("Details", tuple(details)))
     flags = _fix_swept_parameters(model)
@@ -230,12 +233,34 @@ def _solve(
     model: Model, report: Report, max_seconds: float | None = None, **options: Any
 ) -> Result:
     """Compute the measures of a model, and report provisional values in the meantime."""
-    preview = Preview(model, options, partial(_report_provisional, report, time.monotonic()))
+    started = time.monotonic()
+
+    def show(activity: str, _share: float, estimates: Mapping[str, Estimate]) -> None:
+        # Earlier values would only flicker before those of a quick solution.
+        if not estimates or time.monotonic() - started < FIRST_VALUES:
+            report(Panel(progress=activity))
+            return
+        blocks: list[Block] = [_tabulate(estimates, "provisional value", {})]
+        if queues := _list_queues(model, preview.growing_places):
+            blocks.insert(0, _note_overload(queues))
+        progress = f"provisional · {activity}"
+        report(Panel(blocks=tuple(blocks), data={"overloaded": queues}, progress=progress))
+
+    preview = Preview(model, options, show)
     options["progress"] = preview.follow_simulation
     with budget.limit(max_seconds):
         result = preview.run(partial(solve_measures, model, AUTO, options))
     assert result is not None  # The session asks only for models that have measures.
     return result
+
+
+def _list_queues(model: Model, places: Sequence[str]) -> list[str]:
+    """Return the places that something empties. Others only count tokens, such as finished jobs."""
+    return [name for name in places if _list_neighbours(model, name, ArcKind.INPUT)]
+
+
+def _note_overload(queues: Sequence[str]) -> Note:
+    return Note(OVERLOAD.format(name_places([f"`{name}`" for name in queues])))
 
 
 def _list_neighbours(model: Model, place: str, kind: ArcKind) -> list[str]:
@@ -261,17 +286,6 @@ def _tabulate(
         for name, estimate in estimates.items()
     )
     return Table(tuple(map(Column, ("measure", heading, "change"))), rows)
-
-
-def _report_provisional(
-    report: Report, started: float, activity: str, _: float, estimates: Mapping[str, Estimate]
-) -> None:
-    """Show the values so far, unless they would only flicker before those of a quick solution."""
-    if not estimates or time.monotonic() - started < FIRST_VALUES:
-        report(Panel(progress=activity))
-        return
-    table = _tabulate(estimates, "provisional value", {})
-    report(Panel(blocks=(table,), progress=f"provisional · {activity}"))
 
 
 def _describe_change(old: Estimate | None, new: Estimate) -> str:

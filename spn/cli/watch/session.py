@@ -186,8 +186,8 @@ class Session:
         if plotted := self._list_plotted():
             yield Task("plot", panels.plot_over_parameter, plotted, plot)
         elif plot.kind in panels.TABULATORS and measure:
-            # The horizon does not apply: one plot has its own, and the other is of the long run.
-            run = tuple(item for item in self._run.items() if item[0] != "horizon")
+            omitted = "horizon" if plot.kind == "time" else ""  # That plot has its own last time.
+            run = tuple(item for item in self._run.items() if item[0] != omitted)
             plotted = tuple(replace(revision, run=run) for revision in revisions)
             yield Task("plot", panels.plot_each_model, plotted, plot)
         if len(revisions) > 1 and all(model.summary.measures for model in self._models):

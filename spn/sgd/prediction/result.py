@@ -407,7 +407,10 @@ class Prediction(ResultTable):
             return table
         # The summary gives the rate of a progress bar, which is the reciprocal of the step time.
         names = [column.name for column in table.columns]
-        return tabulate([dict(zip(names, row, strict=True)) | {"it/s": ""} for row in table.rows])
+        shorter = tabulate(
+            [dict(zip(names, row, strict=True)) | {"it/s": ""} for row in table.rows]
+        )
+        return shorter if width(shorter) <= TERMINAL_WIDTH else table
 
     def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the leading blocks, the explanation and the inputs."""

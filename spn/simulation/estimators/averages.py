@@ -284,12 +284,16 @@ class AverageEstimation(Estimation):
         """Return the groups of rewards whose sums must be stationary.
 
         Measures without a target do not count. If only the steps of SSP must be precise, the run
-        need not wait for its rarely blocked workers to look stationary.
+        need not wait for its rarely blocked workers to look stationary. Nor do the measures of
+        a queue that grows without bound. Their trend would pass for a warm-up of half the run, and
+        widen the intervals of all other measures several times.
         """
+        growing = [("place", name) for name in self.assessment.list_growing()]
+        diverging = self.facts.measuring(*growing) if growing else ()
         names = [
             name
             for name in self.options.precise_for or self.functions
-            if not self.assessment.is_negligible(name)
+            if not (self.assessment.is_negligible(name) or name in diverging)
         ]
         return [group for name in names for group in self._reward_groups.get(name, ())]
 

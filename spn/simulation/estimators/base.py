@@ -85,6 +85,8 @@ from spn.simulation.estimators.value_ranges import ValueRanges, find_other_value
 from spn.simulation.options import SimulationOptions
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
+from spn.statespace.ends import mark_proper_ends
+from spn.statespace.growth import find_limit, set_limit
 
 PRECISION = 0.01  # default relative half-width
 
@@ -256,7 +258,7 @@ class Estimation:
             reason=self.reason,
             measures=estimates,
             converged=converged,
-            classes=self._classes(sample),
+            classes=mark_proper_ends(self.model.net, self._classes(sample)),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
             seconds=time.monotonic() - started,
@@ -705,15 +707,24 @@ class Estimation:
     def _progress(self) -> Progress:
         assessment = self.assessment
         precision = self.options.precision or 1.0
-        varying = (name for name in assessment.relevant() if name not in assessment.unseen)
+        estimates = assessment.estimates()
+        growing = assessment.list_growing()
+        waiting = assessment.relevant().keys() - assessment.unseen.keys()
+        if growing:  # The run continues only for the measures that have a long-run value.
+            waiting -= assessment.blocked(Severity.UNRESOLVABLE)
+            for m in self.model.measures:
+                if find_limit(m.body, self.model.net, growing) == math.inf:
+                    estimates[m.name] = set_limit(estimates[m.name], math.inf)
+        widest = max(sorted(waiting), key=assessment.excess, default="")
         return Progress(
             firings=self.control.firings,
             seconds=self.control.seconds(),
-            measures=assessment.estimates(),
-            worst=assessment.worst() * precision,
+            measures=estimates,
+            growing=tuple(dict.fromkeys(growing)),
+            worst=assessment.excess(widest) * precision if widest else 0.0,
             precision=precision,
             relative=self.options.precision is not None,
-            measure=max(varying, key=assessment.excess, default=""),
+            measure=widest,
         )
 
     def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:

@@ -253,8 +253,8 @@ class TokenDelayEstimation(Estimation):
         yield from super()._notes(sample)
         names = tuple(m.name for m in self.model.measures)
         if self.terminating:
-            message = "over a horizon, only the jobs that finish before its end are counted"
-            yield Note(f"{join_names(names)}: {message}")
+            message = "over a horizon, a `time from … to …` counts only the jobs that finish before its end"
+            yield Note(message)
             return
         finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
         if not (finished and lost):

@@ -72,7 +72,7 @@ def describe_certain_deadlock(graph: MarkingGraph | None) -> str:
     marking = zip(graph.net.places, min(graph.closed[0].markings), strict=True)
     tokens = ", ".join(f"{place.name}={k}" for place, k in marking if k) or "no tokens"
     return (
-        f"the net ends in a deadlock, such as ({tokens}), that takes long to reach; remove it, "
+        f"the net ends in a dead marking, such as ({tokens}), that takes long to reach; remove it, "
         "or set a horizon"
     )
 

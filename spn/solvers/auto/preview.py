@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import replace
@@ -33,6 +33,7 @@ from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result, with_missing
 from spn.solvers import simulation
+from spn.statespace.growth import name_places, note_growth
 
 if TYPE_CHECKING:
     from spn.simulation.progress import Progress
@@ -52,7 +53,10 @@ _current: ContextVar[Preview | None] = ContextVar("preview", default=None)
 
 
 class Preview:
-    """Collects the best values so far for the measures of a model, and passes them to `show`."""
+    """Collects the best values so far for the measures of a model, and passes them to `show`.
+
+    `growing_places` names the places that a simulation has found to grow without bound.
+    """
 
     def __init__(self, model: Model, options: Mapping[str, Any], show: Display) -> None:
         self._model = model
@@ -60,6 +64,7 @@ class Preview:
         self._options = {name: options[name] for name in SHARED_OPTIONS if name in options}
         self._show = show
         self._estimates: dict[str, Estimate] = {}
+        self.growing_places: Sequence[str] = ()
         self._seed: int | None = None
         self._started = time.monotonic()
         self.alarm = budget.Alarm(WORK_BEFORE_SIMULATION, self._simulate_briefly)
@@ -79,12 +84,14 @@ class Preview:
 
     def follow_simulation(self, progress: Progress) -> None:
         """Receive the progress of a simulation."""
+        self.growing_places = progress.growing or self.growing_places
         self._update(progress.measures, str(progress), progress.share)
 
     def add_result(self, result: Result, activity: str) -> None:
         """Receive the result for some measures, and show what is being done next."""
         if result.seed is not None:
             self._seed = result.seed
+        self.growing_places = result.growing_places or self.growing_places
         self._update(result.measures, activity, math.nan)
 
     def _update(self, estimates: Mapping[str, Estimate], activity: str, share: float) -> None:
@@ -95,6 +102,8 @@ class Preview:
             elif name in self._names:  # The solvers add measures of their own.
                 self._estimates[name] = estimate
         known = {name: self._estimates[name] for name in self._names if name in self._estimates}
+        if self.growing_places:
+            activity = f"no steady state in {name_places(self.growing_places)}; {activity}"
         self._show(activity, share, known)
 
     def _simulate_briefly(self) -> None:
@@ -137,6 +146,8 @@ class Preview:
             notes=(Note(message, NoteKind.PROVISIONAL, tuple(self._estimates)),),
             provenance=provenance(self._model, {}, self._seed),
         )
+        if self.growing_places:
+            result = result.with_notes(note_growth(self._model.net, self.growing_places, ()))
         return with_missing(result, self._names)
 
 

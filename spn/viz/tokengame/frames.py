@@ -12,8 +12,9 @@ from spn.core.expr.nodes import Tokens
 from spn.core.measure import FiringRate, TimeAverage, list_rewards, value
 from spn.core.model import Model, validate_model
 from spn.core.net import semantics
-from spn.core.net.model import Marking
+from spn.core.net.model import Marking, name_tokens
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
+from spn.statespace.ends import Ends
 
 DIGITS = 6  # of the estimates
 Moved = list[tuple[int, int]]  # places and how many tokens
@@ -29,7 +30,7 @@ class Frame(TypedDict):
     time: float | None  # seconds; None where times are left out
     marking: list[int]
     able: list[int]  # the transitions of which one fires next
-    end: str  # "dead", "stuck", or empty where something can fire
+    end: str  # "proper", "dead" (a deadlock), "stuck", or empty where something can fire
     # (transition, active clocks, [(remaining seconds, remaining fraction of work), ...])
     clocks: list[tuple[int, int, list[tuple[float | None, float]]]]
     counts: list[int]  # firings of every transition
@@ -55,7 +56,14 @@ class View:
         self._firings = tuple(FiringRate(t.name) for t in self.net.transitions)
         required = list_rewards(self.measures, self.net)
         self.rewards = tuple(dict.fromkeys((*self._tokens, *self._firings, *required)))
+        self._ends = Ends(self.net, model)
         self.compiled = compile_net(self.net, self.rewards)
+
+    def classify_end(self, marking: Marking) -> str:
+        """Return "proper", "dead" or "stuck" for a marking in which nothing can fire."""
+        if not semantics.is_dead(self.rules, marking):
+            return "stuck"
+        return "proper" if self._ends.is_proper(name_tokens(self.net, marking)) else "dead"
 
     def frame(
         self,
@@ -69,9 +77,6 @@ class View:
         integrals = dict(zip(self.rewards, totals.tolist(), strict=True))
         means = {p: x / elapsed for p, x in integrals.items()} if elapsed > 0 else {}
         fireable = semantics.may_fire(self.rules, marking)
-        end = ""
-        if not fireable:
-            end = "dead" if semantics.is_dead(self.rules, marking) else "stuck"
         return Frame(
             fired=None,
             chosen=False,
@@ -80,7 +85,7 @@ class View:
             time=time,
             marking=list(marking),
             able=fireable,
-            end=end,
+            end="" if fireable else self.classify_end(marking),
             clocks=[
                 (t, n, [(round_for_json(left), round(part, 3)) for left, part in earliest])
                 for t, (n, earliest) in (clocks or {}).items()

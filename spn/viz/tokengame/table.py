@@ -52,9 +52,5 @@ def _rows(view: View, graph: Graph) -> dict[str, Any]:
     ):
         taken, brought = semantics.token_flow(view.rules, t, markings[s])
         arcs[s].append([t, to, float(f"{weight:.4g}"), list(taken.items()), list(brought.items())])
-    ends = {
-        i: "dead" if semantics.is_dead(view.rules, markings[i]) else "stuck"
-        for i, out in enumerate(arcs)
-        if not out
-    }
+    ends = {i: view.classify_end(markings[i]) for i, out in enumerate(arcs) if not out}
     return {"markings": markings, "arcs": arcs, "ends": ends}

@@ -425,7 +425,11 @@ function play(root, data, send, board = null) {
   }
 
   function statusText(f, chosen) {
-    const ends = { dead: "Dead marking: no transition is enabled.", stuck: "Stuck marking: transitions are enabled, but every speed is 0." };
+    const ends = {
+      proper: "The net has reached a proper end.",
+      dead: "Deadlock: no transition is enabled.",
+      stuck: "Stuck marking: transitions are enabled, but every speed is 0.",
+    };
     const lines = [];
     if (recording && game === null) lines.push(recording.title, at === frames.length - 1 ? recording.ending : "");
     else if (f.end) lines.push(ends[f.end]);

@@ -1,0 +1,86 @@
+"""Whether a marking in which nothing can fire is a deadlock, or an end that the net should reach.
+
+A batch of jobs stops when the last job is done, and dining philosophers stop when each holds one
+fork. Both markings are dead, but only the second is a fault. The first is a *proper end*.
+
+The structure of the net tells them apart, unless the declarations of the model say otherwise.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from spn.core.expr.evaluate import UndefinedError, evaluate
+from spn.core.measure import Passage, list_atoms
+from spn.core.model import Model, get_folded
+from spn.core.net.model import ArcKind, Net
+from spn.core.result import RecurrentClass
+
+ENDLESS_CLAIMS = ("deadlock_free", "live", "progress", "reversible")
+
+
+class Ends:
+    """Tells the proper ends of a net from its deadlocks, with the declarations of any `model`."""
+
+    def __init__(self, net: Net, model: Model | None = None) -> None:
+        self._model = model
+        self._initial = Counter({place.name: place.initial for place in net.places})
+        arcs = [arc for transition in net.transitions for arc in transition.arcs]
+        self._emptied = {arc.place for arc in arcs if arc.kind is ArcKind.INPUT}
+        self._filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
+
+    def is_proper(self, marking: Mapping[str, int]) -> bool:
+        """Return whether a dead marking, given by its non-empty places, is a proper end.
+
+        No token may be left half-way: a place that some transition empties holds at most its
+        initial tokens, such as idle servers or unused spares. The net must also have made progress
+        that it cannot undo, by collecting finished jobs, using up a supply or losing all tokens.
+        """
+        gained = (Counter(marking) - self._initial).keys()
+        lost = (self._initial - Counter(marking)).keys()
+        has_advanced = bool(gained or lost - self._filled or not marking)
+        is_proper = has_advanced and gained.isdisjoint(self._emptied)
+        return _apply_declarations(self._model, marking, is_proper) if self._model else is_proper
+
+
+def _apply_declarations(model: Model, marking: Mapping[str, int], is_proper: bool) -> bool:
+    """Correct the verdict of the structure on a dead marking.
+
+    A model has no proper end if a property claims that it runs for ever. Otherwise, a marking is one
+    if a measure asks for the time until it is reached, such as the loss of a disk array.
+    """
+    declared = get_folded(model) or model  # The model itself would write out all its replicas.
+    if any(p.claim in ENDLESS_CLAIMS for p in declared.properties):
+        return False
+    if is_proper or not any(isinstance(a, Passage) for a in list_atoms(declared.measures)):
+        return is_proper
+    tokens = {place.name: 0 for place in model.net.places}
+    if tokens.keys() >= marking.keys():  # A lumped net has places of its own.
+        targets = (a.condition for a in list_atoms(model.measures) if isinstance(a, Passage))
+        with suppress(UndefinedError):
+            return any(evaluate(target, tokens | dict(marking)) for target in targets)
+    return False
+
+
+def mark_proper_ends(net: Net, classes: Sequence[RecurrentClass]) -> tuple[RecurrentClass, ...]:
+    """Set ``is_proper_end`` in the classes of the net that was solved, which may be a reduced one."""
+    if not any(c.kind == "dead" for c in classes):
+        return tuple(classes)
+    ends = Ends(net)
+    return tuple(
+        replace(c, is_proper_end=c.kind == "dead" and ends.is_proper(c.marking)) for c in classes
+    )
+
+
+def sum_end_probabilities(model: Model, classes: Sequence[RecurrentClass]) -> tuple[float, float]:
+    """Return the probabilities that a model ends in a deadlock, and that it ends properly."""
+    deadlock = proper = 0.0
+    for c in classes:
+        if c.kind == "dead" and _apply_declarations(model, c.marking, c.is_proper_end):
+            proper += c.probability
+        elif c.kind == "dead":
+            deadlock += c.probability
+    return deadlock, proper
