@@ -30,18 +30,20 @@ class Ends:
         self._initial = Counter({place.name: place.initial for place in net.places})
         arcs = [arc for transition in net.transitions for arc in transition.arcs]
         self._emptied = {arc.place for arc in arcs if arc.kind is ArcKind.INPUT}
-        self._filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
+        filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
+        self._has_supply = any(self._initial[place] for place in self._emptied - filled)
 
     def is_proper(self, marking: Mapping[str, int]) -> bool:
         """Return whether a dead marking, given by its non-empty places, is a proper end.
 
         No token may be left half-way: a place that some transition empties holds at most its
-        initial tokens, such as idle servers or unused spares. The net must also have made progress
-        that it cannot undo, by collecting finished jobs, using up a supply or losing all tokens.
+        initial tokens, such as idle servers or unused spares. The net must also show that it is
+        meant to stop: it has collected finished jobs, lives on a supply that nothing refills, or is
+        empty. A cycle that has merely lost its server does none of these.
         """
         gained = (Counter(marking) - self._initial).keys()
         lost = (self._initial - Counter(marking)).keys()
-        has_advanced = bool(gained or lost - self._filled or not marking)
+        has_advanced = bool(gained or (lost and self._has_supply) or not marking)
         is_proper = has_advanced and gained.isdisjoint(self._emptied)
         return _apply_declarations(self._model, marking, is_proper) if self._model else is_proper
 

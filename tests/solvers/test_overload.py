@@ -160,3 +160,22 @@ def test_a_plot_shades_the_loads_without_a_steady_state():
         "no steady state found"
     ]
     assert all(line.get_marker() != "x" for line in axes.lines)
+
+
+@pytest.mark.heavy
+def test_overload_is_reported_early_and_does_not_hold_up_the_next_queue():
+    """The saturated server emits a Poisson stream, so the next queue is M/M/1 at load 0.8."""
+    model = spn.parse(
+        ARRIVALS
+        + """place next  measure downstream = E(#next)
+        timed serve : q -> next ~ exp(rate = 1)  timed leave : next -> ~ exp(rate = 1.25)"""
+    )
+    reports = []
+    result = spn.simulate(model, seed=1, n_jobs=1, progress=reports.append)
+    check_overload(result)
+    downstream = result.measures["downstream"]
+    assert abs(downstream.value - 4) <= 2 * downstream.error <= 0.02 * downstream.value
+    assert result.details["firings"] < 4e7  # It takes over 1e8 if the trend counts as a warm-up.
+    first = next(report for report in reports if report.growing)
+    assert (first.growing, first.measures["length"].value) == (("q",), math.inf)
+    assert first.firings <= result.details["firings"] / 2

@@ -24,7 +24,7 @@ MISMATCH = """
 place start = 1, a, b, done
 timed left : start -> a ~ exp(mean = 1 s)
 timed right : start -> b ~ exp(mean = 1 s)
-timed join : a, b -> done ~ exp(mean = 1 s)
+timed merge : a, b -> done ~ exp(mean = 1 s)
 measure x = E(#done)
 """
 LEAK = """
@@ -53,6 +53,7 @@ measure x = E(#idle)
 CASES = {
     "batch": (BATCH, True),
     "batch without a count": (BATCH.replace("done, ", ""), True),
+    "batch with rework": (BATCH + "timed spoil : running -> todo, idle ~ exp(mean = 5 s)", True),
     "replicas": (REPLICAS, True),
     "unused attempts": (RETRIES, True),
     "time until the end": (MIRROR + "measure life = E(time until #up == 0)", True),
