@@ -176,6 +176,7 @@ def test_a_deadlock_is_part_of_the_answer(spn):
         timed start : starting -> running ~ exp(rate = 3/s)
         timed work : running -> running ~ exp(rate = 2/s)
         measure rate = throughput(work)
+        property runs : deadlock_free
     """)
     assert spn("solve", "job.spn").out.splitlines()[:2] == [
         "In the long run, `rate` is 1.5/s.",

@@ -168,7 +168,8 @@ def test_overload_is_reported_early_and_does_not_hold_up_the_next_queue():
     model = spn.parse(
         ARRIVALS
         + """place next  measure downstream = E(#next)
-        timed serve : q -> next ~ exp(rate = 1)  timed leave : next -> ~ exp(rate = 1.25)"""
+        timed serve : q -> next ~ exp(rate = 1) servers 1
+        timed leave : next -> ~ exp(rate = 1.25) servers 1"""
     )
     reports = []
     result = spn.simulate(model, seed=1, n_jobs=1, progress=reports.append)
