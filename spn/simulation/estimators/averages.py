@@ -288,8 +288,8 @@ class AverageEstimation(Estimation):
         a queue that grows without bound. Their trend would pass for a warm-up of half the run, and
         widen the intervals of all other measures several times.
         """
-        growing = [("place", name) for name in self.assessment.list_growing()]
-        diverging = self.facts.measuring(*growing) if growing else ()
+        growing = self.assessment.list_growing()
+        diverging = self.facts.measuring(*(("place", p) for p in growing)) if growing else ()
         names = [
             name
             for name in self.options.precise_for or self.functions

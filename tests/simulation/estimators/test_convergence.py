@@ -509,7 +509,9 @@ def test_distant_deadlock_is_named_if_no_estimate_is_available() -> None:
         timed work : ?up -> ~ lognormal(mean = 1 s, cv = 0.5)
         timed fail : up -> down ~ exp(mean = 1e6 s)
         timed lose : up -> lost ~ weibull(shape = 2, scale = 1e6 s)""")
-    with pytest.raises(spn.AnalysisError, match=r"ends in a dead marking, such as \((down|lost)=1\)"):
+    with pytest.raises(
+        spn.AnalysisError, match=r"ends in a dead marking, such as \((down|lost)=1\)"
+    ):
         spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5)
 
 
