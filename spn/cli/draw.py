@@ -6,7 +6,7 @@ import sys
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from spn.cli.codes import Code
 from spn.cli.command import Lossy, Method, ModelCommand, ModelFile, Precision, Seed, flag, option
@@ -14,10 +14,6 @@ from spn.cli.inputs import model_file, parse_duration
 from spn.cli.terminal import echo, print_note, status
 from spn.core.files import write
 
-OVERLAY_ACCURACY: dict[str, Any] = {
-    "precision": 0.05,
-    "absolute": 0.005,
-}  # enough for a colour scale
 MAX_EXPANDED = 16  # workers; with more, the overview is drawn without building the net
 Theme = Annotated[Literal["light", "dark", "auto"], option("Colours; auto follows the viewer.")]
 
@@ -88,8 +84,7 @@ class Draw(ModelCommand):
         if self.results:
             from spn.solvers import solve
 
-            defaults = OVERLAY_ACCURACY if self.method in ("auto", "simulate") else {}
-            solver = partial(solve, **defaults | self.values("method", "seed", "precision"))
+            solver = partial(solve, **self.values("method", "seed", "precision"))
         else:
             self.reject("without --results", "method", "precision")
             if not self.gantt:

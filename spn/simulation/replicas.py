@@ -7,7 +7,6 @@ takes about seven times as long as copying the one worker that the folded net al
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -65,10 +64,8 @@ class _Copier:
         assert folded.folding is not None
         self.folded = folded
         self._shared: dict[int, bool] = {}  # by the id of an expression
-        self.copies: dict[str, list[str]] = {}  # the names of each node of a class in all replicas
-        for name, owner in folded.folding.owners.items():
-            around_label = re.split(rf"(?<=[\[,]){re.escape(owner.label)}(?=[,\]])", name)
-            self.copies[name] = [str(index).join(around_label) for index in owner.indices]
+        # the names of each node of a class in all replicas
+        self.copies = {name: folded.folding.list_copies(name) for name in folded.folding.owners}
 
     def copy_net(self) -> Net:
         net = self.folded

@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
 
-from spn.cli.draw import OVERLAY_ACCURACY
 from spn.cli.inputs import FLAGS, parse_duration, parse_fraction, parse_values
 from spn.cli.watch.controls import list_controls
 from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
@@ -143,7 +142,7 @@ def draw_diagram(task: Task, report: Report) -> Panel:
         flags.append("--values")
     if options.results:
         flags += ["--results", *_format_seed(revision)]
-        solver = partial(solve, seed=revision.seed, **OVERLAY_ACCURACY)
+        solver = partial(solve, seed=revision.seed)
     if "pipeline" in model.traits:  # Its chart has a panel of its own.
         flags.append("--no-gantt")
     drawing = draw(

@@ -20,6 +20,7 @@ which form it needs::
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, fields, replace
 from typing import TYPE_CHECKING, Any, ClassVar, Self, SupportsIndex, TypeVar
@@ -69,6 +70,14 @@ class Folding:
         """Return the number of nodes for which a node stands."""
         owner = self.owners.get(name)
         return owner.count if owner else 1
+
+    def list_copies(self, name: str) -> list[str]:
+        """Return the names of the nodes for which a node stands, such as ``up[1]`` and ``up[2]``."""
+        if name not in self.owners:
+            return [name]
+        owner = self.owners[name]
+        around_label = re.split(rf"(?<=[\[,]){re.escape(owner.label)}(?=[,\]])", name)
+        return [str(index).join(around_label) for index in owner.indices]
 
 
 @immutable()

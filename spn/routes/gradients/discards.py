@@ -65,6 +65,10 @@ class Discards:
         """List the transitions that may remove a token with a gradient, and not pass it on."""
         return list(dict.fromkeys(t for _, t in self._losses))
 
+    def list_arcs(self) -> list[tuple[str, str]]:
+        """List these transitions, each with the places from which it may remove such a token."""
+        return [(t, place) for (place, _), t in self._losses]
+
     def ages_stopped_workers(self) -> bool:
         """Return whether, short of a fault, every update ages the gradient of a stopped worker."""
         graph = self.graph

@@ -107,7 +107,7 @@ def measure_text(lines: Sequence[str], font_size: float) -> tuple[int, int]:
 
 def place_fill(node: Node) -> str:
     """Return a place's colour role, which reflects its mean tokens if results are shown."""
-    return "exponential" if node.heat is None else f"tokens:{node.heat:.2f}"
+    return "exponential" if node.heat is None or node.is_pool else f"tokens:{node.heat:.2f}"
 
 
 def flow_width(line: Line) -> float:

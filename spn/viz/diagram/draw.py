@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     import graphviz
 
     from spn.statespace.states import States
-    from spn.viz.diagram.overlay import Solver
+    from spn.viz.diagram.readings import Solver
     from spn.viz.diagram.scene import Scene
     from spn.viz.diagram.schedule import Schedule
     from spn.viz.diagram.stategraph import StateGraph
@@ -246,8 +246,9 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         Draw a timed transition as a bar with its name above it, or as a box with its name inside.
         The default is boxes, except with `unfold` and for a net that has no ``.spn`` file.
     results : callable, optional
-        A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
-        throughput.
+        A function that solves a model, used to overlay mean tokens, utilisation and throughput.
+        With :func:`spn.solve` or a :func:`functools.partial` of it, a simulation ends as soon as
+        the printed digits are known. Any other function decides on its own accuracy.
     route : bool, optional
         Highlight the way of the gradients from the read to the update, and describe it below.
     gantt : bool, optional

@@ -98,6 +98,8 @@ class Node:
         The initial marking, unless it is a symbol such as N, which is then ``marking``.
     is_added : bool
         Whether the file adds the node to a net that it imports, as it does the ``added_notes``.
+    is_pool : bool
+        Whether the ``heat`` of a place is the share of its tokens in use.
     """
 
     full: str
@@ -116,6 +118,7 @@ class Node:
     is_added: bool = False
     added_notes: Lines = ()
     heat: float | None = None
+    is_pool: bool = False
     is_turned: bool = False  # whether a bar is horizontal
 
     @property
@@ -178,19 +181,20 @@ class Footnote:
 
 @immutable()
 class Legend:
-    """The maxima of the overlay scales, and the solution method."""
+    """The maxima of the overlay scales, the solution method, and what the marks on values mean."""
 
     tokens: str
     throughput: str
     method: str
+    marks: str = ""
 
 
 @immutable()
 class Diagram:
     """The nodes and arcs to draw, in net order.
 
-    If results are shown, ``legend`` is set. Place ``heat`` (mean tokens) and arc ``flow``
-    (throughput) are then relative to their maxima, and transition ``heat`` is the utilisation.
+    If results are shown, ``legend`` is set. The ``heat`` of a queue (mean tokens) and arc ``flow``
+    (throughput) are then relative to the ends of their scales. Any other ``heat`` is a utilisation.
     """
 
     title: str

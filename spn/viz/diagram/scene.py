@@ -227,7 +227,7 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     step = 14.0
     items: list[Shape] = []
     for title, scale, last in (
-        ("mean tokens", "tokens", legend.tokens),
+        ("mean queue", "tokens", legend.tokens),
         ("utilisation", "use", "100 %"),
         ("throughput", "", legend.throughput),
     ):
@@ -252,7 +252,10 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
         ]
         left = right + 32
     items.append(Text(left, top + 8, legend.method, NOTE_SIZE, start=True, fill="note"))
-    width = max(drawing.width, left + text_width(legend.method, NOTE_SIZE) + MARGIN)
+    if legend.marks:
+        items.append(Text(left, below, legend.marks, NOTE_SIZE, start=True, fill="note"))
+    longest = max(text_width(text, NOTE_SIZE) for text in (legend.method, legend.marks))
+    width = max(drawing.width, left + longest + MARGIN)
     return replace(
         drawing,
         width=width,
@@ -327,7 +330,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
 
 def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
     x, y = box.centre
-    gap = 0 if node.is_place else GAP
+    gap = 0 if node.is_place and not node.is_pool else GAP
     below = beside or (x, box.bottom + gap)
     if not node.is_box:
         height = LINE_HEIGHT * NAME_SIZE
@@ -382,10 +385,15 @@ def _draw_tokens(node: Node, box: Box) -> Iterator[Shape]:
 
 
 def _draw_halo(node: Node, box: Box) -> Iterator[Shape]:
-    """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
-    if not node.is_place and node.heat is not None:
-        area = box.grow(HALO - 1.5)
-        yield Rectangle(*area.corner_and_size, HALO, fill=f"use:{node.heat:.2f}", css="halo")
+    """Yield the utilisation halo of a server or a pool, which is drawn behind the arrowheads."""
+    if node.heat is None:
+        return
+    area = box.grow(HALO - 1.5)
+    fill = f"use:{node.heat:.2f}"
+    if node.is_pool:
+        yield Circle(*area.centre, area.width / 2, fill=fill, css="halo")
+    elif not node.is_place:
+        yield Rectangle(*area.corner_and_size, HALO, fill=fill, css="halo")
 
 
 # --- arcs -----------------------------------------------------------------------------------------

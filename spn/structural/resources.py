@@ -1,0 +1,310 @@
+"""Which parts of a net are servers, pools and queues.
+
+Every place has a mean number of tokens, and most timed transitions have a utilisation. Few of these
+values say where a system is congested: a failure clock runs nearly all the time, and a place of idle
+threads is fullest when there is no load. The arcs and the place invariants tell the cases apart.
+
+- A *pool* is a place whose tokens are lent out and come back, such as idle threads or free slots.
+- A *server* is a timed transition with finitely many servers, for which tokens may have to wait.
+- A *queue* is a place in which tokens wait for a server, a link or some other condition.
+
+The rules only select what is worth showing. No computed value depends on them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from fractions import Fraction
+
+from spn.core.expr.nodes import Node, Tokens, constant, places_of
+from spn.core.expr.symbols import add_all, disjoin
+from spn.core.graphs import find_reachable
+from spn.core.grouping import group_pairs
+from spn.core.measure import Average, Utilisation
+from spn.core.net.enabling import clock_count_expression, enabling_condition
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    Net,
+    Timed,
+    name_initial_tokens,
+    place_index,
+    timed_transitions,
+    transition_index,
+)
+from spn.routes.arcs import collect_arcs
+from spn.structural.bounds import QUICK
+from spn.structural.incidence import incidence
+from spn.structural.lp import minimum
+from spn.structural.semiflows import place_semiflows
+
+Invariant = Mapping[str, int]  # the weights of the places whose weighted sum of tokens is constant
+
+
+class Resources:
+    """The servers, pools and queues of a net, which may be folded.
+
+    Attributes
+    ----------
+    pools : dict of str to expression
+        For each pool, the measure of the share of its tokens that is in use.
+    utilisations : dict of str to expression
+        The measure of the utilisation of each transition that does work. Arrivals, failure clocks
+        and delays with infinitely many servers have none.
+    servers : set of str
+        Those among these transitions that can be a bottleneck. They include the steps of a worker
+        in a model of training.
+    queues : set of str
+        The places in which tokens wait.
+    """
+
+    def __init__(self, net: Net) -> None:
+        self.net = net
+        self._arcs = collect_arcs(net)
+        self._timed = {t.name: t for t in timed_transitions(net)}
+        self._initial = name_initial_tokens(net)
+        # A self-loop is only a condition, so it neither takes nor gives.
+        self._takes: dict[str, set[str]] = {}
+        self._gives: dict[str, set[str]] = {}
+        for t, arcs in self._arcs.items():
+            loops = {p for p, amount in arcs.inputs.items() if arcs.outputs.get(p) == amount}
+            self._takes[t] = arcs.taken.keys() - loops
+            self._gives[t] = arcs.outputs.keys() - loops
+        self._takers = group_pairs((p, t) for t, places in self._takes.items() for p in places)
+        matrix = incidence(net)
+        invariants = [
+            {matrix.places[p]: weight for p, weight in vector.items()}
+            for vector in place_semiflows(matrix, QUICK).vectors
+        ]
+        self._invariants = group_pairs((p, y) for y in invariants for p in y)
+        computing = {p for t in net.roles.compute for p in self._takes[t]}
+        self._worker_places = {p for y in invariants if computing & y.keys() for p in y}
+
+        shares = {place: self._express_use(place) for place in self._invariants}
+        self.pools = {place: share for place, share in shares.items() if share is not None}
+        self.utilisations = {
+            name: self._express_utilisation(t) for name, t in self._timed.items() if self._works(t)
+        }
+        self.servers = {
+            t
+            for t in self.utilisations
+            if self._takes[t] & self._worker_places or self._can_be_outnumbered(self._timed[t])
+        }
+        self.queues = {p for p in self._takers if p not in self.pools and self._is_queue(p)}
+
+    def count_copies(self, name: str) -> int:
+        """Return the number of equal replicas for which a node stands."""
+        return self.net.folding.count(name) if self.net.folding else 1
+
+    def _count_tokens(self, invariant: Invariant, place: str) -> Fraction:
+        """Return the most tokens that an invariant allows in one copy of a place."""
+        total = sum(
+            weight * self._initial[p] * max(1, self.count_copies(p) // self.count_copies(place))
+            for p, weight in invariant.items()
+        )
+        return Fraction(total, invariant[place])
+
+    def _find_bound(self, place: str) -> float | Fraction:
+        bounds = (self._count_tokens(y, place) for y in self._invariants.get(place, ()))
+        return min(bounds, default=math.inf)
+
+    # --- pools
+
+    def _express_use(self, place: str) -> Node | None:
+        """Return the share of a pool's tokens that jobs hold, or None if the place is no pool."""
+        # Of several invariants, that with the fewest tokens is about the resource itself.
+        invariant = min(
+            self._invariants[place], key=lambda y: (self._count_tokens(y, place), len(y))
+        )
+        total = self._count_tokens(invariant, place)
+        borrowers = list(self._list_borrowers(place, invariant))
+        is_worker = total == 1 and place in self._worker_places
+        if is_worker or not (total and borrowers):
+            return None
+
+        takers = self._takers[place]
+        others = [t for t in takers if t not in borrowers]
+        if any(map(self._is_automatic, others)):
+            return None  # No token stays here, as with a server that polls.
+        held = self._follow(borrowers, place, invariant) - self._follow(others, place, invariant)
+        if not held or any(self._initial[p] for p in held):
+            return None
+        # A server that has failed or is switched off is not in use either.
+        unused = []
+        for p in sorted(invariant.keys() - held):
+            if self.count_copies(p) < self.count_copies(place):
+                return None  # The place mixes the tokens of all replicas.
+            copies = self.count_copies(p) // self.count_copies(place)
+            weight = Fraction(copies * invariant[p], invariant[place])
+            unused.append(Average(Tokens(p)) if weight == 1 else weight * Average(Tokens(p)))
+        return 1 - add_all(unused) / total
+
+    def _follow(self, transitions: Collection[str], home: str, invariant: Invariant) -> set[str]:
+        """Return the places that a token can pass after some transitions, until it is `home`."""
+
+        def list_outputs(names: Iterable[str]) -> list[str]:
+            return [p for t in names for p in self._gives[t] if p in invariant and p != home]
+
+        first = list_outputs(transitions)
+        return set(find_reachable(first, lambda p: list_outputs(self._takers.get(p, ()))))
+
+    def _is_automatic(self, name: str) -> bool:
+        """Return whether a transition removes the tokens of its place at once, whatever happens."""
+        t = self.net.transitions[transition_index(self.net)[name]]
+        conditions = [arc for arc in t.arcs if arc.kind is not OUTPUT]
+        return name not in self._timed and t.guard is None and len(conditions) == 1
+
+    def _list_borrowers(self, place: str, invariant: Invariant) -> Iterator[str]:
+        """Yield the transitions that take a token from a place on behalf of a job."""
+        for t in self._takers.get(place, ()):
+            partners = self._takes[t] - invariant.keys()
+            if t not in self._timed:
+                if any(self._is_job(partner, place) for partner in partners):
+                    yield t
+            elif not partners and self._fills_slots(self._timed[t], place, invariant):
+                yield t
+
+    def _is_job(self, partner: str, place: str) -> bool:
+        """Return whether, of two places that one firing takes from, `partner` has the job."""
+        if self._initial[place] and not self._initial[partner]:
+            return True
+        if self._initial[place]:  # The customers of a closed net may start in their queue.
+            return self._initial[partner] > self._initial[place]
+        return partner not in self._invariants  # A pool of servers may start switched off.
+
+    def _fills_slots(self, t: Timed, place: str, invariant: Invariant) -> bool:
+        """Return whether a transition is an arrival that needs a free slot, as in basics/mm1k.spn.
+
+        The slot is free again after one more delay. With more delays, the tokens are taken for the
+        customers of a closed network.
+        """
+        stages = [p for p in invariant if self._timed.keys() & self._takers.get(p, ())]
+        later = (u for p in stages if p != place for u in self._takers[p] if u in self._timed)
+        is_returned = len(stages) == 2 and all(place in self._gives[u] for u in later)
+        return is_returned and self._count_servers(t) < self._initial[place]
+
+    # --- servers
+
+    def _count_servers(self, t: Timed) -> float:
+        """Return the servers of a transition, or infinity if its own tokens determine its rate."""
+        if places_of(t.speed) & self._takes[t.name]:  # as in exp(rate = #up * failure_rate)
+            return math.inf
+        # In `queue, cores -> done, cores`, the tokens that never leave are the servers.
+        loops = (p for p in self._arcs[t.name].inputs if {p: 1} in self._invariants.get(p, ()))
+        return min([float(t.servers), *(self._initial[p] for p in loops if self._initial[p])])
+
+    def _express_utilisation(self, t: Timed) -> Node:
+        servers = int(self._count_servers(t))
+        if servers == t.servers:
+            return Utilisation(t.name)
+        return Average(clock_count_expression(t, self.net)) / servers
+
+    def _can_be_outnumbered(self, t: Timed) -> bool:
+        """Return whether a transition can have more tokens than servers."""
+        jobs = self._takes[t.name] - self.pools.keys()
+        needs = {p: constant(n) or 1 for p, n in self._arcs[t.name].inputs.items() if p in jobs}
+        return any(self._find_bound(p) / n > self._count_servers(t) for p, n in needs.items())
+
+    def _works(self, t: Timed) -> bool:
+        jobs = self._takes[t.name] - self.pools.keys()
+        if math.isinf(self._count_servers(t)) or t.name in self.net.roles.fault:
+            return False
+        if jobs & self._worker_places or self._can_be_outnumbered(t):
+            return True
+        is_spontaneous = all(self._initial[p] for p in jobs)  # an arrival, think time or failure
+        return not (is_spontaneous or self.is_switch(t.name))
+
+    def is_switch(self, transition: str) -> bool:
+        """Return whether a transition moves tokens that never meet others, such as an `up` flag."""
+        return all(
+            any(map(self._is_isolated, self._invariants.get(p, ()))) for p in self._takes[transition]
+        )
+
+    def _is_isolated(self, invariant: Invariant) -> bool:
+        takers = (t for p in invariant for t in self._takers.get(p, ()))
+        return all(invariant.keys() >= self._list_inputs(t) | self._gives[t] for t in takers)
+
+    def _list_inputs(self, transition: str) -> set[str]:
+        """Return the places from which a transition takes tokens, except by a flush."""
+        return self._takes[transition] & self._arcs[transition].inputs.keys()
+
+    def express_busy_time(self, transitions: Collection[str]) -> Node | None:
+        """Return the share of the time in which one of some steps is in progress.
+
+        The result is None if the steps may be separate servers, whose loads must not be added up.
+        """
+        if len(transitions) == 1 or self._take_turns(transitions):
+            return add_all(self.utilisations[t] for t in transitions)
+        if set(transitions).isdisjoint(self.net.roles.compute):
+            return None
+        # The layers of a worker that can be cancelled are in no invariant.
+        return Average(disjoin(enabling_condition(self._timed[t], self.net) for t in transitions))
+
+    def _take_turns(self, transitions: Collection[str]) -> bool:
+        """Return whether it is proved that no two of some transitions are ever enabled together."""
+        if any(self._timed[t].servers != 1 for t in transitions):
+            return False
+        inputs = [self._find_single_inputs(t) for t in transitions]
+        if not all(inputs) or sum(map(len, inputs)) > len(set().union(*inputs)):
+            return False
+        for place in inputs[0]:
+            for y in self._invariants.get(place, ()):
+                if all(any(self._count_tokens(y, p) < 2 for p in y.keys() & own) for own in inputs):
+                    if len({y[p] for own in inputs for p in y.keys() & own}) == 1:
+                        return True
+        return self._bound_enabled(inputs) < 1.5
+
+    def _find_single_inputs(self, t: str) -> set[str]:
+        """Return the places that a transition needs a token from, and that only its replica uses."""
+        arcs = (a for a in self._timed[t].arcs if a.kind is INPUT and not places_of(a.multiplicity))
+        return {a.place for a in arcs if self.count_copies(a.place) == self.count_copies(t)}
+
+    def _bound_enabled(self, inputs: list[set[str]]) -> float:
+        """Bound how many of some sets of places are marked at once, by the state equation.
+
+        A pipeline has too many invariants to list. The variables are the firings of each column of
+        the incidence matrix, followed by one between 0 and 1 for each set.
+        """
+        matrix = incidence(self.net)
+        index = place_index(self.net)
+        first = len(matrix.columns)
+        losses = [{c: -change for c, change in row.items()} for row in matrix.by_place()]
+        for variable, places in enumerate(inputs, first):
+            for p in places:
+                losses[index[p]][variable] = 1
+        # The equation of a shared place would lack the firings of all replicas but one.
+        mixed = {
+            index[arc.place]
+            for t in self.net.transitions
+            for arc in t.arcs
+            if arc.kind in (INPUT, OUTPUT)
+            and self.count_copies(t.name) > self.count_copies(arc.place)
+        }
+        rows = [k for k in range(len(losses)) if k not in mixed]
+        solution = minimum(
+            dict.fromkeys(range(first, first + len(inputs)), -1.0),
+            first + len(inputs),
+            at_most=[losses[k] for k in rows],
+            limits=[matrix.initial[k] for k in rows],
+            high=[math.inf] * first + [1.0] * len(inputs),
+        )
+        return math.inf if solution.x is None else -solution.value
+
+    # --- queues
+
+    def _is_queue(self, place: str) -> bool:
+        is_waiting = any(self._makes_wait(t, place) for t in self._takers[place])
+        return is_waiting and place not in self.net.roles.signal
+
+    def _makes_wait(self, transition: str, place: str) -> bool:
+        """Return whether the tokens of a place may have to wait for a transition."""
+        t = self._timed.get(transition)
+        is_join = len(self._list_inputs(transition)) > 1
+        is_contended = t and (t.transfer or self._can_be_outnumbered(t))
+        if self._initial[place]:  # Most marked places hold idle workers, flags or credits.
+            return bool(is_contended) and not is_join
+        if t is None or is_contended or (is_join and transition in self.utilisations):
+            return True
+        has_own_rate = place in places_of(t.speed)  # such as min(#queue, 3) * rate
+        return has_own_rate and not self.is_switch(transition)
