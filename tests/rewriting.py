@@ -85,8 +85,11 @@ def reorder_statements(text):
     for block in sections:
         for kind in (ast.Places, ast.Transition, ast.Link, ast.Join, ast.Role, ast.Property):
             spans = [s.span for s in block if isinstance(s, kind)]
-            # The span of a join without outputs ends before its arrow.
-            spans = [replace(s, end=re.compile("( *->)?").match(text, s.end).end()) for s in spans]
+            # The span of a join without outputs ends before its arrow, and that of a statement
+            # ends before its last closing parentheses.
+            spans = [
+                replace(s, end=re.compile(r"( *->)?\)*").match(text, s.end).end()) for s in spans
+            ]
             for old, new in zip(spans, reversed(spans), strict=True):
                 edits[old.start, old.end] = new.text
     return substitute(text, edits)

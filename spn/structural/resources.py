@@ -218,7 +218,8 @@ class Resources:
     def is_switch(self, transition: str) -> bool:
         """Return whether a transition moves tokens that never meet others, such as an `up` flag."""
         return all(
-            any(map(self._is_isolated, self._invariants.get(p, ()))) for p in self._takes[transition]
+            any(map(self._is_isolated, self._invariants.get(p, ())))
+            for p in self._takes[transition]
         )
 
     def _is_isolated(self, invariant: Invariant) -> bool:
@@ -248,11 +249,11 @@ class Resources:
         inputs = [self._find_single_inputs(t) for t in transitions]
         if not all(inputs) or sum(map(len, inputs)) > len(set().union(*inputs)):
             return False
-        for place in inputs[0]:
-            for y in self._invariants.get(place, ()):
-                if all(any(self._count_tokens(y, p) < 2 for p in y.keys() & own) for own in inputs):
-                    if len({y[p] for own in inputs for p in y.keys() & own}) == 1:
-                        return True
+        # One token that passes them all is the usual proof, and needs no linear program.
+        for invariant in (y for p in inputs[0] for y in self._invariants.get(p, ())):
+            single = {p for p in invariant if self._count_tokens(invariant, p) == 1}
+            if all(single & own for own in inputs):
+                return True
         return self._bound_enabled(inputs) < 1.5
 
     def _find_single_inputs(self, t: str) -> set[str]:
@@ -295,7 +296,10 @@ class Resources:
 
     def _is_queue(self, place: str) -> bool:
         is_waiting = any(self._makes_wait(t, place) for t in self._takers[place])
-        return is_waiting and place not in self.net.roles.signal
+        # A worker is one token. A place in which it can have several counts its steps or credits.
+        is_own = place in self._worker_places and self.count_copies(place) > 1
+        is_counter = is_own and self._find_bound(place) > 1
+        return is_waiting and not is_counter and place not in self.net.roles.signal
 
     def _makes_wait(self, transition: str, place: str) -> bool:
         """Return whether the tokens of a place may have to wait for a transition."""

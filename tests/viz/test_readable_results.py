@@ -44,7 +44,7 @@ def test_a_plot_of_availability_keeps_its_unit_and_shows_differences():
 
 def test_slow_nets_are_shown_in_years():
     model = spn.parse(SERVER)
-    assert "2/year, " in spn.draw(model, results=spn.solve).svg()
+    assert ">2/year<" in spn.draw(model, results=spn.solve).svg()
     assert spn.transient(model, 10 * 365 * 86400, points=3).unit("time")[0] == "years"
 
 

@@ -24,7 +24,15 @@ from spn.routes.gradients.description import describe_route
 from spn.routes.gradients.flow import explain_obstacle, find_question, trace_gradients
 from spn.viz.diagram.model import Diagram, Footnote, Frame, Legend, Line, Node
 from spn.viz.diagram.quantities import WHOLE_POOL, Copies, Part, Quantities, Unit
-from spn.viz.diagram.readings import DOUBTFUL, MARKS, Formatter, Solver, are_alike, compute_labels, find_span
+from spn.viz.diagram.readings import (
+    DOUBTFUL,
+    MARKS,
+    Formatter,
+    Solver,
+    are_alike,
+    compute_labels,
+    find_span,
+)
 
 MAX_LABEL: Final = 26  # characters; a longer label leaves its throughput to the tooltip
 MAX_MEASURE: Final = 120  # characters of a measure in a tooltip
@@ -51,7 +59,9 @@ class _Overlay:
         self.formatter = Formatter(model, self.result.measures)
         self.estimates = {x: self.result.measures[m.name] for x, m in measures.items()}
         is_explained = self.result.growing_places or not self.formatter.is_complete()
-        if not (self.result.converged or is_explained):  # The doubt concerns no value in particular.
+        if not (
+            self.result.converged or is_explained
+        ):  # The doubt concerns no value in particular.
             self.estimates = {x: replace(e, is_provisional=True) for x, e in self.estimates.items()}
         self.has_ended = self.result.converged and not self.formatter.highest_rate
         lengths = [e.value for copies in self.quantities.queues for e in self._read(copies)]

@@ -2,20 +2,19 @@
 
 A node may stand for many *copies*: the elements of an array, or the instances of a component. Each
 copy gets its own measure, so that one overloaded shard is not hidden in an average. The exception is
-a class of replicas (:mod:`spn.core.net.folding`), whose members are provably equal. They share one
-measure, their mean, which has the least noise and lets a Markov chain be lumped.
+a class of replicas (:mod:`spn.core.net.folding`), or of nodes in a ring, whose members are
+provably equal. They share one measure, their mean, which has the least noise and lets a Markov chain be lumped.
 
 All expressions here therefore name the nodes of the folded net, if there is one.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
-from itertools import chain
-from os.path import commonprefix
+from itertools import chain, takewhile
 from typing import Final, NamedTuple
 
 from spn.core.expr.nodes import Atom, Tokens, places_of, rebuild_expression
@@ -27,15 +26,16 @@ from spn.core.grouping import group_pairs, sum_pairs
 from spn.core.measure import Average, Measure, Throughput, Utilisation, map_atoms
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, Timed, collect_names, find_arc_places
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Timed, collect_names, find_arc_places
 from spn.core.net.names import get_array, get_arrays
 from spn.solvers.auto.counters import find_counters
 from spn.solvers.auto.lumped import find_folded_net
+from spn.structural.replicas.rotation import find_orbits
 from spn.structural.resources import Resources
 from spn.viz.diagram.model import MOVING, Diagram, Frame, FrameKind, Line, Node
 
-# Copies of a node whose batches must pass a test of independence. Among the 64 workers of
-# sgd/ad_psgd.spn, some would always fail it by chance. The others still need their digits.
+# Copies of a node whose batches must pass a test of independence. Among the 16 stages of
+# a pipeline, some would always fail it by chance. The others still need their digits.
 MAX_CHECKED: Final = 4
 
 Copies = tuple[Expression, ...]  # one quantity, for each copy of a node
@@ -96,6 +96,8 @@ class Quantities:
         }
         self._folded = {copy: name for name, copies in self._copies.items() for copy in copies}
         self._marked = {p.name for p in net.places if p.initial}
+        if net.folding is None:
+            self._copies |= find_orbits(net)
         self._counters = find_counters(net)
         # The transitions that add tokens to each place, and those that remove some.
         self._givers, self._takers = (
@@ -109,12 +111,15 @@ class Quantities:
         self.loads = defaultdict[int, dict[Part, Copies]](dict)
         self.links: dict[Frame, list[Copies]] = {}
         self.coloured: set[int] = set()
-        self._parts = [self._split_into_copies(node) for node in diagram.nodes]
+        self._parts = [self._drop_equal(self._split_into_copies(node)) for node in diagram.nodes]
         for k, node in enumerate(diagram.nodes):
             if node.kind == "place":
                 self._add_place(k, node)
             else:
                 self._add_transition(k, node)
+        self._line_counts = Counter(
+            x.ends for x in diagram.lines if x.kind in MOVING and not x.region
+        )
         self.arcs = [self._express_arc(line) for line in diagram.lines]
 
     @property
@@ -135,12 +140,18 @@ class Quantities:
             return [[name] for name in members]
         # The indices of the instance that contains all members tell the copies apart.
         paths = [get_array(name).split(".")[:-1] for name in members]
-        depth = max(1, len(commonprefix(paths)))
+        common = takewhile(lambda names: len(set(names)) == 1, zip(*paths, strict=False))
+        depth = max(1, len(list(common)))
 
         def list_indices(name: str) -> tuple[str, ...]:
             return tuple(part.partition("[")[2] for part in name.split(".")[:depth])
 
         return list(group_pairs((list_indices(name), name) for name in members).values())
+
+    def _drop_equal(self, copies: Iterable[list[str]]) -> list[list[str]]:
+        """Keep one of the copies that a rotation maps onto each other."""
+        groups = group_pairs((frozenset(min(self._copies[x]) for x in c), c) for c in copies)
+        return [first for first, *_ in groups.values()]
 
     def _add_throughputs(self, names: Iterable[str], copy: Sequence[str]) -> Expression:
         """Return the total throughput of some transitions, for one copy of a node."""
@@ -182,7 +193,9 @@ class Quantities:
         else:
             copies = self._copies[_get_subject(atom)]
             n = len(copies)
-            total = add_all(map(Throughput if isinstance(atom, Throughput) else Utilisation, copies))
+            total = add_all(
+                map(Throughput if isinstance(atom, Throughput) else Utilisation, copies)
+            )
         return total if n == 1 else total / n
 
     def _spell(self, atom: Atom) -> str:
@@ -196,7 +209,7 @@ class Quantities:
 
     def _add_place(self, k: int, node: Node) -> None:
         resources = self._resources
-        places = self._fold(node.members)
+        places = list(chain(*self._parts[k]))
         if places and self._counters.issuperset(places):
             fillers = {t for p in places for t in self._givers[p]}
             self.inflows[k] = self._request(Unit.RATE, map(Throughput, sorted(fillers)))
@@ -324,14 +337,23 @@ class Quantities:
         """Return the throughput of the transitions that have an arc, which in a box are only some."""
         if line.kind not in MOVING or line.region:
             return ()
-        places = set(chain(*self._parts[line.place]))
-        copies = self._parts[line.transition]
+        if self._line_counts[line.ends] > 1 and self._diagram.nodes[line.transition].is_closed:
+            return ()  # A line does not say to which of the members it belongs.
+        tail, head = line.ends
+        if line.kind is FLUSH:
+            return self._express_firings(head, FLUSH, tail)
+        # Between two boxes, the place can be in either.
+        return self._express_firings(tail, OUTPUT, head) or self._express_firings(head, INPUT, tail)
+
+    def _express_firings(self, k: int, kind: ArcKind, other: int) -> Copies:
+        """Return the throughput of the transitions in node `k` with an arc to the node `other`."""
+        places = set(self._fold(chain(*self._diagram.nodes[other].places)))
 
         def has_arc(name: str) -> bool:
             t = self._transitions.get(name)
-            return t is not None and not places.isdisjoint(find_arc_places(t, line.kind))
+            return t is not None and not places.isdisjoint(find_arc_places(t, kind))
 
-        copies = [copy for copy in copies if any(map(has_arc, copy))]
+        copies = [copy for copy in self._parts[k] if any(map(has_arc, copy))]
         return self._express_rates([list(filter(has_arc, copy)) for copy in copies], copies)
 
 

@@ -165,6 +165,8 @@ class Formatter:
             return "∞" if value > 0 else "unknown", ""
         if abs(value) < ROUNDING * resolution:
             value = 0.0
+        if estimate.is_provisional and error and value + SEPARATION * error < resolution:
+            return f"< {number(resolution)}", ""  # A few rare episodes suffice for this bound.
         needed = max(_find_step(value, NEEDED_DIGITS), resolution)
         if estimate.is_provisional or error > needed / 2:
             is_rough = not estimate.is_provisional and error <= max(

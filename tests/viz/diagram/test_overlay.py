@@ -21,14 +21,13 @@ timed serve  : queue -> free ~ exp(rate = 2)
 def test_a_queue_with_its_averages() -> None:
     d = spn.draw(spn.parse(QUEUE), results=spn.solve).diagram
     places = {n.name: n for n in d.nodes}
-    assert places["queue"].notes == ("mean 0.571",) and places["free"].notes == ("mean 1.43",)
-    assert places["queue"].heat == pytest.approx((4 / 7) / (10 / 7)) and places["free"].heat == 1
-    assert places["serve"].notes[-1] == "0.857, 42.9 % busy" and places[
-        "serve"
-    ].heat == pytest.approx(3 / 7)
-    assert places["arrive"].heat == pytest.approx(6 / 7)
+    assert places["queue"].notes == ("mean 0.571",) and places["free"].notes == ("28.6 % in use",)
+    assert (places["queue"].heat, places["free"].heat) == pytest.approx((4 / 7, 2 / 7))
+    assert places["serve"].notes[-1] == "0.857, 42.9 % busy"
+    assert places["serve"].heat == pytest.approx(3 / 7)
+    assert (places["arrive"].notes[-1], places["arrive"].heat) == ("0.857", None)
     assert {line.flow for line in d.lines} == {1.0}
-    assert d.legend is not None and (d.legend.tokens, d.legend.throughput) == ("1.43", "0.857")
+    assert d.legend is not None and (d.legend.tokens, d.legend.throughput) == ("1", "0.86")
 
 
 def parse_open_queue(arrivals: str, service: str) -> spn.Model:
@@ -43,7 +42,7 @@ def test_a_place_that_grows_without_bound_is_the_darkest() -> None:
     drawing = spn.draw(model, results=lambda m: spn.simulate(m, seed=1))
     nodes = {n.name: n for n in drawing.diagram.nodes}
     assert nodes["queue"].notes == ("grows without bound",)
-    assert (nodes["queue"].heat, nodes["packing"].heat) == (1, 0.5)
+    assert (nodes["queue"].heat, nodes["packing"].heat) == (1, None)
 
 
 def test_a_place_that_has_not_settled_is_labelled() -> None:
@@ -76,8 +75,8 @@ def test_replicas_show_the_mean_of_one() -> None:
     assert notes == {
         "up": "mean 0.75",
         "down": "mean 0.25",
-        "fail": "0.75, 75 % busy",
-        "mend": "0.75, 25 % busy",
+        "fail": "0.75",
+        "mend": "0.75",
     }
 
 
@@ -100,7 +99,7 @@ def test_links_show_utilisation() -> None:
     drawing = spn.draw(model, results=spn.solve)
     frame = next(f for n in drawing.diagram.nodes for f in n.frames if f.kind is FrameKind.LINK)
     assert frame.heat == pytest.approx(19 / 21, rel=1e-6) and "90.5 % used" in frame.note
-    assert "mean tokens" in {
+    assert "mean queue" in {
         t.text for t in ET.fromstring(drawing.svg()).iter("{http://www.w3.org/2000/svg}text")
     }
 
