@@ -31,8 +31,8 @@ from spn.core.net.names import get_array, get_arrays
 from spn.solvers.auto.counters import find_counters
 from spn.solvers.auto.lumped import find_folded_net
 from spn.structural.replicas.rotation import find_orbits
-from spn.structural.resources import Resources
 from spn.viz.diagram.model import MOVING, Diagram, Frame, FrameKind, Line, Node
+from spn.viz.diagram.resources import Resources
 
 # Copies of a node whose batches must pass a test of independence. Among the 16 stages of
 # a pipeline, some would always fail it by chance. The others still need their digits.
@@ -210,15 +210,15 @@ class Quantities:
     def _add_place(self, k: int, node: Node) -> None:
         resources = self._resources
         places = list(chain(*self._parts[k]))
-        if places and self._counters.issuperset(places):
+        if places and self._counters >= set(places):
             fillers = {t for p in places for t in self._givers[p]}
             self.inflows[k] = self._request(Unit.RATE, map(Throughput, sorted(fillers)))
             return
         means = []
         for copy in self._parts[k]:
-            terms = [Tokens(p) for p in copy]
+            terms: list[Expression] = [Tokens(p) for p in copy]
             if self._adds_colours:
-                terms = [resources.count_copies(x.place) * x for x in terms]
+                terms = [resources.count_copies(p) * Tokens(p) for p in copy]
             means.append(Average(add_all(terms)))
         # The tokens in a box of several places are of different kinds, and have no common mean.
         self.tokens[k] = () if node.is_closed else self._request(Unit.TOKENS, means)

@@ -65,9 +65,9 @@ def compute_labels(model: Model, solver: Solver) -> Result:
             return Formatter(model, estimates).is_complete(precision)
 
         firings = max(MAX_FIRINGS, FIRINGS_PER_TRANSITION * count_nodes(model.net)[1])
-        firings *= max(1, (PRECISION / precision) ** 2)
-        limits = {"until": is_complete, "max_firings": firings}
-        solver = partial(solve, **limits | options)
+        effort = max(1, (PRECISION / precision) ** 2)
+        options = {"until": is_complete, "max_firings": effort * firings} | options
+        solver = partial(solve, **options)
     return solver(model).require_all_measures()
 
 
@@ -172,16 +172,15 @@ class Formatter:
             is_rough = not estimate.is_provisional and error <= max(
                 MAX_ROUGH_ERROR * abs(value), 2 * needed
             )
-            return number(_round_to(value, min(1.0, needed))), ROUGH if is_rough else DOUBTFUL
+            return _format_multiple(value, min(1.0, needed)), ROUGH if is_rough else DOUBTFUL
         finest = min(1.0, _find_step(value, digits))
         if not error or (error <= finest / 2 and not estimate.confidence):
             return number(value, digits), ""
         step = max(finest, 10.0 ** math.ceil(math.log10(2 * error)))
         if value + error < resolution and step > _find_step(value, 1):
             return f"< {number(resolution)}", ""
-        decimals = max(0, -round(math.log10(step)))
         # In 230 ± 4, the zero only holds a place.
-        return f"{_round_to(value, step):.{decimals}f}", ROUGH if step > 1 else ""
+        return _format_multiple(value, step), ROUGH if step > 1 else ""
 
 
 def _find_step(value: float, digits: int) -> float:
@@ -189,8 +188,10 @@ def _find_step(value: float, digits: int) -> float:
     return 10.0 ** (math.floor(math.log10(abs(value))) + 1 - digits) if value else 0.0
 
 
-def _round_to(value: float, step: float) -> float:
-    return round(value / step) * step
+def _format_multiple(value: float, step: float) -> str:
+    """Round to a multiple of a power of ten, and keep the trailing zeros."""
+    decimals = max(0, -round(math.log10(step)))
+    return f"{round(value / step) * step:.{decimals}f}"
 
 
 def _choose_rate_unit(model: Model, highest: float) -> tuple[str, float]:

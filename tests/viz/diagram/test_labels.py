@@ -1,8 +1,8 @@
 """Every label of a diagram with results, against closed forms and against measures that a user writes.
 
 A simulated label may be off by one unit in its last digit, which is at least two half-widths of a
-95 % interval, plus three half-widths of the reference. Allowing for rounding, one of the roughly
-1,500 simulated labels would fail by chance for about one seed in a hundred.
+95 % interval, plus three half-widths of the reference. Even after rounding, that leaves more than
+four standard errors, so a label fails by chance with a probability below 0.0001.
 """
 
 from __future__ import annotations
