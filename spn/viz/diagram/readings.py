@@ -66,7 +66,8 @@ def compute_labels(model: Model, solver: Solver) -> Result:
 
         firings = max(MAX_FIRINGS, FIRINGS_PER_TRANSITION * count_nodes(model.net)[1])
         effort = max(1, (PRECISION / precision) ** 2)
-        options = {"until": is_complete, "max_firings": effort * firings} | options
+        options.setdefault("until", is_complete)
+        options.setdefault("max_firings", effort * firings)
         solver = partial(solve, **options)
     return solver(model).require_all_measures()
 
