@@ -19,6 +19,7 @@ OVERLAY_ACCURACY: dict[str, Any] = {
     "absolute": 0.005,
 }  # enough for a colour scale
 MAX_EXPANDED = 16  # workers; with more, the overview is drawn without building the net
+MIN_LEGIBLE_SIZE = 5  # points; of names in a diagram that is scaled down
 Theme = Annotated[Literal["light", "dark", "auto"], option("Colours; auto follows the viewer.")]
 
 
@@ -30,6 +31,7 @@ class Draw(ModelCommand):
 
     Examples:
       spn draw sgd/ssp.spn -o ssp.pdf
+      spn draw net.spn -o net.pdf --width 8.5cm
       spn draw sgd/ssp.spn --open server --values
       spn draw sgd/ssp.spn --gantt -p slowest=4 -o steps.pdf
       spn draw net.spn -o net.pdf --results
@@ -62,6 +64,10 @@ class Draw(ModelCommand):
         Literal["bars", "boxes"] | None,
         option("Shape of timed transitions (default: boxes; bars if unfolded or imported)."),
     ] = None
+    width: Annotated[
+        str | None,
+        option("Width to fit, such as 8.5cm, 7in or 900px. Long nets wrap into rows.", "LENGTH"),
+    ] = None
     gantt: Annotated[
         bool | None,
         option("Draw only a Gantt chart, or none. A pipeline has both by default."),
@@ -81,6 +87,7 @@ class Draw(ModelCommand):
 
     def run(self) -> int:
         from spn.io.loading import load_unexpanded
+        from spn.viz.diagram.dot import NAME_SIZE
         from spn.viz.diagram.draw import choose_format, draw
         from spn.viz.diagram.raster import missing_characters
 
@@ -107,6 +114,7 @@ class Draw(ModelCommand):
                 unfold=self.unfold,
                 positions=self.positions,
                 notation=self.notation,
+                width=self.width,
                 results=solver,
                 route=self.route,
                 gantt=self.gantt,
@@ -123,5 +131,7 @@ class Draw(ModelCommand):
         write(drawing.render(form), path)
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")
+        if self.width and (size := NAME_SIZE * drawing.scene.scale) < MIN_LEGIBLE_SIZE:
+            print_note(f"names are only {size:.1f} pt high at this width")
         echo(f"wrote {path}")
         return Code.OK

@@ -151,6 +151,15 @@ def measure_shape(node: Node, *, is_arranged: bool = False) -> tuple[float, floa
     return max(name[0], caption[0]) + 8, max(OVERVIEW_HEIGHT, name[1] + caption[1]) + 6
 
 
+def measure_label(node: Node) -> tuple[float, float]:
+    """Return the size of the text beside a node. A box has its name inside."""
+    names = [] if node.is_box else [node.label]
+    widths, heights = zip(
+        measure_text(names, NAME_SIZE), measure_text(node.notes, NOTE_SIZE), strict=True
+    )
+    return max(widths), sum(heights)
+
+
 class _GraphBuilder:
     def __init__(self, diagram: Diagram, theme: Theme, blank: bool) -> None:
         self.diagram = diagram

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+import re
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     import graphviz
 
     from spn.statespace.states import States
+    from spn.viz.diagram.layout import Layout
     from spn.viz.diagram.overlay import Solver
     from spn.viz.diagram.scene import Scene
     from spn.viz.diagram.schedule import Schedule
@@ -44,6 +46,8 @@ SEARCHES: Final = 3  # for the grid of an overview
 OVERLAP: Final = 100.0
 OVERHANG: Final = 0.0008
 STRETCHES: Final = (1.0, 1.4, 2.0)  # of the gaps, tried until no labels overlap
+POINTS_PER_UNIT: Final = {"cm": 72 / 2.54, "mm": 72 / 25.4, "in": 72, "pt": 1, "px": 0.75}
+MIN_WIDTH: Final = 72  # points; a smaller width has probably been given in the wrong unit
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 
@@ -61,21 +65,35 @@ class Drawing:
         The colours, as for :func:`spn.draw`.
     schedule : Schedule or None
         The bars of the Gantt chart below the diagram.
+    width : float or None
+        The width to fit, in points.
+    layout : Layout or None
+        Positions to use instead of computing them. Room for a legend is then always kept.
     """
 
     diagram: Diagram | StateGraph
     theme: str = "light"
     schedule: Schedule | None = None
+    width: float | None = None
+    layout: Layout | None = None
 
     @cached_property
     def scene(self) -> Scene:
         """The positioned shapes. Raises AnalysisError if the layout fails."""
+        scene = self._build_scene()
+        if self.width and scene.width > self.width:
+            return replace(scene, scale=self.width / scene.width)
+        return scene
+
+    def _build_scene(self) -> Scene:
         if not isinstance(self.diagram, Diagram):
             from spn.viz.diagram.stategraph import states_scene
 
             return states_scene(self.diagram)
+        if self.layout:
+            return _fill_layout(self.diagram, self.layout)
         if self.schedule is None:
-            return _lay_out(self.diagram)
+            return _lay_out(self.diagram, self.width)
         from spn.viz.diagram.gantt import append_gantt
         from spn.viz.diagram.scene import Scene
 
@@ -129,6 +147,8 @@ class Drawing:
 
     def render(self, form: Format = "svg") -> bytes:
         """Render the given format. Raise AnalysisError if a required layout fails."""
+        if form in ("dot", "mermaid"):
+            _reject("in DOT or Mermaid, which another program lays out", width=self.width)
         match form:
             case "dot":
                 return self.dot.encode()
@@ -155,22 +175,45 @@ class Drawing:
         return self.svg()
 
 
-def _lay_out(diagram: Diagram) -> Scene:
+def list_layouts(diagram: Diagram) -> Iterator[Layout]:
+    """Yield the layouts of a net, from the widest to the narrowest. A closed net has only one."""
+    from spn.viz.diagram.layout import compute_layout
+    from spn.viz.diagram.wrap import list_wrappings
+
+    if diagram.centres or diagram.cycle:
+        layout = _lay_out(diagram).layout
+        assert layout
+        yield layout
+    else:
+        yield from list_wrappings(diagram, compute_layout(diagram))
+
+
+def _fill_layout(diagram: Diagram, layout: Layout) -> Scene:
+    """Draw a diagram at given positions, in the same size with and without a legend."""
+    from spn.viz.diagram.placement import place_labels
+    from spn.viz.diagram.scene import LEGEND_HEIGHT, build_scene
+
+    if not layout.texts:
+        diagram = drop_arrangement(diagram)
+    scene = place_labels(build_scene(diagram, layout))
+    return scene if diagram.legend else replace(scene, height=scene.height + LEGEND_HEIGHT)
+
+
+def _lay_out(diagram: Diagram, width: float | None = None) -> Scene:
     from spn.viz.diagram.grid import arrange
-    from spn.viz.diagram.layout import MAX_WIDTH, compute_layout
+    from spn.viz.diagram.layout import MAX_WIDTH, MIN_SCALE
     from spn.viz.diagram.pinned import PAGE_WIDTH, count_contacts, pin_layout
     from spn.viz.diagram.placement import find_overlaps, place_labels
     from spn.viz.diagram.scene import build_scene
-    from spn.viz.diagram.wrap import wrap_layout
 
     if diagram.centres:
         from spn.viz.diagram.imported import draw_at_positions
 
         return draw_at_positions(diagram)
     if not diagram.cycle:
-        layout = compute_layout(diagram)
-        if diagram.arrivals:
-            layout = wrap_layout(diagram, layout)
+        for layout in list_layouts(diagram):
+            if MIN_SCALE * layout.width <= (width or PAGE_WIDTH):
+                break
         return place_labels(build_scene(diagram, layout))
     if diagram.is_flat:  # Layers show its symmetries better, if they fit a page.
         layered = _lay_out(drop_arrangement(diagram))
@@ -210,6 +253,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     unfold: bool = False,
     positions: bool = True,
     notation: Notation | None = None,
+    width: str | None = None,
     results: Solver | None = None,
     route: bool = False,
     gantt: bool | None = None,
@@ -245,6 +289,10 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     notation : {"bars", "boxes"}, optional
         Draw a timed transition as a bar with its name above it, or as a box with its name inside.
         The default is boxes, except with `unfold` and for a net that has no ``.spn`` file.
+    width : str, optional
+        The width to fit, such as "8.5cm", in cm, mm, in, pt or px (1/96 inch). A long open net
+        continues in further rows where it can, and a picture that is still wider is scaled down.
+        By default, rows are chosen for 17 cm and nothing is scaled.
     results : callable, optional
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
@@ -285,6 +333,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     """
     theme_named(theme)
     require(notation in (None, "bars", "boxes"), "notation", "bars or boxes", notation)
+    points = None if width is None else _parse_width(width)
     if isinstance(subject, str | os.PathLike):
         subject = load_if_path(subject)
     if isinstance(subject, Net):
@@ -323,9 +372,21 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
             with suppress(AnalysisError):  # The net is still worth seeing.
                 schedule = record_schedule(subject, max_workers=MAX_STAGES)
                 drawing = replace(drawing, schedule=schedule)
+    drawing = replace(drawing, width=points)
     if path is not None:
         drawing.save(path, form)
     return drawing
+
+
+def _parse_width(text: str) -> float:
+    """Convert a length such as "8.5cm" to points."""
+    match = re.fullmatch(rf"(\d*\.?\d+) *({'|'.join(POINTS_PER_UNIT)})", str(text).strip())
+    requirement = "a length with a unit (cm, mm, in, pt or px), such as 8.5cm"
+    require(match is not None, "width", requirement, text)
+    assert match
+    points = float(match[1]) * POINTS_PER_UNIT[match[2]]
+    require(points >= MIN_WIDTH, "width", "at least 1in (2.54cm)", text)
+    return points
 
 
 def _reject(where: str, **options: object) -> None:

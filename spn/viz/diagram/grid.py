@@ -27,6 +27,7 @@ OBSTACLE: Final = 20.0  # for each node that an arc runs into
 ABOVE: Final = 3.0  # for each node above the cycle
 
 PIXELS: Final = 8  # per cell and direction
+LANE: Final = 1 / 64  # of a row; only the order of rows and lanes matters
 MAX_COLUMNS: Final = 16
 SWEEPS: Final = 10  # of all nodes, for each node that is not on the cycle
 MAX_TURNS: Final = 1_000  # of a single node
@@ -82,8 +83,27 @@ def arrange(diagram: Diagram, seed: int) -> Grid:
         for node, allowed in enumerate(search.allowed):
             for cell in allowed:
                 search.try_move(node, cell, tolerance=-1e-9)
-    routes = {pair: route.corners for pair, route in search.routes.items()}
+    routes = _separate_lanes({pair: route.corners for pair, route in search.routes.items()})
     return Grid(search.cells, routes, search.assess(frozenset(range(count))).cost)
+
+
+def _separate_lanes(routes: dict[Pair, tuple[Cell, ...]]) -> dict[Pair, tuple[Cell, ...]]:
+    """Of U-shaped routes that would run along the same line, move the longer one further out.
+
+    The search has only a few lanes between the rows, which do not suffice for the three flush arcs
+    of fedsa.spn.
+    """
+    spans = {pair: sorted((way[0][0], way[-1][0])) for pair, way in routes.items() if len(way) == 4}
+    taken: set[Cell] = set()  # the gaps between columns, by the column on their left
+    separated = dict(routes)
+    for pair in sorted(spans, key=lambda pair: spans[pair][1] - spans[pair][0]):
+        start, (_, lane), _, end = routes[pair]
+        gaps = range(*spans[pair])
+        while any((gap, lane) in taken for gap in gaps):
+            lane += math.copysign(LANE, lane - start[1])
+        taken.update((gap, lane) for gap in gaps)
+        separated[pair] = start, (start[0], lane), (end[0], lane), end
+    return separated
 
 
 class _Surroundings(NamedTuple):

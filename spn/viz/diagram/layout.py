@@ -41,7 +41,8 @@ SEARCHED_ROOTS: Final = 8
 SEARCHED_TURNS: Final = (6, 8, 10, 12)
 CROSSING: Final = 200  # points of arc that are as bad as a crossing
 PAGE: Final = (1100, 780)  # points; A4 in landscape, at three quarters of the full size
-MAX_WIDTH: Final = 680  # points that still leave names of 7 points on 17 cm
+MIN_SCALE: Final = 0.7  # leaves names of 7 points
+MAX_WIDTH: Final = 680  # points that fit 17 cm at that scale
 MARGIN: Final = 8.0
 ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a transition
 # Places, transitions and arcs. A larger layout takes minutes and is unreadable.
@@ -105,8 +106,8 @@ class Layout:
     ``centres``, ``labels`` and ``titles`` are the centres of nodes, arc labels and frame titles.
     Each of ``curves`` is a cubic spline in the direction of token flow: a start point, then three
     points per segment. A layered layout has the ``extents`` of the nodes with their labels.
-    An overview has the width of each node, the top centre of the text
-    beside it, and the regions that are reset.
+    An overview has the width of each node, the room for the ``texts`` beside it, and the regions
+    that are reset.
     """
 
     width: float
@@ -118,7 +119,7 @@ class Layout:
     titles: Mapping[Frames, Point]
     extents: tuple[Box, ...] = ()
     widths: tuple[float, ...] = ()
-    texts: Points = ()
+    texts: tuple[Box, ...] = ()
     regions: Mapping[tuple[int, ...], Box] = field(default_factory=dict)
 
     def move(self, shift: Callable[[Point], Point], width: float, height: float) -> Layout:
@@ -136,7 +137,7 @@ class Layout:
             {key: shift_box(box) for key, box in self.frames.items()},
             {key: shift(at) for key, at in self.titles.items()},
             widths=self.widths,
-            texts=tuple(map(shift, self.texts)),
+            texts=tuple(map(shift_box, self.texts)),
             regions={key: shift_box(box) for key, box in self.regions.items()},
         )
 
@@ -312,7 +313,7 @@ def _lay_out(diagram: Diagram) -> Layout | None:
 def _spread_arc_ends(
     diagram: Diagram, curves: Sequence[Sequence[Point]], centres: Sequence[Point]
 ) -> tuple[Points, ...]:
-    """Spread the arcs along each side of a transition, which Graphviz joins at a single point."""
+    """Spread the arcs along each side of a transition, where Graphviz puts them close together."""
     lines = diagram.lines
     steps = [1 if line.kind is ArcKind.OUTPUT else -1 for line in lines]
     outwards = [list(curve[::step]) for curve, step in zip(curves, steps, strict=True)]
@@ -326,15 +327,17 @@ def _spread_arc_ends(
             side = x + direction * measure_shape(diagram.nodes[line.transition])[0] / 2
             points[:2] = [(side, y), (side + direction * 2 * ARC_SPACING, points[0][1])]
         sides[line.transition, points[0][0] > x].append(points)
-    for arcs in sides.values():
-        spacing = min(ARC_SPACING, HEIGHT / len(arcs))
+    for (n, _), arcs in sides.items():
+        if len(arcs) == 1:
+            continue
+        spacing = min(ARC_SPACING, measure_shape(diagram.nodes[n])[1] / len(arcs))
         arcs.sort(key=_direction)
         middle = (len(arcs) - 1) / 2
         # In an open net, the flatter of two arcs stays straight, which it is on the main path.
         if diagram.arrivals and len(arcs) == 2:
             middle = int(sum(map(_direction, arcs)) < 0)
         for k, points in enumerate(arcs):
-            shift = (k - middle) * spacing
+            shift = centres[n][1] + (k - middle) * spacing - points[0][1]
             points[:2] = [(x, y + shift) for x, y in points[:2]]
     return tuple(tuple(points[::step]) for points, step in zip(outwards, steps, strict=True))
 

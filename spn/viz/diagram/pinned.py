@@ -16,10 +16,10 @@ from typing import Final
 import graphviz
 
 from spn.core.figure import Point
-from spn.viz.diagram.dot import NAME_SIZE, NOTE_SIZE, frame_title, measure_shape, measure_text
+from spn.viz.diagram.dot import NOTE_SIZE, frame_title, measure_label, measure_shape, measure_text
 from spn.viz.diagram.grid import Grid, Pair, choose_port, get_pair
 from spn.viz.diagram.layout import MARGIN, Box, Layout, centre_box, enclose, run_graphviz, to_spline
-from spn.viz.diagram.model import Diagram, FrameKind, Line, Look, Node
+from spn.viz.diagram.model import Diagram, FrameKind, Line, Look
 
 # Distances in points.
 ARC_LENGTH: Final = 18.0  # the least between two nodes
@@ -113,7 +113,7 @@ class _Pinning:
             frames,
             titles,
             widths=tuple(box.width for box in shapes),
-            texts=tuple((box.centre[0], box.top) for box in texts),
+            texts=tuple(texts),
             regions=regions,
         )
         return layout.crop(bounds)
@@ -154,7 +154,7 @@ class _Pinning:
     def _choose_side(self, n: int) -> Box:
         """Put the text beside a node where the fewest arcs leave it, preferably below."""
         node = self.diagram.nodes[n]
-        width, height = _measure_label(node)
+        width, height = measure_label(node)
         if not height:
             return Box(0, 0, 0, 0)
         shape = self.shapes[n]
@@ -354,15 +354,6 @@ class _Pinning:
         shift = complex(*shapes[0].centre) - complex(*positions.at("0"))
         for n in range(len(paths)):
             yield [(x + shift.real, y + shift.imag) for x, y in positions.curve(n)]
-
-
-def _measure_label(node: Node) -> tuple[float, float]:
-    """Return the size of the text beside a node. A box has its name inside."""
-    names = [] if node.is_box else [node.label]
-    widths, heights = zip(
-        measure_text(names, NAME_SIZE), measure_text(node.notes, NOTE_SIZE), strict=True
-    )
-    return max(widths), sum(heights)
 
 
 def _crosses(start: Point, end: Point, box: Box) -> bool:

@@ -4,6 +4,8 @@ Graphviz reserves space for labels, but arcs may still cross them. `place_labels
 each obstructed label to the cheapest of some positions near its owner. A position costs a fixed
 amount for each *obstacle* that it touches, and a little for its distance. For example, a label that
 an arc crosses costs 3 where it is. A free position 30 points away costs 0.6, so the label moves.
+A reader takes a text beside an arc for its label, so the label of an arc also moves if it is near
+another arc or far from its own.
 
 The lines of one label form a *block*, which moves as a whole. The search is greedy: blocks are placed
 one after another, and those that were obstructed get a second turn. Some overlaps may remain, and
@@ -51,6 +53,8 @@ PADDING: Final = 1.6  # kept free around a label, so that nothing seems to touch
 Kind = Literal["text", "node", "edge", "arc"]  # of an obstacle; "edge" is the border of a frame
 # A label over text or a node is unreadable, whereas a thin line through it is only untidy.
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
+NEAR: Final = 6.0  # distance from an arc within which a text seems to be its label
+_COST_OF_DOUBT: Final = 2.0  # for each arc that a text wrongly seems to label, or not to label
 _COST_PER_POINT: Final = 0.02  # of displacement; avoiding an arc is worth a move of 150 points
 
 
@@ -67,11 +71,13 @@ class Overlap:
 class _Block:
     """Lines of text that move together, and the `group` of shapes that they label.
 
-    `box` is the padded box at the original position, and `moved` the offset from there.
+    `owner` is the number of that group as an obstacle. `box` is the padded box at the original
+    position, and `moved` the offset from there.
     """
 
     texts: list[Text]
     group: ShapeGroup
+    owner: int
     box: Box
     moved: Point = (0.0, 0.0)
 
@@ -183,7 +189,10 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     and positions that reach outside the scene are excluded.
     """
     block = index.blocks[n]
-    if not len(index.collisions(n, index.texts[:, n : n + 1])[0]):
+    current = index.texts[:, n : n + 1]
+    is_on_arc = _classify_group(block.group) == "arc"
+    is_doubtful = is_on_arc and _count_doubts(index, n, current)[0]
+    if not is_doubtful and not len(index.collisions(n, current)[0]):
         return False
     offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
     positions = np.array(block.box)[:, None] + np.tile(offsets, (2, 1))
@@ -193,12 +202,28 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     cost = np.bincount(
         pairs // len(costs), costs[pairs % len(costs)], offsets.shape[1]
     ) + _COST_PER_POINT * np.hypot(*offsets)
+    if is_on_arc or block.texts[0].css == "note":
+        cost += _COST_OF_DOUBT * _count_doubts(index, n, positions)
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
     index.texts[:, n] = positions[:, best]
     block.moved = (float(offsets[0, best]), float(offsets[1, best]))
     return True
+
+
+def _count_doubts(index: _SpatialIndex, n: int, positions: Floats) -> Ints:
+    """Count at each position the other arcs that are near block `n`, and its own if that is not."""
+    margins = NEAR * np.array([[-1], [-1], [1], [1]])
+    position, obstacle = index.collisions(n, positions + margins)
+    owner = index.blocks[n].owner
+    doubts = np.zeros(positions.shape[1], dtype=np.int64)
+    for other in {owner, *obstacle.tolist()}:
+        if index.name(other)[0] == "arc":
+            is_near = np.zeros(len(doubts), dtype=bool)
+            is_near[position[obstacle == other]] = True
+            doubts += ~is_near if other == owner else is_near
+    return doubts
 
 
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
@@ -270,7 +295,7 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
             texts = [s for s in group.items if isinstance(s, Text) and s.css == css and s.text]
             if texts:
                 box = enclose(map(text_box, texts)).grow(PADDING)
-                blocks.append(_Block(texts, group, box))
+                blocks.append(_Block(texts, group, len(obstacles), box))
         obstacles.append((kind, group.title or group.data.get("name", "")))
     axis = int(scene.height > scene.width)
     pieces = _build_pieces(solids, lines)

@@ -38,7 +38,8 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
-    figure = Figure(figsize=(scene.width / 72, scene.height / 72), facecolor=theme.colour("paper"))
+    inches = scene.scale / 72
+    figure = Figure(figsize=(inches * scene.width, inches * scene.height), facecolor=theme.colour("paper"))
     FigureCanvasAgg(figure)
     axes = figure.add_axes((0, 0, 1, 1))
     axes.set_axis_off()
@@ -47,6 +48,11 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
     fonts = families(_texts(scene))
     for order, shape in enumerate(list_shapes(scene.layers)):
         _draw(axes, shape, theme, order, fonts)
+    # Unlike positions, the sizes of fonts and lines do not follow that of the figure.
+    for text in axes.texts:
+        text.set_fontsize(scene.scale * float(text.get_fontsize()))
+    for patch in axes.patches:
+        patch.set_linewidth(scene.scale * patch.get_linewidth())
     buffer = io.BytesIO()
     metadata = (
         {"CreationDate": None, "Producer": None, "Creator": None, "Title": scene.title}
@@ -78,8 +84,8 @@ def _texts(scene: Scene) -> list[str]:
 
 def _resolution(scene: Scene) -> float:
     """Choose the resolution, reducing it for large drawings."""
-    width = scene.width / 72
-    height = scene.height / 72
+    width = scene.scale * scene.width / 72
+    height = scene.scale * scene.height / 72
     return min(
         RESOLUTION,
         max(MIN_RESOLUTION, MAX_SIDE / max(width, height)),

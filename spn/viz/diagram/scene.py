@@ -30,6 +30,7 @@ from spn.viz.diagram.dot import (
     choose_text_colour,
     flow_width,
     frame_title,
+    measure_label,
     measure_shape,
     place_fill,
 )
@@ -43,7 +44,8 @@ HEAD_HALF_WIDTH: Final = 2.6  # half its width
 INHIBITOR_RADIUS: Final = 3.0  # radius of an inhibitor arc's circle
 HALO: Final = 5.0  # width of the utilisation halo
 FOOTNOTE_WIDTH: Final = 380.0  # to which footnotes may widen a narrow diagram
-LEGEND_HEIGHT: Final = 44.0  # height of the legend
+LEGEND_WIDTH: Final = 440.0
+LEGEND_HEIGHT: Final = 50.0
 TOKEN_RADIUS: Final = 3.5  # radius of a token
 ASCENT: Final = 0.36  # distance from a text's centre to its baseline, relative to its size
 
@@ -118,13 +120,18 @@ class ShapeGroup:
 
 @immutable()
 class Scene:
-    """A complete drawing, with layers ordered from back to front."""
+    """A complete drawing, with layers ordered from back to front.
+
+    It is printed at `scale` times its size. A net also has the `layout` from which it was built.
+    """
 
     width: float
     height: float
     title: str
     description: str
     layers: tuple[ShapeGroup, ...]
+    scale: float = 1.0
+    layout: Layout | None = None
 
 
 def list_shapes(items: Iterable[Shape | ShapeGroup]) -> Iterator[Shape]:
@@ -157,11 +164,13 @@ def build_scene(diagram: Diagram, layout: Layout) -> Scene:
         if diagram.cycle:
             width = layout.widths[n]
         box = centre_box(width, height).move(x, y)
-        nodes.append(_draw_node(node, box, layout.texts[n] if diagram.cycle else None))
+        beside = _align_text(node, box, layout.texts[n]) if diagram.cycle else None
+        nodes.append(_draw_node(node, box, beside))
         halos += _draw_halo(node, box)
     background = ShapeGroup("frames", (*frames, *regions, *halos))
     layers = (background, ShapeGroup("arcs", arcs), ShapeGroup("nodes", tuple(nodes)))
-    drawing = Scene(layout.width, layout.height, diagram.title, describe_diagram(diagram), layers)
+    description = describe_diagram(diagram)
+    drawing = Scene(layout.width, layout.height, diagram.title, description, layers, layout=layout)
     if diagram.footnotes:
         drawing = _with_footnotes(drawing, diagram.footnotes)
     return drawing if diagram.legend is None else _with_legend(drawing, diagram.legend)
@@ -251,11 +260,10 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
             Text((left + right) / 2, below, title, NOTE_SIZE, fill="note"),
         ]
         left = right + 32
-    items.append(Text(left, top + 8, legend.method, NOTE_SIZE, start=True, fill="note"))
-    width = max(drawing.width, left + text_width(legend.method, NOTE_SIZE) + MARGIN)
+    items.append(Text(12, below + 1.6 * NOTE_SIZE, legend.method, NOTE_SIZE, start=True, fill="note"))
     return replace(
         drawing,
-        width=width,
+        width=max(drawing.width, LEGEND_WIDTH),
         height=drawing.height + LEGEND_HEIGHT,
         layers=(*drawing.layers, ShapeGroup("legend", tuple(items))),
     )
@@ -298,6 +306,14 @@ def _draw_region(diagram: Diagram, region: tuple[int, ...], layout: Layout) -> S
 
 
 # --- nodes ----------------------------------------------------------------------------------------
+
+
+def _align_text(node: Node, shape: Box, room: Box) -> Point:
+    """Return the top centre of a node's text, as near to its shape as the `room` for it allows."""
+    width, height = measure_label(node)
+    x, y = shape.centre
+    x = min(max(x, room.left + width / 2), room.right - width / 2)
+    return x, min(max(y - height / 2, room.top), room.bottom - height)
 
 
 def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:

@@ -46,8 +46,8 @@ class _Writer:
         body = [line for layer in scene.layers for line in self._group(layer, 1)]
         paper = self._shape(Rectangle(0, 0, scene.width, scene.height, fill="paper", css="paper"))
         size = (
-            f'width="{scene.width:.0f}pt" height="{scene.height:.0f}pt" viewBox="0 0 '
-            f'{format_length(scene.width)} {format_length(scene.height)}"'
+            f'width="{scene.scale * scene.width:.0f}pt" height="{scene.scale * scene.height:.0f}pt" '
+            f'viewBox="0 0 {format_length(scene.width)} {format_length(scene.height)}"'
         )
         names = f'aria-labelledby="{self.prefix}title {self.prefix}description"'
         yield (

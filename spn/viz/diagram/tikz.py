@@ -34,6 +34,7 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
         f"\\definecolor{{{_colour_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}%"
         for role in ["paper", *roles]
     ]
+    start = len(lines)
     lines.append(
         "\\begin{tikzpicture}[x=1bp, y=-1bp, line width=0.8bp, every node/.style={inner "
         "sep=0pt, font=\\sffamily}]"
@@ -45,7 +46,10 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
         )
     for layer in scene.layers:
         lines += _format_group(layer)
-    return "\n".join([*lines, "\\end{tikzpicture}%"]) + "\n"
+    lines.append("\\end{tikzpicture}%")
+    if scene.scale != 1:
+        lines[start:] = [f"\\scalebox{{{scene.scale:.4f}}}{{%", *lines[start:], "}%"]
+    return "\n".join(lines) + "\n"
 
 
 def _format_group(group: ShapeGroup) -> Iterator[str]:
