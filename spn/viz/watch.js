@@ -7,6 +7,7 @@ const ZOOM_STEP = 1.3;
 const MAX_ZOOM = 20;
 const MAX_ENLARGEMENT = 1.4; // of a small diagram that has room to spare
 const LEGIBLE_SCALE = 1.15; // pixels for each point of a diagram
+const WRAPPING_GAIN = 1.15; // More rows are harder to follow, so they must enlarge the names this much.
 const SILENCE_MS = 15000; // three heartbeats of the server
 const RETRY_MS = 1000;
 const DOUBLE_CLICK_MS = 500;
@@ -190,23 +191,38 @@ function replaceContent(content, html) {
   content.html = html;
   content.innerHTML = html; // The server has escaped everything that comes from a model.
   findAll(".plot", content).forEach(activatePlot);
-  const svg = find(".diagram svg", content);
-  if (svg) {
-    const { width, height } = svg.viewBox.baseVal;
-    content.style.setProperty("--width", `${MAX_ENLARGEMENT * width}pt`);
-    content.style.setProperty("--aspect", width / height);
-    // Results enlarge the drawing, but must not move what is below it.
-    if (!find("[name=results]", content.parentElement).checked) {
-      content.style.setProperty("--legible-height", `${Math.min(LEGIBLE_SCALE * height, (content.clientWidth * height) / width)}px`);
-    }
-    svg.parentElement.removeAttribute("tabindex"); // The content takes the keys, and outlives it.
-    svg.setAttribute("role", "group"); // A screen reader would skip the buttons in an image.
-    for (const node of findAll(NODES, svg)) {
-      Object.assign(node, { tabIndex: 0, role: "button", ariaLabel: node.dataset.name });
-      if (node.dataset.name === focused) node.focus({ preventScroll: true });
-    }
-  }
+  content.views = findAll(".diagram figure.net", content);
+  content.views.forEach((view) => view.remove());
+  showBestView(content);
+  findAll(NODES, content).find((node) => node.dataset.name === focused)?.focus({ preventScroll: true });
   content.scrollTo(scrollLeft, scrollTop);
+}
+
+// The server sends a long net in one row and in more rows. Each tab shows the view that suits its own
+// frame, so a resize needs no request. Returns whether the view has changed.
+function showBestView(content) {
+  if (!content.views?.length) return false;
+  const sizes = content.views.map((view) => find("svg", view).viewBox.baseVal);
+  // The choice must not depend on the view that is shown, or two views could alternate. So it ignores
+  // scroll bars, and uses the height to which the frame can grow.
+  const frameWidth = content.offsetWidth;
+  content.style.setProperty("--legible-height", "100vh");
+  const scales = sizes.map(({ width, height }) => Math.min(LEGIBLE_SCALE, frameWidth / width, content.offsetHeight / height));
+  const best = scales.findIndex((scale) => WRAPPING_GAIN * scale >= Math.max(...scales));
+  const { width, height } = sizes[best];
+  content.style.setProperty("--width", `${MAX_ENLARGEMENT * width}pt`);
+  content.style.setProperty("--aspect", width / height);
+  content.style.setProperty("--legible-height", `${Math.min(LEGIBLE_SCALE, frameWidth / width) * height}px`);
+  const view = content.views[best];
+  if (view.isConnected) return false;
+  const svg = find("svg", view);
+  svg.parentElement.removeAttribute("tabindex"); // The content takes the keys, and outlives it.
+  svg.setAttribute("role", "group"); // A screen reader would skip the buttons in an image.
+  for (const node of findAll(NODES, svg)) {
+    Object.assign(node, { tabIndex: 0, role: "button", ariaLabel: node.dataset.name });
+  }
+  content.replaceChildren(view);
+  return true;
 }
 
 async function download(section, name) {
@@ -279,6 +295,17 @@ function showDiagramTools(section, model) {
 function activateDiagram(section, model) {
   const content = find(".content", section);
   let zoom = 1;
+
+  function fitFrame() {
+    if (!showBestView(content)) return;
+    replaceContent(content, content.html); // A view that was shown earlier may have a game's tokens.
+    showDiagramTools(section, model);
+    showGame();
+  }
+
+  // A new view can change the height of the frame, which an observer must not do in its own call.
+  new ResizeObserver(() => requestAnimationFrame(fitFrame)).observe(content, { box: "border-box" });
+  addEventListener("resize", fitFrame);
 
   // The point in the middle of the view stays there.
   function setZoom(value) {

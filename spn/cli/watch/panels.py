@@ -60,6 +60,7 @@ from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
 from spn.statespace.growth import name_places
 from spn.viz.diagram.draw import MAX_WRITTEN_OUT, Drawing, draw
+from spn.viz.diagram.live import list_views
 from spn.viz.diagram.schedule import align_schedules
 from spn.viz.document import Block, Folded, Net, Verbatim
 from spn.viz.plot import Plot, table_charts
@@ -146,11 +147,15 @@ def draw_diagram(task: Task, report: Report) -> Panel:
         solver = partial(solve, seed=revision.seed, **OVERLAY_ACCURACY)
     if "pipeline" in model.traits:  # Its chart has a panel of its own.
         flags.append("--no-gantt")
-    drawing = draw(
-        model, theme="auto", open=options.opened, values=options.values, results=solver, gantt=False
+    draw_net = partial(
+        draw, model, theme="auto", open=options.opened, values=options.values, gantt=False
     )
+    plain = draw_net()
+    drawing = draw_net(results=solver) if solver else plain
     command = _format_command("draw", [revision], *flags)
-    return Panel(blocks=(Net(drawing),), figure=drawing, command=command)
+    return Panel(
+        blocks=tuple(map(Net, list_views(drawing, plain))), figure=drawing, command=command
+    )
 
 
 def draw_gantt_chart(task: Task, report: Report) -> Panel:

@@ -17,7 +17,7 @@ Only the diagram is examined, because an overview is drawn without building the 
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection
 from itertools import pairwise
 from statistics import fmean
@@ -31,6 +31,8 @@ from spn.viz.diagram.model import MOVING, Diagram
 # How strongly Graphviz straightens the arcs of the main path, and those within other branches.
 MAIN_WEIGHT: Final = 100
 BRANCH_WEIGHT: Final = 10
+CROWDED: Final = 5  # arcs that begin or end in the gap between two columns
+EXTRA_COLUMNS: Final = 2  # in such a gap
 
 
 class Flow:
@@ -62,6 +64,7 @@ class Flow:
         for tail, head in pairwise(main_path):
             if exited := frames[tail] - frames[head]:
                 self._move_past({n for n in self.column if exited <= frames[n]}, head)
+        self._widen_crowded_gaps(diagram)
         self.order = sorted(self.column, key=lambda n: (n in jobs, n not in main_path, n))
 
     def _find_main_path(self) -> list[int]:
@@ -84,6 +87,16 @@ class Flow:
         for node in self.column.keys() - frame:
             if shift > 0 and self.column[node] >= start:
                 self.column[node] += shift
+
+    def _widen_crowded_gaps(self, diagram: Diagram) -> None:
+        """Insert empty columns where many arcs begin or end, which would be steep and tangled."""
+        arcs = Counter[int]()  # by the column on the left of the gap
+        for line in diagram.lines:
+            left, right = sorted(self.column[end] for end in line.ends)
+            arcs.update({left, right - 1})
+        crowded = [left for left, count in arcs.items() if count >= CROWDED]
+        for node, column in self.column.items():
+            self.column[node] += EXTRA_COLUMNS * sum(left < column for left in crowded)
 
     def _add_other_nodes(self, diagram: Diagram) -> None:
         """Give columns to the nodes that jobs do not pass, beginning next to those that they do."""

@@ -39,7 +39,9 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
     from matplotlib.figure import Figure
 
     inches = scene.scale / 72
-    figure = Figure(figsize=(inches * scene.width, inches * scene.height), facecolor=theme.colour("paper"))
+    figure = Figure(
+        figsize=(inches * scene.width, inches * scene.height), facecolor=theme.colour("paper")
+    )
     FigureCanvasAgg(figure)
     axes = figure.add_axes((0, 0, 1, 1))
     axes.set_axis_off()

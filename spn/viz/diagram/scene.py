@@ -260,7 +260,9 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
             Text((left + right) / 2, below, title, NOTE_SIZE, fill="note"),
         ]
         left = right + 32
-    items.append(Text(12, below + 1.6 * NOTE_SIZE, legend.method, NOTE_SIZE, start=True, fill="note"))
+    items.append(
+        Text(12, below + 1.6 * NOTE_SIZE, legend.method, NOTE_SIZE, start=True, fill="note")
+    )
     return replace(
         drawing,
         width=max(drawing.width, LEGEND_WIDTH),

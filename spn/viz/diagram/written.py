@@ -144,7 +144,7 @@ class _Describer:
             node = replace(node, tokens=int(marking))
         elif len(marking) <= (1 if self.wording.is_arranged else MARKING_LENGTH):
             node = replace(node, marking=marking)
-        elif self.wording.is_arranged and len(label := f"{node.label} = {marking}") <= NOTE_LENGTH:
+        elif len(label := f"{node.label} = {marking}") <= NOTE_LENGTH:
             node = replace(node, label=label)
         else:
             notes.insert(0, f"= {marking}")
