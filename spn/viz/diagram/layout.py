@@ -11,6 +11,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
+from functools import partial
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
@@ -39,7 +40,7 @@ Points = tuple[Point, ...]
 SEARCHED_SIZES: Final = range(12, 50)  # nodes
 SEARCHED_ROOTS: Final = 8
 SEARCHED_TURNS: Final = (6, 8, 10, 12)
-CROSSING: Final = 200  # points of arc that are as bad as a crossing
+CROSSING: Final = 400  # points of arc that are as bad as a crossing
 PAGE: Final = (1100, 780)  # points; A4 in landscape, at three quarters of the full size
 MIN_SCALE: Final = 0.7  # leaves names of 7 points
 MAX_WIDTH: Final = 680  # points that fit 17 cm at that scale
@@ -331,20 +332,21 @@ def _spread_arc_ends(
         if len(arcs) == 1:
             continue
         spacing = min(ARC_SPACING, measure_shape(diagram.nodes[n])[1] / len(arcs))
-        arcs.sort(key=_direction)
+        find_angle = partial(_find_angle, centres[n][1])
+        arcs.sort(key=find_angle)
         middle = (len(arcs) - 1) / 2
         # In an open net, the flatter of two arcs stays straight, which it is on the main path.
         if diagram.arrivals and len(arcs) == 2:
-            middle = int(sum(map(_direction, arcs)) < 0)
+            middle = int(sum(map(find_angle, arcs)) < 0)
         for k, points in enumerate(arcs):
             shift = centres[n][1] + (k - middle) * spacing - points[0][1]
             points[:2] = [(x, y + shift) for x, y in points[:2]]
     return tuple(tuple(points[::step]) for points, step in zip(outwards, steps, strict=True))
 
 
-def _direction(points: Sequence[Point]) -> float:
-    """Return the angle below the horizontal at which the first segment of a spline leaves."""
-    x, y = points[0]
+def _find_angle(y: float, points: Sequence[Point]) -> float:
+    """Return the angle below the horizontal at which a spline leaves, if it begins at height y."""
+    x = points[0][0]
     next_x, next_y = split_curve(points[:4], 0.5)[-1]
     return math.atan2(next_y - y, abs(next_x - x))
 

@@ -8,8 +8,9 @@ A reader takes a text beside an arc for its label, so the label of an arc also m
 another arc or far from its own.
 
 The lines of one label form a *block*, which moves as a whole. The search is greedy: blocks are placed
-one after another, and those that were obstructed get a second turn. Some overlaps may remain, and
-`find_overlaps` lists them, so that the caller can try another layout.
+one after another, and those that were obstructed get a second turn, in which they may also push
+other blocks aside. Some overlaps may remain, and `find_overlaps` lists them, so that the caller can
+try another layout.
 
 Read the file in this order:
 
@@ -55,6 +56,7 @@ Kind = Literal["text", "node", "edge", "arc"]  # of an obstacle; "edge" is the b
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
 NEAR: Final = 6.0  # distance from an arc within which a text seems to be its label
 _COST_OF_DOUBT: Final = 2.0  # for each arc that a text wrongly seems to label, or not to label
+_COST_OF_PUSHING: Final = 1.0  # another label aside
 _COST_PER_POINT: Final = 0.02  # of displacement; avoiding an arc is worth a move of 150 points
 
 
@@ -72,14 +74,13 @@ class _Block:
     """Lines of text that move together, and the `group` of shapes that they label.
 
     `owner` is the number of that group as an obstacle. `box` is the padded box at the original
-    position, and `moved` the offset from there.
+    position.
     """
 
     texts: list[Text]
     group: ShapeGroup
     owner: int
     box: Box
-    moved: Point = (0.0, 0.0)
 
 
 @immutable()
@@ -142,6 +143,10 @@ class _SpatialIndex:
             [candidates.owners[selected], len(self.obstacles) + others[text]]
         )
 
+    def list_touched(self, block: int) -> list[int]:
+        """Return the obstacles that a block touches where it now is."""
+        return sorted(set(self.collisions(block, self.texts[:, [block]])[1].tolist()))
+
     def name(self, obstacle: int) -> tuple[Kind, str]:
         """Return an obstacle's kind and name."""
         n = obstacle - len(self.obstacles)
@@ -157,11 +162,13 @@ def place_labels(scene: Scene) -> Scene:
     crowded = [n for n in range(len(index.blocks)) if _place_block(index, n, costs, scene)]
     for n in crowded:  # second pass, after the other labels have moved
         _place_block(index, n, costs, scene)
+        if index.list_touched(n):
+            _push_others_aside(index, n, costs, scene)
     moved = {
-        id(text): block.moved
-        for block in index.blocks
+        id(text): (left - block.box.left, top - block.box.top)
+        for block, (left, top) in zip(index.blocks, index.texts[:2].T.tolist(), strict=True)
         for text in block.texts
-        if block.moved != (0.0, 0.0)
+        if (left, top) != block.box[:2]
     }
     if not moved:
         return scene
@@ -189,10 +196,9 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     and positions that reach outside the scene are excluded.
     """
     block = index.blocks[n]
-    current = index.texts[:, n : n + 1]
     is_on_arc = _classify_group(block.group) == "arc"
-    is_doubtful = is_on_arc and _count_doubts(index, n, current)[0]
-    if not is_doubtful and not len(index.collisions(n, current)[0]):
+    is_doubtful = is_on_arc and _count_doubts(index, n, index.texts[:, [n]])[0]
+    if not is_doubtful and not index.list_touched(n):
         return False
     offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
     positions = np.array(block.box)[:, None] + np.tile(offsets, (2, 1))
@@ -208,8 +214,21 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
     index.texts[:, n] = positions[:, best]
-    block.moved = (float(offsets[0, best]), float(offsets[1, best]))
     return True
+
+
+def _push_others_aside(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> None:
+    """Give block `n` the position of other blocks, provided that all of them are then free."""
+    before = index.texts.copy()
+    fixed = len(index.obstacles)
+    pushing = costs.copy()
+    pushing[fixed:] = _COST_OF_PUSHING
+    _place_block(index, n, pushing, scene)
+    pushed = [obstacle - fixed for obstacle in index.list_touched(n) if obstacle >= fixed]
+    for other in pushed:
+        _place_block(index, other, costs, scene)
+    if any(map(index.list_touched, [n, *pushed])):
+        index.texts[:] = before
 
 
 def _count_doubts(index: _SpatialIndex, n: int, positions: Floats) -> Ints:

@@ -165,7 +165,7 @@ def build_scene(diagram: Diagram, layout: Layout) -> Scene:
             width = layout.widths[n]
         box = centre_box(width, height).move(x, y)
         beside = _align_text(node, box, layout.texts[n]) if diagram.cycle else None
-        nodes.append(_draw_node(node, box, beside))
+        nodes.append(_draw_node(node, box, beside, has_results=bool(diagram.legend)))
         halos += _draw_halo(node, box)
     background = ShapeGroup("frames", (*frames, *regions, *halos))
     layers = (background, ShapeGroup("arcs", arcs), ShapeGroup("nodes", tuple(nodes)))
@@ -318,7 +318,7 @@ def _align_text(node: Node, shape: Box, room: Box) -> Point:
     return x, min(max(y - height / 2, room.top), room.bottom - height)
 
 
-def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
+def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool) -> ShapeGroup:
     """Draw a node. Its text is above and below it, unless an overview puts that `beside` it."""
     x, y = box.centre
     line_width = BOLD_WIDTH if node.is_added else 1.0
@@ -336,7 +336,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None) -> ShapeGroup:
     items.insert(
         0, replace(shape, stroke=choose_ink(node), fill=fill, line=line_width, css="shape")
     )
-    items += _label_node(node, box, beside)
+    items += _label_node(node, box.grow(GAP if has_results else 0), beside)  # clear of a halo
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
