@@ -131,7 +131,7 @@ class Draw(ModelCommand):
         write(drawing.render(form), path)
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")
-        if self.width and (size := NAME_SIZE * drawing.scene.scale) < MIN_LEGIBLE_SIZE:
-            print_note(f"names are only {size:.1f} pt high at this width")
+        if self.width and (size := round(NAME_SIZE * drawing.scene.scale, 1)) < MIN_LEGIBLE_SIZE:
+            print_note(f"names are only {size} pt high at this width")
         echo(f"wrote {path}")
         return Code.OK

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from spn.cli.main import main
+from tests.datasets import DATA
 from tests.viz.live_page import MACHINES, run_watch
 
 expect = pytest.importorskip("playwright.sync_api").expect
@@ -272,6 +273,36 @@ def test_a_plot_follows_edits_and_is_reproducible(page, file):
     expect(plot).to_contain_text(f"{mean_working(12, 0.1):.5g}")
     run_shown_command(page, "plot", file.parent)
     assert download(page, "plot", "SVG") == (file.parent / "plot.svg").read_bytes()
+
+
+def test_rows_follow_the_frame_and_not_the_results(page, file):
+    def locate_places():
+        page.evaluate("new Promise(done => requestAnimationFrame(() => setTimeout(done, 100)))")
+        shapes = page.locator("#diagram-0 .place > .shape")
+        return shapes.evaluate_all(
+            "all => all.map(x => x.getBoundingClientRect()).map(x => [x.x, x.y])"
+        )
+
+    def count_rows(width):
+        page.set_viewport_size({"width": width, "height": 900})
+        return len({round(y / 10) for _, y in locate_places()})
+
+    file.write_bytes((DATA / "pictures" / "chain.spn").read_bytes())
+    expect(page.locator("#diagram-0 .place")).to_have_count(12)
+    assert count_rows(1900) < count_rows(720)
+    for width in (720, 1440):
+        count_rows(width)
+        before = locate_places()
+        page.get_by_label("Mean tokens and utilisation").check()
+        expect(page.locator("#diagram-0 .legend")).to_be_visible()
+        assert locate_places() == before
+        page.get_by_label("Mean tokens and utilisation").uncheck()
+        expect(page.locator("#diagram-0 .legend")).to_have_count(0)
+
+    page.get_by_role("button", name="Token game").click()  # A game continues in other rows.
+    expect(page.locator("#diagram-0 .spn-board")).to_be_visible()
+    assert count_rows(720) > count_rows(1900)
+    expect(page.locator("#diagram-0 .spn-board")).to_be_visible()
 
 
 def test_a_mechanism_is_opened_zoomed_and_downloaded(page, file):

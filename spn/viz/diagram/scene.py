@@ -336,7 +336,10 @@ def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool)
     items.insert(
         0, replace(shape, stroke=choose_ink(node), fill=fill, line=line_width, css="shape")
     )
-    items += _label_node(node, box.grow(GAP if has_results else 0), beside)  # clear of a halo
+    gap: float = 0 if node.is_place else GAP
+    if has_results:
+        gap = HALO - 1
+    items += _label_node(node, box.grow(gap), beside)
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
@@ -345,11 +348,10 @@ def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool)
 
 def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
     x, y = box.centre
-    gap = 0 if node.is_place else GAP
-    below = beside or (x, box.bottom + gap)
+    below = beside or (x, box.bottom)
     if not node.is_box:
         height = LINE_HEIGHT * NAME_SIZE
-        above = beside or (x, box.top - gap - height)
+        above = beside or (x, box.top - height)
         yield from stack_lines([node.label], above, NAME_SIZE, choose_ink(node), "label")
         if beside:
             below = beside[0], beside[1] + height

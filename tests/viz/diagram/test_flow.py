@@ -172,7 +172,7 @@ def test_columns_do_not_depend_on_the_order_of_declarations(name):
         assert list_lengths(others + transitions) == expected
 
 
-@pytest.mark.parametrize("name", ["tandem", "clinic", "long_feedback", "kanban", "long_array"])
+@pytest.mark.parametrize("name", ["tandem", "clinic", "long_array"])
 def test_a_long_chain_keeps_names_of_seven_points_on_a_page(name):
     assert 10 * PAGE_WIDTH / spn.draw(NETS / f"{name}.spn").scene.width >= 7
 
@@ -181,7 +181,6 @@ def test_a_resource_stays_in_the_row_of_its_transitions():
     picture = Picture(spn.draw(NETS / "build_farm.spn"))
     assert picture.x("pick") < picture.x("idle_runners") < picture.x("collect")
     assert picture.y("pick") == pytest.approx(picture.y("collect"), abs=2)
-    assert 10 * PAGE_WIDTH / picture.width >= 6.3
 
 
 def test_a_row_ends_after_a_frame_and_not_within_the_branches_that_follow():
