@@ -234,12 +234,9 @@ def _push_others_aside(index: _SpatialIndex, n: int, costs: Floats, scene: Scene
 
 
 def _count_doubts(index: _SpatialIndex, n: int, positions: Floats, near: float = NEAR) -> Ints:
-    """Count at each position the other arcs that are near block `n`, and its own if that is not.
-
-    A wide label in the wedge between two arcs can keep its distance from the wrong one, and yet
-    have its middle nearer to it. That is one more doubt.
-    """
-    margins = near * np.array([[-1], [-1], [1], [1]])
+    """Count at each position the other arcs that are near block `n`, and its own if that is not."""
+    # A label along an arc is taken for that arc's label from further away than one that points at it.
+    margins = near * np.array([[-1], [-1.5], [1], [1.5]])
     position, obstacle = index.collisions(n, positions + margins)
     owner = index.blocks[n].owner
     doubts = np.zeros(positions.shape[1], dtype=np.int64)
@@ -248,25 +245,7 @@ def _count_doubts(index: _SpatialIndex, n: int, positions: Floats, near: float =
             is_near = np.zeros(len(doubts), dtype=bool)
             is_near[position[obstacle == other]] = True
             doubts += ~is_near if other == owner else is_near
-    if index.name(owner)[0] == "arc":
-        doubts += _find_nearest_arcs(index, positions) != owner
     return doubts
-
-
-def _find_nearest_arcs(index: _SpatialIndex, positions: Floats) -> Ints:
-    """Return the arc that is nearest to the middle of each position, or -1 if all are far away."""
-    pieces = index.pieces
-    starts, ends = pieces.chords[::2] + 1j * pieces.chords[1::2]
-    region = np.array(enclose(positions.T.tolist()).grow(4 * NEAR))
-    near = np.flatnonzero(_boxes_overlap(region, pieces.boxes) & (starts != ends))
-    near = near[[index.name(owner)[0] == "arc" for owner in pieces.owners[near]]]
-    if not len(near):
-        return np.full(positions.shape[1], -1)
-    middles = (positions[::2] + 1j * positions[1::2]).mean(axis=0)
-    offsets = middles[:, None] - starts[near]
-    chords = (ends - starts)[near]
-    distances = abs(offsets - chords * np.clip((offsets / chords).real, 0, 1))
-    return np.asarray(pieces.owners[near[distances.argmin(axis=1)]])
 
 
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
