@@ -4,10 +4,13 @@ Graphviz reserves space for labels, but arcs may still cross them. `place_labels
 each obstructed label to the cheapest of some positions near its owner. A position costs a fixed
 amount for each *obstacle* that it touches, and a little for its distance. For example, a label that
 an arc crosses costs 3 where it is. A free position 30 points away costs 0.6, so the label moves.
+A reader takes a text beside an arc for its label, so the label of an arc also moves if it is near
+another arc or far from its own.
 
 The lines of one label form a *block*, which moves as a whole. The search is greedy: blocks are placed
-one after another, and those that were obstructed get a second turn. Some overlaps may remain, and
-`find_overlaps` lists them, so that the caller can try another layout.
+one after another, and those that were obstructed get a second turn, in which they may also push
+other blocks aside. Some overlaps may remain, and `find_overlaps` lists them, so that the caller can
+try another layout.
 
 Read the file in this order:
 
@@ -51,6 +54,9 @@ PADDING: Final = 1.6  # kept free around a label, so that nothing seems to touch
 Kind = Literal["text", "node", "edge", "arc"]  # of an obstacle; "edge" is the border of a frame
 # A label over text or a node is unreadable, whereas a thin line through it is only untidy.
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
+NEAR: Final = 6.0  # distance from an arc within which a text seems to be its label
+_COST_OF_DOUBT: Final = 2.0  # for each arc that a text wrongly seems to label, or not to label
+_COST_OF_PUSHING: Final = 1.0  # another label aside
 _COST_PER_POINT: Final = 0.02  # of displacement; avoiding an arc is worth a move of 150 points
 
 
@@ -67,13 +73,14 @@ class Overlap:
 class _Block:
     """Lines of text that move together, and the `group` of shapes that they label.
 
-    `box` is the padded box at the original position, and `moved` the offset from there.
+    `owner` is the number of that group as an obstacle. `box` is the padded box at the original
+    position.
     """
 
     texts: list[Text]
     group: ShapeGroup
+    owner: int
     box: Box
-    moved: Point = (0.0, 0.0)
 
 
 @immutable()
@@ -136,6 +143,10 @@ class _SpatialIndex:
             [candidates.owners[selected], len(self.obstacles) + others[text]]
         )
 
+    def list_touched(self, block: int) -> list[int]:
+        """Return the obstacles that a block touches where it now is."""
+        return sorted(set(self.collisions(block, self.texts[:, [block]])[1].tolist()))
+
     def name(self, obstacle: int) -> tuple[Kind, str]:
         """Return an obstacle's kind and name."""
         n = obstacle - len(self.obstacles)
@@ -151,11 +162,13 @@ def place_labels(scene: Scene) -> Scene:
     crowded = [n for n in range(len(index.blocks)) if _place_block(index, n, costs, scene)]
     for n in crowded:  # second pass, after the other labels have moved
         _place_block(index, n, costs, scene)
+        if index.list_touched(n):
+            _push_others_aside(index, n, costs, scene)
     moved = {
-        id(text): block.moved
-        for block in index.blocks
+        id(text): (left - block.box.left, top - block.box.top)
+        for block, (left, top) in zip(index.blocks, index.texts[:2].T.tolist(), strict=True)
         for text in block.texts
-        if block.moved != (0.0, 0.0)
+        if (left, top) != block.box[:2]
     }
     if not moved:
         return scene
@@ -183,7 +196,9 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     and positions that reach outside the scene are excluded.
     """
     block = index.blocks[n]
-    if not len(index.collisions(n, index.texts[:, n : n + 1])[0]):
+    is_on_arc = _classify_group(block.group) == "arc"
+    is_doubtful = is_on_arc and _count_doubts(index, n, index.texts[:, [n]])[0]
+    if not is_doubtful and not index.list_touched(n):
         return False
     offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
     positions = np.array(block.box)[:, None] + np.tile(offsets, (2, 1))
@@ -193,12 +208,44 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     cost = np.bincount(
         pairs // len(costs), costs[pairs % len(costs)], offsets.shape[1]
     ) + _COST_PER_POINT * np.hypot(*offsets)
+    if is_on_arc or block.texts[0].css == "note":
+        cost += _COST_OF_DOUBT * _count_doubts(index, n, positions)
+    if is_on_arc:  # A label that has to move anyway should also leave a crossing well behind.
+        cost += _COST_OF_DOUBT / 2 * _count_doubts(index, n, positions, 2 * NEAR)
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
     index.texts[:, n] = positions[:, best]
-    block.moved = (float(offsets[0, best]), float(offsets[1, best]))
     return True
+
+
+def _push_others_aside(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> None:
+    """Give block `n` the position of other blocks, provided that all of them are then free."""
+    before = index.texts.copy()
+    fixed = len(index.obstacles)
+    pushing = costs.copy()
+    pushing[fixed:] = _COST_OF_PUSHING
+    _place_block(index, n, pushing, scene)
+    pushed = [obstacle - fixed for obstacle in index.list_touched(n) if obstacle >= fixed]
+    for other in pushed:
+        _place_block(index, other, costs, scene)
+    if any(map(index.list_touched, [n, *pushed])):
+        index.texts[:] = before
+
+
+def _count_doubts(index: _SpatialIndex, n: int, positions: Floats, near: float = NEAR) -> Ints:
+    """Count at each position the other arcs that are near block `n`, and its own if that is not."""
+    # A label along an arc is taken for that arc's label from further away than one that points at it.
+    margins = near * np.array([[-1], [-1.5], [1], [1.5]])
+    position, obstacle = index.collisions(n, positions + margins)
+    owner = index.blocks[n].owner
+    doubts = np.zeros(positions.shape[1], dtype=np.int64)
+    for other in {owner, *obstacle.tolist()}:
+        if index.name(other)[0] == "arc":
+            is_near = np.zeros(len(doubts), dtype=bool)
+            is_near[position[obstacle == other]] = True
+            doubts += ~is_near if other == owner else is_near
+    return doubts
 
 
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
@@ -270,7 +317,7 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
             texts = [s for s in group.items if isinstance(s, Text) and s.css == css and s.text]
             if texts:
                 box = enclose(map(text_box, texts)).grow(PADDING)
-                blocks.append(_Block(texts, group, box))
+                blocks.append(_Block(texts, group, len(obstacles), box))
         obstacles.append((kind, group.title or group.data.get("name", "")))
     axis = int(scene.height > scene.width)
     pieces = _build_pieces(solids, lines)
