@@ -148,10 +148,9 @@ class Compare(AnalysisCommand):
 
 def _judge_requirements(table: ResultTable) -> Code:
     """Return the exit code of a search for requirements, which may leave some points undecided."""
-    if all(row.meets is False for row in table):
-        return Code.NEGATIVE
-    is_answered = any(row.meets for row in table) and not any(row.error for row in table)
-    return Code.OK if is_answered else Code.FAILED
+    if table.details.get("crossings") or any(row.meets for row in table):
+        return Code.FAILED if any(row.error for row in table) else Code.OK
+    return Code.NEGATIVE if all(row.meets is False for row in table) else Code.FAILED
 
 
 def _to_json(table: ResultTable) -> dict[str, Any]:

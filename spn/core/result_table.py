@@ -309,10 +309,13 @@ class ResultTable(Tabular):
         for name, first in self.measures.items():
             cells = []
             for row in rows:
-                if name in row.measures:
-                    cells.append(row.measures[name].in_unit_of(first).cells())
-                else:
+                estimate = row.measures.get(name)
+                if estimate is None:
                     cells.append(("failed" if row.error else "", ""))
+                elif estimate.is_provisional and math.isnan(estimate.value):
+                    cells.append(("unknown", ""))
+                else:
+                    cells.append(estimate.in_unit_of(first).cells())
             heading = model if model and name == self.measure else label_with_unit(name, first.unit)
             yield Column(heading, Align.POINT), [value for value, _ in cells]
             yield Column("", gap=1), [error for _, error in cells]

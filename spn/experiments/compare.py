@@ -175,9 +175,10 @@ class _Question:
             ranked=measure if self.is_ranked else "",
         )
         if self.analyses.crossing:
-            # The search ends among several points that cannot be decided, so each gets a short run.
-            n_points = len(points) * math.ceil(COMPARISONS / SCAN_POINTS)
-            check = replace(check, n_points=n_points, max_firings=FIRST_FIRINGS)
+            check = replace(check, n_points=len(points) * math.ceil(COMPARISONS / SCAN_POINTS))
+            if isinstance(points[0].coordinates[self.analyses.crossing[0]], float):
+                # The search ends among several points that cannot be decided, so their runs are short.
+                check = replace(check, max_firings=FIRST_FIRINGS)
         return [replace(point, solve=check) for point in points]
 
     def answer(

@@ -5,13 +5,13 @@ The *difference* is that between the two models, or the margin of the requiremen
 A scan finds neighbouring points at which the difference has significant, opposite signs. Each such
 bracket is then narrowed, and its ends move only to points with a significant sign. The tests of a
 pair of models share the error probability (Bonferroni). Two crossings between neighbouring scan
-points are missed.
+points are missed, unless they enclose the point at which a requirement is nearest to its limit.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import combinations, pairwise
@@ -19,7 +19,7 @@ from itertools import combinations, pairwise
 import numpy as np
 
 from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error, require
-from spn.core.formatting import estimate, number, with_unit
+from spn.core.formatting import number, with_unit
 from spn.core.note import Note
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.experiments.paired import significant_difference
@@ -36,7 +36,7 @@ COMPARISONS = SCAN_POINTS + 3 * BISECTIONS
 # Relative half-widths of the bracket of an exact root. A truncated queue needs one of the wider.
 RESOLUTIONS = (1e-7, 1e-5, 1e-4, 1e-3)
 EDGE_DIGITS = 4
-EDGE_ROUNDING = 5e-5  # A narrower interval, relative to its value, does not reach these digits.
+EDGE_ROUNDING = 1e-4  # A narrower interval, relative to its value, does not reach these digits.
 
 
 def scan_values(ends: Sequence[Point], name: str) -> list[float]:
@@ -91,11 +91,7 @@ class _Bracket:
             certain = end
             uncertain = centre
             for _ in range(BISECTIONS):
-                x = (
-                    (certain + uncertain) // 2
-                    if isinstance(end, int)
-                    else (certain + uncertain) / 2
-                )
+                x = _halve(certain, uncertain)
                 if self.low < x < self.high:
                     certain, uncertain = (x, uncertain) if self.probe(x) else (certain, x)
         if self.root is not None:
@@ -160,10 +156,9 @@ def add_thresholds(
 ) -> ResultTable:
     """Locate the values at which the requirements of ``table = run(points)`` start or stop holding."""
     point_of = {id(row): point for row, point in zip(table.rows, points, strict=True)}
-    if all(row.meets is False for row in table):
-        return table.annotate(describe_nearest(table), crossings=[])
     goal = name_requirements(table)
     crossings = []
+    sentences = []
 
     def solve_at(point: Point, x: float) -> float:
         return _read_certain_margin(_run_at([point], {over: x}, solver, context)[0])
@@ -171,18 +166,14 @@ def add_thresholds(
     for fixed, rows in table.along(over):
         name = fixed[MODEL] if MODEL in table.varying else "The model"
         subject = name + _describe_fixed(table, fixed)
+        margin_at = cache(partial(solve_at, point_of[id(rows[0])]))
         scan = [(row[over], margin) for row in rows if (margin := _read_certain_margin(row))]
-        brackets = _list_brackets(scan, cache(partial(solve_at, point_of[id(rows[0])])))
-        if not brackets:
-            table = table.annotate(f"{subject} {_describe_scan(table, scan, over)}.")
+        brackets = _list_brackets(_search_window(scan, margin_at), margin_at)
+        # Points without a steady state are always simulated, and say nothing about the others.
+        meeting = [row for row in rows if row.meets] or rows
+        is_exact = not any(e.confidence for row in meeting for e in row.measures.values())
         for bracket in brackets:
-            # Points without a steady state are always simulated, and say nothing about the others.
-            near = (row for row in rows if row.meets and row[over] in (bracket.low, bracket.high))
-            is_exact = not any(e.confidence for row in near for e in row.measures.values())
             table = _narrow(table, bracket, is_exact=is_exact)
-            table = table.annotate(
-                f"{subject} meets {goal} {_describe_edge(table, bracket, over)}."
-            )
             crossings.append(
                 {
                     "low": bracket.low,
@@ -193,7 +184,39 @@ def add_thresholds(
                     "parameters": {n: v for n, v in fixed.items() if n != MODEL},
                 }
             )
+        if brackets:
+            sentences.append(f"{subject} meets {goal} {_describe_range(table, brackets, over)}.")
+            sentences += _describe_edges(table, brackets, over)
+        else:
+            sentences.append(f"{subject} {_describe_scan(table, scan, over)}.")
+    if not crossings and all(row.meets is False for row in table):
+        sentences = [describe_nearest(table)]
+    table = replace(table, summary=(*sentences, *table.summary))
     return table.annotate(crossings=crossings)
+
+
+def _search_window(
+    scan: Sequence[tuple[float, float]], margin_at: Callable[[float], float]
+) -> list[tuple[float, float]]:
+    """If all points of a scan agree, add points around the one that comes nearest to differing.
+
+    The timeouts that give 99 % of the best goodput may all lie between two points of the scan.
+    """
+    points = list(scan)
+    for _ in range(BISECTIONS):
+        if len({margin > 0 for _, margin in points}) != 1:
+            break
+        k = min(range(len(points)), key=lambda k: abs(points[k][1]))
+        if k in (0, len(points) - 1):
+            break
+        tried = {x for x, _ in points}
+        middles = {_halve(points[k][0], points[other][0]) for other in (k - 1, k + 1)} - tried
+        points = sorted([*points, *((x, margin_at(x)) for x in middles if margin_at(x))])
+    return points
+
+
+def _halve(first: float, second: float) -> float:
+    return (first + second) // 2 if isinstance(first, int) else (first + second) / 2
 
 
 def _read_certain_margin(row: Row) -> float:
@@ -216,22 +239,39 @@ def _describe_scan(table: ResultTable, scan: Sequence[tuple[float, float]], over
     return f"{verb} {goal} at {len(scan)} values of {span}. To find the edge, widen the range"
 
 
-def _describe_edge(table: ResultTable, bracket: _Bracket, over: str) -> str:
-    """Return a text such as "up to load = 8.1/s (between 8.0 and 8.2/s)"."""
+def _describe_range(table: ResultTable, brackets: Sequence[_Bracket], over: str) -> str:
+    """Return a text such as "for timeout from 270 ms up to 556 ms", with values known to hold."""
+    parts = []
+    for bracket in brackets:
+        low, high = _format_ends(table, bracket, over)
+        if bracket.rising:
+            parts.append(f"and from {high}" if parts else f"from {high}")
+        else:
+            parts.append(f"up to {low}")
+    if brackets[-1].rising:
+        parts.append("upwards")
+    return f"for {over} {' '.join(parts)}"
+
+
+def _describe_edges(table: ResultTable, brackets: Sequence[_Bracket], over: str) -> Iterator[str]:
+    """Give the interval of each edge that is not known to its last digit."""
+    for bracket in brackets:
+        low, high = _format_ends(table, bracket, over)
+        is_known = bracket.high - bracket.low == 1 if bracket.root is None else low == high
+        if not is_known:
+            verb = "starts" if bracket.rising else "stops"
+            yield (
+                f"It {verb} doing so between {low} and {high}. A longer run may narrow that, as "
+                "with --precision 0.5%."
+            )
+
+
+def _format_ends(table: ResultTable, bracket: _Bracket, over: str) -> list[str]:
     unit, factor = table.unit(over)
-    side = "from" if bracket.rising else "up to"
-    if bracket.root is None:  # Only whole numbers were tried.
-        certain, other = (bracket.high, bracket.low)[:: 1 if bracket.rising else -1]
-        text = f"{side} {table.label({over: certain})}"
-        if bracket.high - bracket.low > 1:
-            text += f", and fails at {table.label({over: other})}; those between are undecided"
-        return text
-    half_width = (bracket.high - bracket.low) / 2 / factor
-    values = (x / factor for x in (bracket.root, bracket.low, bracket.high))
-    if half_width <= EDGE_ROUNDING * abs(bracket.root / factor):
-        return with_unit(f"{side} {over} = {number(next(values), EDGE_DIGITS)}", unit)
-    root, low, high = (with_unit(estimate(x, half_width)[0], unit) for x in values)
-    return f"{side} {over} = {root} (between {low} and {high})"
+    ends = [bracket.low, bracket.high]
+    if bracket.root and bracket.high - bracket.low <= EDGE_ROUNDING * abs(bracket.root):
+        ends = [bracket.root] * 2
+    return [with_unit(number(x / factor, EDGE_DIGITS), unit) for x in ends]
 
 
 def _run_at(

@@ -7,7 +7,7 @@ requirements if all of them hold.
 A simulation runs until its interval lies on one side of the limit, so a point that is far from the
 limit needs only a short run. Each look at an interval is a chance to be wrong, and one wrong point
 can change the answer. All points, requirements and looks therefore share the error probability
-(Bonferroni). For example, 12 points and one requirement at 95 % lead to intervals of 99.96 %.
+(Bonferroni). For example, 12 points and one requirement at 95 % lead to intervals of 99.95 %.
 
 The *margin* of a requirement is the distance from its limit, relative to that limit. A wait of 3 min
 has the margin -0.5 against a limit of 2 min.
@@ -16,14 +16,16 @@ has the margin -0.5 against a limit of 2 min.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Mapping, Sequence, Set
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import product
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import ModelError, make_error
+from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.nodes import constant
 from spn.core.expr.units import name_base_unit, read_literal_unit
 from spn.core.immutable import immutable
@@ -32,18 +34,20 @@ from spn.core.model import Model
 from spn.core.note import NoteKind
 from spn.core.result import Estimate, Result, Verdict
 from spn.core.result_table import REQUIREMENTS, Row
-from spn.experiments.expectations import SEPARATION, Outcome, decide
+from spn.experiments.expectations import Outcome, decide
 from spn.experiments.paired import rescale_error
-from spn.simulation.estimators.base import PRECISION
+from spn.experiments.runner import STALENESS_COLUMNS
+from spn.simulation.estimators.base import PRECISION, PatientRule
 from spn.simulation.estimators.transient import measure_kinds
 from spn.solvers import Solver, solve
 from spn.solvers.auto.options import SIMULATION_OPTIONS, check_targets
-from spn.solvers.auto.selection import resolve_method
+from spn.solvers.auto.selection import NO_ESTIMATE, resolve_method
 from spn.solvers.base import unused_option_note
 from spn.statespace.growth import UNSETTLED, find_limit
+from spn.structural.bounds import bounds
 
-# A sample grows by a factor of 1.6 between two looks, so 20 looks span 10^5 to 10^9 firings.
-LOOKS = 20
+# A sample grows by a factor of 1.6 between two looks, so 15 looks span 10^6 to 10^9 firings.
+LOOKS = 15
 # A value that equals its limit is never decided. Unless the user sets a precision or a limit, a run
 # ends at this relative half-width or after these firings, which take a few seconds.
 RESOLUTION = 0.001
@@ -54,7 +58,13 @@ FIRST_FIRINGS = 5_000_000
 # An estimate that rests on a few episodes is taken to be right within this factor, by judgement. A
 # help desk with 12 agents for a load of 3 seldom has a queue, but plainly meets a limit of a minute.
 ROUGH_FACTOR = 10
+# The half-widths that must separate a limit from an estimate to end the first run early, and to decide
+# by a run that was cut off before its checks. A short run can miss the long busy periods: among 360 runs
+# for 99th percentiles, the worst was off by 1.9 after a million firings, and by 3.2 before.
+EARLY_SEPARATION = 2
+UNCHECKED_SEPARATION = 4
 CONFIDENCE = 0.95
+WAS_CUT_SHORT = "cut_short"  # In the details of a result, whether a limit has ended its run.
 HOLDS = {Outcome.PASS: True, Outcome.FAIL: False, Outcome.UNDECIDED: None}
 
 Estimates = Mapping[str, Estimate]
@@ -121,7 +131,14 @@ def parse_requirement(model: Model, text: str) -> Requirement:
         message = f"a requirement needs a model in the spn language, which {model.name} is not"
         help = "convert it with `spn export FILE -o model.spn`"
         raise make_error(ModelError, "E0904", message, help=help)
-    scope, sides = definition.parse_condition(text)
+    try:
+        scope, sides = definition.parse_condition(text)
+    except ModelError:
+        # Unless the model declares it, a column such as `staleness_p99` stands for its expression.
+        expanded = re.sub(r"\w+", lambda word: STALENESS_COLUMNS.get(word[0], word[0]), text)
+        if expanded == text:
+            raise
+        scope, sides = definition.parse_condition(expanded)
     condition = scope.expectations[-1].compact
     declared = {measure.name: measure for measure in scope.measures}
     measures = []
@@ -184,16 +201,42 @@ class RequirementCheck:
         model = replace(model, measures=tuple(measures.values()))
         solver_type = resolve_method(method, given)
         accepted = solver_type.option_names() if solver_type else SIMULATION_OPTIONS
-        is_finished = partial(self._is_finished, requirements, given)
-        sequential = {"confidence": self._choose_confidence(given), "until": is_finished}
-        for limit in self._list_limits(model, given):
-            added = {name: x for name, x in (sequential | limit).items() if name in accepted}
-            result = solve(model, method, **given | added).require_all_measures()
-            verdicts = {r.text: _decide_finally(r, result, model) for r in requirements}
-            was_cut_short = limit and limit.keys() <= accepted and not result.converged
-            if result.interrupted or not (was_cut_short and self._needs_more(result, verdicts)):
-                break
-        return _add_verdicts(result, requirements, verdicts)
+        checked: set[str] = set()  # the measures that have passed the checks of the simulator
+
+        def is_finished(separation: float, estimates: Estimates) -> bool:
+            checked.update(estimates)
+            return self._is_finished(requirements, given, estimates, separation)
+
+        def attempt(until: PatientRule, limit: Mapping[str, float]) -> Result:
+            added = {"confidence": self._choose_confidence(given), "until": until, **limit}
+            options = given | {name: x for name, x in added.items() if name in accepted}
+            result = solve(model, method, **options).require_all_measures()
+            with budget.suspended():
+                verdicts = {
+                    r.text: _decide_finally(r, result, model, checked) for r in requirements
+                }
+            return _add_verdicts(result, requirements, verdicts)
+
+        short_rule = PatientRule(partial(is_finished, EARLY_SEPARATION))
+        long_rule = PatientRule(partial(is_finished, 1), FIRST_FIRINGS)
+        if "max_firings" not in accepted or given.keys() & {"max_firings", "replications"}:
+            return attempt(short_rule, {})
+        # The runs for different kinds of measures share a limit.
+        n_runs = len({kind for m in model.measures for kind in measure_kinds(m.compact.body)}) or 1
+        try:
+            first = attempt(short_rule, {"max_firings": n_runs * FIRST_FIRINGS})
+        except AnalysisError as error:
+            if error.diagnostics[0].code != NO_ESTIMATE or isinstance(error, RunInterruptedError):
+                raise
+            return attempt(long_rule, {})  # A very large net needs more firings for any estimate.
+        has_own_target = given.keys() & {"precision", "absolute"} or budget.remaining() < math.inf
+        if self._needs_more(first) and (has_own_target or self.max_firings > FIRST_FIRINGS):
+            limit = {} if has_own_target else {"max_firings": n_runs * self.max_firings}
+            with suppress(budget.TimeLimitError):
+                second = attempt(long_rule, limit)
+                if second.interrupted or second.details["firings"] > first.details["firings"]:
+                    return second
+        return first
 
     def _choose_confidence(self, given: Mapping[str, Any]) -> float:
         """Return the level of the intervals, rounded up to a number such as 0.9996."""
@@ -203,32 +246,24 @@ class RequirementCheck:
         step = 10 ** math.floor(math.log10(risk))
         return float(1 - step * math.floor(risk / step))
 
-    def _list_limits(self, model: Model, given: Mapping[str, Any]) -> list[dict[str, int]]:
-        """Return the limits of a first, short run, and of the longer one that may follow it."""
-        if given.keys() & {"max_firings", "replications"}:
-            return [{}]
-        # The runs for different kinds of measures share a limit.
-        n_runs = len({kind for m in model.measures for kind in measure_kinds(m.compact.body)}) or 1
-        first = {"max_firings": n_runs * FIRST_FIRINGS}
-        if given.keys() & {"precision", "absolute"} or math.isfinite(budget.remaining()):
-            return [first, {}]
-        if self.max_firings <= FIRST_FIRINGS:
-            return [first]
-        return [first, {"max_firings": n_runs * self.max_firings}]
-
-    def _needs_more(self, result: Result, verdicts: Mapping[str, bool | None]) -> bool:
-        """Return whether a run that has reached its limit should be repeated with a higher one."""
-        if False in verdicts.values():
+    def _needs_more(self, result: Result) -> bool:
+        """Return whether a first run should be repeated with a higher limit."""
+        meets = Row({}, result).meets
+        if meets is False or result.interrupted or not result.details.get(WAS_CUT_SHORT):
             return False
         # A queue that has stayed empty for so long is unlikely to get an interval in the longer run.
         may_improve = any(e.is_provisional or e.error != math.inf for e in result.measures.values())
-        return may_improve and (None in verdicts.values() or bool(self.ranked))
+        return may_improve and (meets is None or bool(self.ranked))
 
     def _is_finished(
-        self, requirements: Sequence[Requirement], given: Mapping[str, Any], estimates: Estimates
+        self,
+        requirements: Sequence[Requirement],
+        given: Mapping[str, Any],
+        estimates: Estimates,
+        separation: float,
     ) -> bool:
         """Return whether a run can stop. It has the estimates of only one kind of measure."""
-        verdicts = [requirement.holds(estimates) for requirement in requirements]
+        verdicts = [requirement.holds(estimates, separation) for requirement in requirements]
         if False in verdicts:
             return True
         targets = {self.ranked: PRECISION}
@@ -248,14 +283,19 @@ def _is_precise(estimate: Estimate, default: float, given: Mapping[str, Any]) ->
     if given.keys() & {"precision", "absolute"}:
         relative = given.get("precision", 0.0) * abs(estimate.value)
         return bool(error <= max(relative, given.get("absolute", 0.0)))
-    return error <= default * abs(estimate.value)
+    size = abs(estimate.value)
+    if estimate.unit in ("", "%"):  # An availability of 99.99 % is judged by its distance from 1.
+        size = min(size, abs(1 - estimate.value))
+    return error <= default * size
 
 
-def _decide_finally(requirement: Requirement, result: Result, model: Model) -> bool | None:
+def _decide_finally(
+    requirement: Requirement, result: Result, model: Model, checked: Set[str]
+) -> bool | None:
     """Decide a requirement after its run, even by a doubtful estimate that is far from the limit."""
-    # A run that a limit has ended may not have passed the checks on its intervals.
-    verdict = requirement.holds(result.measures, 1 if result.converged else SEPARATION)
     names = [measure.name for measure in requirement.measures]
+    is_checked = all(name in checked or not result.measures[name].confidence for name in names)
+    verdict = requirement.holds(result.measures, 1 if is_checked else UNCHECKED_SEPARATION)
     if verdict is not None or not any(result.measures[name].is_provisional for name in names):
         return verdict
     choices = [_list_plausible(measure, result, model) for measure in requirement.measures]
@@ -282,9 +322,13 @@ def _list_plausible(measure: Measure, result: Result, model: Model) -> list[Esti
     )
     # The mean time until an event may be infinite without any other sign of it.
     if has_few_episodes and not any(isinstance(atom, Passage) for atom in atoms(body)):
-        value = estimate.value
-        ends = estimate.low, estimate.high, value / ROUGH_FACTOR, value * ROUGH_FACTOR
-        return [Estimate(value=x) for x in (value, *ends)]
+        values = [estimate.value, estimate.low, estimate.high, estimate.value * ROUGH_FACTOR]
+        # A run that lacks the long busy periods underestimates the waits, and not the reverse.
+        net = model.net.unfold()
+        open_places = {place.name for place in net.places} - bounds(net).most.keys()
+        if find_limit(body, net, open_places) != math.inf:
+            values.append(estimate.value / ROUGH_FACTOR)
+        return [Estimate(value=x) for x in values]
     return [estimate]
 
 
@@ -311,7 +355,11 @@ def _add_verdicts(
         result,
         converged=result.converged or is_finished,
         properties={**result.properties, **properties},
-        details={**result.details, REQUIREMENTS: findings},
+        details={
+            **result.details,
+            REQUIREMENTS: findings,
+            WAS_CUT_SHORT: is_simulated and not result.converged,
+        },
         notes=tuple(notes),
     )
 

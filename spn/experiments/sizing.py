@@ -150,7 +150,11 @@ def _describe_curve(
             candidates = [row for row in ordered[: first + 1] if row.meets is not False]
             candidates.sort(key=lambda row: row[over])
             answer = _list_values(table, over, candidates, "or")
-            return candidates, f"The {extreme} value of {over} that meets {goal} is {answer}."
+            sentence = f"The {extreme} value of {over} that meets {goal} is {answer}."
+            ends = sorted(row[over] for row in ordered[first - 1 : first + 1])
+            if isinstance(ends[0], int) and ends[1] - ends[0] > 1:
+                sentence += f" The values between {ends[0]} and {ends[1]} were not tried."
+            return candidates, sentence
     meeting = [row for row in rows if row.meets]
     spans = []
     for meets, group in groupby(rows, lambda row: row.meets):

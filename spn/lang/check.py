@@ -177,6 +177,7 @@ class Checker(QueryChecker):
         if m.unit is None:
             return
         unit = display_unit(m.unit)
+        self.display_units[m.name.text] = m.unit.span.text
         if unit is None:
             near = ALIASES.get(m.unit.span.text) or closest_match(m.unit.span.text, UNITS)
             self.report.error(

@@ -12,6 +12,7 @@ from spn.core.errors import closest_match, suggest_closest
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.expr.units import UNITS
+from spn.core.formatting import with_unit
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS
 from spn.core.source import Span
@@ -101,6 +102,7 @@ class Inference:
     works: dict[str, Dimension | None] = field(default_factory=dict)
     # The named parts of each distribution whose dimension is not yet known.
     parts: dict[str, list[str]] = field(default_factory=dict)
+    display_units: dict[str, str] = field(default_factory=dict)  # of measures, as they are written
 
     def __post_init__(self) -> None:
         self.scope.check_index = self.check_index
@@ -473,7 +475,12 @@ class Inference:
             None,
         )
         expected = right if bare is node.left else left
-        help = f"write {suggest_unit(expected, bare.span.text)}" if bare is not None else ""
+        help = ""
+        if bare is not None:
+            other = node.right if bare is node.left else node.left
+            unit = self.display_units.get(other.span.text)
+            number = bare.span.text
+            help = f"write {with_unit(number, unit) if unit else suggest_unit(expected, number)}"
         self.report.error(
             "E0302",
             f"`{node.op}` has operands of different dimensions",

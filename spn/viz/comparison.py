@@ -22,6 +22,7 @@ SHOWN_SHARE = 0.999  # The axis ends where every curve has reached this share.
 LIMIT_COLOUR = 6
 MEETS_COLOUR = 2
 ANSWER_COLOUR = 4
+ZOOM = 4  # An axis that is cut reaches this many times as far as its limit.
 
 
 def list_maps(table: ResultTable) -> list[Chart]:
@@ -162,13 +163,30 @@ def mark_line_chart(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
         locate(name, answer, kind="measured", colour=ANSWER_COLOUR)
     elif answer != meeting:  # A range needs no marks besides its rings.
         locate("candidates", answer, kind="measured", colour=ANSWER_COLOUR)
-    heights = [v for s in chart.series for v in s.y if math.isfinite(v)] or [0.0]
+    heights = [v for s in (*chart.series, *series) for v in s.y if math.isfinite(v)] or [0.0]
     for crossing in table.details.get("crossings", ()):
-        edge = crossing["at"] or crossing["low" if crossing["holds"] == "below" else "high"]
+        edge = crossing["low" if crossing["holds"] == "below" else "high"]
         name = f"{x} = {with_unit(number(edge / factor, 4), table.unit(x)[0])}"
         line = Series(name=name, x=(edge / factor,) * 2, y=(min(heights), max(heights)))
         series.append(replace(line, kind="ideal", colour=ANSWER_COLOUR))
-    return replace(chart, series=(*chart.series, *series))
+    return replace(chart, y=_zoom_in(table, chart.y, rows, y), series=(*chart.series, *series))
+
+
+def _zoom_in(table: ResultTable, axis: Axis, rows: Sequence[Row], y: str) -> Axis:
+    """Cut off values and intervals that are far away, if they would hide a limit such as 0.1 % or 99.99 %."""
+    findings = (x for row in rows for x in row.findings.values() if x["measure"] == y)
+    limits = [limit for finding in findings for limit in finding["limits"]]
+    if axis.log or not limits:
+        return axis
+    first = table.measures[y]
+    origin = 1.0 if first.unit in ("", "%") and 0.9 <= min(limits) <= max(limits) < 1 else 0.0
+    kept = [*limits, *(row[y] for row in rows if row.meets)]
+    reach = ZOOM * max(abs(value - origin) for value in kept)
+    ends = (end for row in rows for end in (row.measures[y].low, row.measures[y].high))
+    if not (reach and any(2 * reach < abs(end - origin) < math.inf for end in ends)):
+        return axis
+    low, high = (origin - reach, origin) if origin else (min(0.0, *kept), reach)
+    return replace(axis, low=low / first.unit_factor, high=high / first.unit_factor)
 
 
 def mark_bar_chart(table: ResultTable, chart: Chart, rows: Sequence[Row], y: str) -> Chart:

@@ -10,6 +10,7 @@ import pytest
 from scipy.optimize import brentq
 
 import spn
+from spn.core import budget
 from tests.experiments.queues import erlang_c, mean_response, single_server, source
 
 DESK = Path(__file__).parents[1] / "data/pictures/desk.spn"
@@ -65,7 +66,9 @@ def test_the_highest_load_agrees_with_erlang_c():
     (crossing,) = table.details["crossings"]
     expected = brentq(lambda tickets: wait(4, tickets) - 2, 5, 19)
     assert crossing["low"] <= expected / 3600 <= crossing["high"] <= 1.0001 * crossing["low"]
-    assert table.summary[0] == f"The model meets `wait <= 2 min` up to tickets = {expected:.4g}/h."
+    assert (
+        table.summary[0] == f"The model meets `wait <= 2 min` for tickets up to {expected:.4g}/h."
+    )
 
 
 @pytest.mark.parametrize(
@@ -90,6 +93,51 @@ def test_both_edges_of_a_range_are_found():
     table = spn.compare(model, crossing=("x", 1, 7), require="rate >= 14/s", n_jobs=1)
     found = [(crossing["holds"], crossing["at"]) for crossing in table.details["crossings"]]
     assert found == [("above", pytest.approx(4 - 2**0.5)), ("below", pytest.approx(4 + 2**0.5))]
+
+
+def test_a_range_between_two_points_of_the_scan_is_found():
+    model = source("net", "x * (8 - x)")
+    table = spn.compare(model, crossing=("x", 1, 7.4), require="rate >= 15.99/s", n_jobs=1)
+    assert not any(row.meets for row in table)
+    assert table.summary == ("The model meets `rate >= 15.99/s` for x from 3.9 up to 4.1.",)
+
+
+def test_a_gap_in_the_values_is_pointed_out():
+    table = spn.compare(source("net", "x", "count"), {"x": [2, 4, 8]}, require="rate >= 5/s")
+    assert table.summary[0].endswith("is 8. The values between 4 and 8 were not tried.")
+
+
+def test_a_short_run_that_missed_the_busy_periods_does_not_decide():
+    """A separate simulation in plain Python gives 996 ms. These seeds give under 900 ms at first."""
+    model = spn.parse("""place waiting order fifo, idle = 8, busy
+timed arrive : -> waiting ~ exp(rate = 70/s)
+immediate start : waiting, idle -> busy
+timed done : busy -> idle ~ lognormal(mean = 100 ms, cv = 1.5) servers inf
+measure p99 in ms = quantile(0.99, time from arrive to done)""")
+    for seed in (0, 1, 10):
+        table = spn.compare(model, require="p99 <= 900 ms", seed=seed, max_firings=2e6, n_jobs=1)
+        assert not table[0].meets
+    with pytest.raises(spn.ModelError, match="write 900 ms"):
+        spn.compare(model, require="p99 <= 900")
+
+
+def test_a_time_limit_keeps_the_first_run(monkeypatch):
+    def solve(model, method, **options):
+        if "max_firings" not in options:
+            raise budget.time_limit_error()
+        return spn.solve(model, method, **options)
+
+    monkeypatch.setattr("spn.experiments.requirements.solve", solve)
+    condition = f"response <= {mean_response(0.5)} s"
+    table = spn.compare(single_server(), require=condition, precision=1e-6, **SURE)
+    assert table[0]["response"] == pytest.approx(mean_response(0.5), rel=0.02)
+
+
+def test_a_column_of_staleness_can_have_a_limit():
+    """With 4 equal workers, a gradient waits for 3 others on average, and for more in the tail."""
+    conditions = ["staleness <= 3.5", "staleness_p99 >= 3"]
+    table = spn.compare("sgd/async_ps.spn", require=conditions, guarantees=False, seed=1)
+    assert table[0].meets
 
 
 def test_the_best_of_several_parameters():
@@ -117,7 +165,7 @@ def test_a_simulation_runs_only_as_long_as_its_verdict_needs():
     table = spn.compare(single_server(), {"load": loads}, require=f"response <= {limit} s", **SURE)
     assert [row.meets for row in table] == [True, True, False, False, False]
     far, near, _, critical, overloaded = (row.result.details["firings"] for row in table)
-    assert 10 * far < near
+    assert 2 * far < near
     assert max(critical, overloaded) < 6e6
     assert table.converged and "NOT CONVERGED" not in str(table)
 

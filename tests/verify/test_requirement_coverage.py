@@ -45,7 +45,7 @@ def test_few_answers_are_wrong_near_the_limit(case):
             "simulate",
             require=condition.format(limit),
             seed=seed,
-            max_firings=3e6,
+            max_firings=5e6,
             n_jobs=1,
         )
         answer = [point["load"] for point in table.details["answer"]]

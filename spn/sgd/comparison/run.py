@@ -133,14 +133,16 @@ def _add_proofs(
         return table
     # The points may have been solved for some measures only, but proofs need the whole model.
     points = [replace(point, measures=None, properties=True) for point in points]
+    with budget.suspended():
+        # A net without roles that is compared with a mechanism is taken for a mechanism too.
+        if not (guarantees or any(map(is_mechanism, first_models(points).values()))):
+            return table
     try:
         with budget.limit(None):  # turns the deadline into an error here
-            # A net without roles that is compared with a mechanism is taken for a mechanism too.
-            is_wanted = guarantees or any(map(is_mechanism, first_models(points).values()))
             alternatives = [
                 Alternative(row.coordinates, point.load(), row.result)
                 for row, point in zip(rows, points, strict=True)
-                if row.result and is_wanted
+                if row.result
             ]
             if alternatives:
                 shown = _select_shown(alternatives)

@@ -157,6 +157,8 @@ class Assessment:
             return False
         if name in self.probabilities or name in self.unseen or self.is_negligible(name):
             return False
+        if self.has_own_rule and isinstance(self.intervals[name], QuantileInterval):
+            return False  # Its interval is as reliable as that of the probability behind it.
         may_end = self.excess(name) <= 1 or self.has_own_rule or self.effort >= LONG_RUN
         return may_end and self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
 

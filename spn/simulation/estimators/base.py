@@ -38,6 +38,7 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
+from spn.core.immutable import immutable
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -81,7 +82,7 @@ from spn.simulation.estimators.mixture import ClassMixture
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.stopping import Decision
 from spn.simulation.estimators.transient import is_quantile
-from spn.simulation.estimators.value_ranges import ValueRanges, find_other_value
+from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges, find_other_value
 from spn.simulation.options import SimulationOptions
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
@@ -117,6 +118,23 @@ MIN_GROUPS = 256  # A group is one observation, and an interval needs many.
 
 Estimates = Mapping[str, Estimate]
 StoppingRule = Callable[[Estimates], bool]  # whether the estimates suffice
+
+
+@immutable()
+class PatientRule:
+    """A stopping rule that is not consulted before a run has made about `min_firings`.
+
+    A rule that accepts wide intervals could otherwise end a run that has merely missed the long busy
+    periods. In an M/G/8 queue at load 0.875, some runs give the 99th percentile as 750 ± 100 ms
+    after 50,000 firings, although it is 990 ms.
+    """
+
+    rule: StoppingRule
+    min_firings: int = MIN_EFFORT
+
+    def __call__(self, estimates: Estimates) -> bool:
+        """Return whether the estimates suffice."""
+        return self.rule(estimates)
 
 
 def no_estimate_error(control: Control, help: str = "") -> Exception:
@@ -666,7 +684,10 @@ class Estimation:
         if self.until is None:
             return stopping.decide_on_precision(assessment, sample, is_steady=is_steady)
 
-        meets_target = is_steady and self.until(assessment.estimates())
+        is_early = (
+            isinstance(self.until, PatientRule) and assessment.effort < self.until.min_firings
+        )
+        meets_target = is_steady and not is_early and self.until(assessment.estimates())
         if meets_target and not stopping.is_worth_extending(assessment, sample):
             return Decision(stopping.STOP, meets_target)
         return Decision([self._plan_own_growth()], meets_target)

@@ -17,6 +17,7 @@ from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, NetFacts, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
+from spn.simulation.estimators.quantiles import QuantileInterval
 
 # A count of n rare events has the skewness 1 / sqrt(n), so this is Cochran's rule for any estimate.
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5
@@ -42,10 +43,9 @@ def check_episodes(
     if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
         return
     measures = frozenset([name])
-    unreliable = (
-        f"a few episodes dominate {name}, so its interval is unreliable; simulate longer "
-        "or, if its mean may be infinite, measure a quantile"
-    )
+    unreliable = f"a few episodes dominate {name}, so its interval is unreliable; simulate longer"
+    if not isinstance(assessment.intervals[name], QuantileInterval):
+        unreliable += " or, if its mean may be infinite, measure a quantile"
     if assessment.may_hide_infinite_mean(name):
         yield Problem(Severity.UNSAMPLED, unreliable, measures, kind=NoteKind.UNRELIABLE_INTERVAL)
     elif is_time_average:
