@@ -241,7 +241,7 @@ def _describe_scan(table: ResultTable, scan: Sequence[tuple[float, float]], over
 
 def _describe_range(table: ResultTable, brackets: Sequence[_Bracket], over: str) -> str:
     """Return a text such as "for timeout from 270 ms up to 556 ms", with values known to hold."""
-    parts = []
+    parts: list[str] = []
     for bracket in brackets:
         low, high = _format_ends(table, bracket, over)
         if bracket.rising:
