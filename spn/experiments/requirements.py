@@ -90,8 +90,11 @@ class Requirement:
                 continue
             estimate = estimates[name]
             values.append(estimate.value)
-            # Adding the errors allows for any correlation.
-            error += math.inf if estimate.is_provisional else (estimate.error or 0.0)
+            is_missing = estimate.confidence and math.isnan(estimate.value)
+            if estimate.is_provisional or is_missing:
+                error = math.inf
+            else:
+                error += estimate.error or 0.0  # Adding the errors allows for any correlation.
         return values[0], values[1], error or None
 
     def holds(self, estimates: Estimates, separation: float = 1) -> bool | None:
@@ -293,6 +296,8 @@ def _decide_finally(
     requirement: Requirement, result: Result, model: Model, checked: Set[str]
 ) -> bool | None:
     """Decide a requirement after its run, even by a doubtful estimate that is far from the limit."""
+    if result.seed is None and not result.converged:
+        return None  # A numerical method has missed its tolerance.
     names = [measure.name for measure in requirement.measures]
     is_checked = all(name in checked or not result.measures[name].confidence for name in names)
     verdict = requirement.holds(result.measures, 1 if is_checked else UNCHECKED_SEPARATION)

@@ -198,6 +198,12 @@ def test_a_wait_that_is_seldom_seen_plainly_meets_its_limit():
     assert table[1].result.details["firings"] < 6e6
 
 
+def test_a_run_without_an_estimate_decides_nothing():
+    model = single_server("det(10 s)")
+    table = spn.compare(model, require="P(time from arrive to serve <= 20 s) >= 0.1", horizon=5)
+    assert table[0].meets is None
+
+
 def test_an_infinite_mean_meets_no_limit():
     model = single_server("pareto(alpha = 1.5, scale = 1/3 * 1 s)")
     table = spn.compare(model, require="response <= 1000 s", max_firings=3e6, **SURE)
