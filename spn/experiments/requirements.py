@@ -254,6 +254,8 @@ class RequirementCheck:
         meets = Row({}, result).meets
         if meets is False or result.interrupted or not result.details.get(WAS_CUT_SHORT):
             return False
+        if result.details["firings"] < FIRST_FIRINGS / 2:
+            return False  # The time limit has ended the run, and would end the next one too.
         # A queue that has stayed empty for so long is unlikely to get an interval in the longer run.
         may_improve = any(e.is_provisional or e.error != math.inf for e in result.measures.values())
         return may_improve and (meets is None or bool(self.ranked))
@@ -282,6 +284,8 @@ class RequirementCheck:
 
 def _is_precise(estimate: Estimate, default: float, given: Mapping[str, Any]) -> bool:
     """Return whether the ordinary interval of an estimate meets the user's target, or a default."""
+    if math.isnan(estimate.value):
+        return True  # It is undefined, as a delay is if no job finishes before the horizon.
     error = rescale_error(estimate, given.get("confidence", CONFIDENCE))
     if given.keys() & {"precision", "absolute"}:
         relative = given.get("precision", 0.0) * abs(estimate.value)

@@ -200,7 +200,8 @@ def test_a_wait_that_is_seldom_seen_plainly_meets_its_limit():
 
 def test_a_run_without_an_estimate_decides_nothing():
     model = single_server("det(10 s)")
-    table = spn.compare(model, require="P(time from arrive to serve <= 20 s) >= 0.1", horizon=5)
+    condition = "P(time from arrive to serve <= 20 s) >= 0.1"
+    table = spn.compare(model, require=condition, horizon=5, replications=100)
     assert table[0].meets is None
 
 
