@@ -6,10 +6,11 @@ before the run. This *support* shows where to put them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-
-import numpy as np
+from itertools import count, islice
 
 from spn.core.arrays import Floats
 from spn.core.errors import SpnError
@@ -17,8 +18,8 @@ from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Net
-from spn.simulation.control import Control
-from spn.simulation.engines.protocol import StopReason
+from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
@@ -29,13 +30,21 @@ from spn.simulation.streams import EngineChoice, Simulator
 PILOT_FIRINGS = 4_000
 PILOT_RUNS = 2
 FIRST_PILOT_STREAM = 2**40  # first random stream of the pilots, far from those of the estimates
+# A histogram keeps its bins, so it also needs the values that only late parts of a run or only some
+# runs reach. A survey finds them by observing whole runs at growing intervals. Its limits are
+# judgements of cost.
+SURVEY_RUNS = 100
+SURVEY_FIRINGS = 500_000  # No further run starts after these, and one without a horizon ends.
+SURVEY_SPACING = 32
+MAX_FIRINGS_TO_HORIZON = 20_000_000
 
 
 @dataclass(slots=True)
 class SupportFinder:
     """Finds the values that a marking expression takes.
 
-    If ``given`` names a transition, pilot runs observe the expression only when it fires.
+    If ``given`` names a transition, pilot runs observe the expression only when it fires. With
+    ``surveys``, they are followed by runs that are as long as those of an estimate.
     """
 
     net: Net
@@ -45,6 +54,7 @@ class SupportFinder:
     horizon: float | None
     control: Control
     engine: EngineChoice
+    surveys: bool = False
 
     def support(self, graph: MarkingGraph | None) -> Support:
         """Return all values if the graph is known, else those observed in pilot runs."""
@@ -70,17 +80,29 @@ class SupportFinder:
             else (FiringRate(transition), FiringRate(transition, expression))
         )
         simulator = Simulator(self.net, rewards, self.seed, self.control, self.engine)
+        engines = map(simulator.trajectory, count(FIRST_PILOT_STREAM))
         seen: set[float] = set()
-        for k in range(PILOT_RUNS):
-            engine = simulator.trajectory(FIRST_PILOT_STREAM + k)
-            last: Floats = np.zeros(len(rewards))
-            for _ in range(PILOT_FIRINGS):
-                ending = simulator.run(engine, 1, self.horizon or np.inf)
-                seen |= self._read(engine.rates(), engine.totals() - last)
-                last = engine.totals()
-                if ending is not StopReason.FIRINGS:
-                    break
+        for engine in islice(engines, PILOT_RUNS):
+            seen.update(*islice(self._follow(simulator, engine, math.inf), PILOT_FIRINGS))
+        if self.surveys:
+            with suppress(SimulationStoppedError):  # The estimate reports a lack of time.
+                for engine in islice(engines, SURVEY_RUNS):
+                    for values in self._follow(simulator, engine, SURVEY_SPACING):
+                        seen |= values
+                    if self.control.firings > SURVEY_FIRINGS:
+                        break
         return Support(tuple(sorted(seen)) or (0.0,), is_integer_valued(expression), complete=False)
+
+    def _follow(self, simulator: Simulator, engine: Engine, spacing: float) -> Iterator[set[float]]:
+        """Yield the values along a run. After n firings, the next n / `spacing` are skipped."""
+        end = self.horizon or math.inf
+        max_firings = MAX_FIRINGS_TO_HORIZON if self.horizon else SURVEY_FIRINGS
+        ending = StopReason.FIRINGS
+        while ending is StopReason.FIRINGS and engine.firings < max_firings:
+            simulator.run(engine, int(engine.firings / spacing), end)
+            last = engine.totals()
+            ending = simulator.run(engine, 1, end)
+            yield self._read(engine.rates(), engine.totals() - last)
 
     def _read(self, rates: Floats, increments: Floats) -> set[float]:
         """Return the value after one firing or, with ``given``, at it if that transition fired."""
