@@ -46,7 +46,7 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
 
 
 def _describe_ends(result: Result, model: Model) -> Iterator[str]:
-    deadlock, proper = (
+    deadlock, final = (
         Estimate(value=p, digits=DIGITS) for p in sum_end_probabilities(model, result.classes)
     )
     is_exact = all(estimate.kind == "exact" for estimate in result.measures.values())
@@ -54,10 +54,10 @@ def _describe_ends(result: Result, model: Model) -> Iterator[str]:
         yield f"The net ends in a deadlock with probability {deadlock}."
     elif deadlock.value:
         yield "The net can end in a deadlock."
-    if proper.value and is_exact:
-        yield f"The net reaches a proper end with probability {proper}."
-    elif proper.value:
-        yield "The net can reach a proper end."
+    if final.value and is_exact:
+        yield f"The net stops in a final marking with probability {final}."
+    elif final.value:
+        yield "The net can stop in a final marking."
 
 
 def describe_result(result: Result, model: Model, verbose: bool) -> list[ResultBlock]:

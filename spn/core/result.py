@@ -36,6 +36,7 @@ from spn.core.table import Align, Column, Table
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
 NOT_CONVERGED = "not converged"  # the note of a provisional estimate
 FAILED = "failed"  # shown in place of a value that could not be computed
+UNKNOWN = "unknown"  # shown in place of a value that a simulation could not determine
 MIN_SHORTFALL = 1e-9  # A value that is closer to 1 may differ from it only by a solver's error.
 ROUGH_DIGITS = 3  # of ratios and other values that are rounded on purpose
 WIDE_INTERVAL = 0.05  # half-width, relative to the value, from which a note gives the reason
@@ -140,6 +141,8 @@ class Estimate:
         """Format the value and its error. A numerical error below the printed digits is omitted."""
         if self.failure:
             return FAILED, ""
+        if self.is_provisional and math.isnan(self.value):
+            return UNKNOWN, ""
         e = self.scaled(1 / self.unit_factor)
         negligible = not e.confidence and (e.half_width or 0.0) <= abs(e.value) * 10**-e.digits
         width = None if negligible else e.half_width
@@ -182,9 +185,8 @@ class Estimate:
         return self.digits
 
     def __str__(self) -> str:
-        if self.failure:
-            return FAILED
-        return with_unit(" ".join(self.cells()).strip(), self.unit)
+        text = " ".join(self.cells()).strip()
+        return text if text in (FAILED, UNKNOWN) else with_unit(text, self.unit)
 
     def to_record(self) -> dict[str, Any]:
         """Return the fields in the base unit. Without an interval, its ends are None."""
@@ -208,7 +210,7 @@ class RecurrentClass:
     kind: str
     marking: Mapping[str, int]  # a member: its non-empty places
     measures: Mapping[str, float]
-    is_proper_end: bool = False  # whether it is dead, and by the net's structure no token waits
+    is_final: bool = False  # whether it is dead, and by the net's structure no token waits
 
 
 @immutable(kw_only=True, enforced=True)

@@ -312,8 +312,6 @@ class ResultTable(Tabular):
                 estimate = row.measures.get(name)
                 if estimate is None:
                     cells.append(("failed" if row.error else "", ""))
-                elif estimate.is_provisional and math.isnan(estimate.value):
-                    cells.append(("unknown", ""))
                 else:
                     cells.append(estimate.in_unit_of(first).cells())
             heading = model if model and name == self.measure else label_with_unit(name, first.unit)

@@ -16,7 +16,7 @@ from spn.core.formatting import number
 from spn.core.measure import Delay, Measure, Passage
 from spn.core.model import validate_model
 from spn.core.note import GROWTH_KINDS
-from spn.core.result import Result
+from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, split_result
 from spn.experiments.transient import choose_time_unit, merge_point_notes, round_up
 from spn.io.loading import ModelSource, load_if_path
@@ -107,6 +107,7 @@ def cdf(
     targets = {"absolute": absolute, "precise_for": list(times)[1:]}
     result = evaluate(bodies, **targets | options)
     result = merge_point_notes(result, list(times))
+    result = replace(result, measures={name: _clip(e) for name, e in result.measures.items()})
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}
     )
@@ -117,6 +118,13 @@ def cdf(
         shares=table["probability"],
         half_widths=[e.error for e in result.measures.values()],
     )
+
+
+def _clip(estimate: Estimate) -> Estimate:
+    """Cut off the part of a probability's confidence interval that lies outside [0, 1]."""
+    if estimate.confidence and estimate.error and (estimate.low < 0 or estimate.high > 1):
+        return replace(estimate, interval=(max(estimate.low, 0.0), min(estimate.high, 1.0)))
+    return estimate
 
 
 def _choose_end(query: Delay | Passage, text: str, evaluate: Callable[..., Result]) -> float:

@@ -222,7 +222,9 @@ def _find_support(
 ) -> Support:
     horizon = options.get("horizon")
     engine = options.get("engine", "auto")
-    trial = SupportFinder(model.net, average.value, average.given, seed, horizon, control, engine, surveys=True)
+    trial = SupportFinder(
+        model.net, average.value, average.given, seed, horizon, control, engine, surveys=True
+    )
     return trial.support(marking_graph(model.net))
 
 

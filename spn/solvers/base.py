@@ -26,7 +26,7 @@ from spn.core.result import Result
 from spn.proofs.constant_measures import substitute_constant_averages
 from spn.routes.jobs.delays import expand_mean_delays
 from spn.solvers.joint import check_independence
-from spn.statespace.ends import mark_proper_ends
+from spn.statespace.ends import mark_final_markings
 from spn.statespace.properties import qualify_growth
 from spn.statespace.space import Limits
 
@@ -124,7 +124,7 @@ class Solver(ABC):
             result = replace(result, measures=measures)
         return replace(
             result,
-            classes=mark_proper_ends(model.net, result.classes),
+            classes=mark_final_markings(model.net, result.classes),
             seconds=time.perf_counter() - start,
             provenance=provenance(model, {"method": self.name, **self._recorded_options()}),
         )

@@ -1,7 +1,8 @@
-"""Whether a marking in which nothing can fire is a deadlock, or an end that the net should reach.
+"""Whether a marking in which nothing can fire is a deadlock, or the end of a net that runs out of work.
 
 A batch of jobs stops when the last job is done, and dining philosophers stop when each holds one
-fork. Both markings are dead, but only the second is a fault. The first is a *proper end*.
+fork. Both markings are dead, but only in the second do tokens wait for each other. The first is a
+*final marking*. That is no judgement, since a machine that fails for good is in one too.
 
 The structure of the net tells them apart, unless the declarations of the model say otherwise.
 """
@@ -23,7 +24,7 @@ ENDLESS_CLAIMS = ("deadlock_free", "live", "progress", "reversible")
 
 
 class Ends:
-    """Tells the proper ends of a net from its deadlocks, with the declarations of any `model`."""
+    """Tells the final markings of a net from its deadlocks, with the declarations of any `model`."""
 
     def __init__(self, net: Net, model: Model | None = None) -> None:
         self._model = model
@@ -33,32 +34,32 @@ class Ends:
         filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
         self._has_supply = any(self._initial[place] for place in self._emptied - filled)
 
-    def is_proper(self, marking: Mapping[str, int]) -> bool:
-        """Return whether a dead marking, given by its non-empty places, is a proper end.
+    def is_final(self, marking: Mapping[str, int]) -> bool:
+        """Return whether a dead marking, given by its non-empty places, is a final marking.
 
         No token may be left half-way: a place that some transition empties holds at most its
-        initial tokens, such as idle servers or unused spares. The net must also show that it is
-        meant to stop: it has collected finished jobs, lives on a supply that nothing refills, or is
+        initial tokens, such as idle servers or unused spares. The net must also show that it has
+        run its course: it has collected finished jobs, lives on a supply that nothing refills, or is
         empty. A cycle that has merely lost its server does none of these.
         """
         gained = (Counter(marking) - self._initial).keys()
         lost = (self._initial - Counter(marking)).keys()
         has_advanced = bool(gained or (lost and self._has_supply) or not marking)
-        is_proper = has_advanced and gained.isdisjoint(self._emptied)
-        return _apply_declarations(self._model, marking, is_proper) if self._model else is_proper
+        is_final = has_advanced and gained.isdisjoint(self._emptied)
+        return _apply_declarations(self._model, marking, is_final) if self._model else is_final
 
 
-def _apply_declarations(model: Model, marking: Mapping[str, int], is_proper: bool) -> bool:
+def _apply_declarations(model: Model, marking: Mapping[str, int], is_final: bool) -> bool:
     """Correct the verdict of the structure on a dead marking.
 
-    A model has no proper end if a property claims that it runs for ever. Otherwise, a marking is one
+    A model has no final marking if a property claims that it runs for ever. Otherwise, a marking is one
     if a measure asks for the time until it is reached, such as the loss of a disk array.
     """
     declared = get_folded(model) or model  # The model itself would write out all its replicas.
     if any(p.claim in ENDLESS_CLAIMS for p in declared.properties):
         return False
-    if is_proper or not any(isinstance(a, Passage) for a in list_atoms(declared.measures)):
-        return is_proper
+    if is_final or not any(isinstance(a, Passage) for a in list_atoms(declared.measures)):
+        return is_final
     tokens = {place.name: 0 for place in model.net.places}
     if tokens.keys() >= marking.keys():  # A lumped net has places of its own.
         targets = (a.condition for a in list_atoms(model.measures) if isinstance(a, Passage))
@@ -67,22 +68,22 @@ def _apply_declarations(model: Model, marking: Mapping[str, int], is_proper: boo
     return False
 
 
-def mark_proper_ends(net: Net, classes: Sequence[RecurrentClass]) -> tuple[RecurrentClass, ...]:
-    """Set ``is_proper_end`` in the classes of the net that was solved, which may be a reduced one."""
+def mark_final_markings(net: Net, classes: Sequence[RecurrentClass]) -> tuple[RecurrentClass, ...]:
+    """Set ``is_final`` in the classes of the net that was solved, which may be a reduced one."""
     if not any(c.kind == "dead" for c in classes):
         return tuple(classes)
     ends = Ends(net)
     return tuple(
-        replace(c, is_proper_end=c.kind == "dead" and ends.is_proper(c.marking)) for c in classes
+        replace(c, is_final=c.kind == "dead" and ends.is_final(c.marking)) for c in classes
     )
 
 
 def sum_end_probabilities(model: Model, classes: Sequence[RecurrentClass]) -> tuple[float, float]:
-    """Return the probabilities that a model ends in a deadlock, and that it ends properly."""
-    deadlock = proper = 0.0
+    """Return the probabilities that a model ends in a deadlock, and that it stops in a final marking."""
+    deadlock = final = 0.0
     for c in classes:
-        if c.kind == "dead" and _apply_declarations(model, c.marking, c.is_proper_end):
-            proper += c.probability
+        if c.kind == "dead" and _apply_declarations(model, c.marking, c.is_final):
+            final += c.probability
         elif c.kind == "dead":
             deadlock += c.probability
-    return deadlock, proper
+    return deadlock, final

@@ -5,6 +5,10 @@ that simulation was, and must not be shown as a result. Once an analysis has fou
 places, each measure that reads them gets its *limit* as their tokens tend to infinity: ``E(#q)`` is
 infinite, ``P(#q > 5)`` is 1, and ``E(#q) - E(#r)`` is unknown if both grow. Other measures, such as
 a throughput, keep their values.
+
+A delay counts only the jobs that reach its end. If jobs leave early by a random branch, such as one
+build in twenty that fails, a fixed share of those that have waited still arrives, so the delay
+diverges. A timeout, however, may remove exactly the jobs that wait long, and the limit is unknown.
 """
 
 from __future__ import annotations
@@ -27,9 +31,9 @@ from spn.core.expr.nodes import (
     rebuild_expression,
 )
 from spn.core.formatting import join_names
-from spn.core.measure import Average, Delay, Quantile, Sojourn, Throughput
+from spn.core.measure import Average, Delay, Quantile, Sojourn, Throughput, Utilisation
 from spn.core.model import Model
-from spn.core.net.model import Net
+from spn.core.net.model import ArcKind, Net
 from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.routes.jobs.route import find_job_route
@@ -60,14 +64,10 @@ def _list_limits(node: Node, net: Net, growing: Collection[str]) -> frozenset[fl
             return frozenset({math.inf})
         case Average(value=value) | Quantile(value=value):
             return _list_limits(value, net, growing)
-        case Delay(within=within, quantile=quantile):
-            route = find_job_route(net, node)
-            if route.places.isdisjoint(growing):
-                return _FINITE
-            is_mean = within is None and quantile is None
-            if (is_mean or route.must_pass(growing)) and not route.list_exits():
-                return frozenset({math.inf if within is None else 0.0})
-            return _UNKNOWN  # Some jobs avoid the growing queue, or give up.
+        case Delay():
+            return _list_delay_limits(node, net, growing)
+        case Utilisation(target=name) if _never_waits(name, net, growing):
+            return frozenset({1.0})
         case Throughput():
             return _POSITIVE
         case Tokens() | Atom():
@@ -96,6 +96,28 @@ def _list_limits(node: Node, net: Net, growing: Collection[str]) -> frozenset[fl
     return _FINITE if all(map(math.isfinite, limits)) else _UNKNOWN
 
 
+def _list_delay_limits(delay: Delay, net: Net, growing: Collection[str]) -> frozenset[float]:
+    route = find_job_route(net, delay)
+    if route.places.isdisjoint(growing):
+        return _FINITE
+    is_mean = delay.within is None and delay.quantile is None
+    has_only_random_exits = all(map(route.is_random_branch, route.list_exits()))
+    if (is_mean or route.must_pass(growing)) and has_only_random_exits:
+        return frozenset({math.inf if delay.within is None else 0.0})
+    return _UNKNOWN  # Some jobs avoid the growing queue, or give up.
+
+
+def _never_waits(name: str, net: Net, growing: Collection[str]) -> bool:
+    """Return whether a transition needs nothing but tokens from growing places."""
+    unlimited = {place.name for place in net.places if place.capacity is None}
+    allowed = {ArcKind.INPUT: growing, ArcKind.OUTPUT: unlimited}
+    return any(
+        t.guard is None and all(arc.place in allowed.get(arc.kind, ()) for arc in t.arcs)
+        for t in net.transitions
+        if t.name == name
+    )
+
+
 def _evaluate(node: Node, operands: Iterator[float]) -> float:
     try:
         return float(evaluate(rebuild_expression(node, lambda _: Number(next(operands))), {}))
@@ -107,7 +129,7 @@ def set_limit(estimate: Estimate, limit: float) -> Estimate:
     """Return an estimate with the limit of its measure in place of its value and its interval."""
     estimate = replace(estimate, value=limit, error=None, interval=None)
     if math.isnan(limit):
-        return replace(estimate, note="unknown", is_provisional=True)
+        return replace(estimate, note="", is_provisional=True)
     return replace(estimate, note="diverges" if math.isinf(limit) else "", is_provisional=False)
 
 
@@ -144,7 +166,7 @@ def apply_growth(result: Result, model: Model) -> Result:
     unknown: dict[str, Estimate] = {}
     for measure in model.measures:
         estimate = result.measures[measure.name]
-        if not estimate.is_provisional:
+        if not (estimate.is_provisional or estimate.error == math.inf):
             continue
         if (limit := find_limit(measure.body, model.net, growing)) is not None:
             # The run must confirm a finite limit, since the place may grow only in some runs.

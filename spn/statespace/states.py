@@ -61,7 +61,7 @@ class States(Tabular):
         Numbers of arcs.
     dead, stuck : int
         Numbers of markings in which nothing is enabled, or in which every speed is 0.
-    proper_ends : int
+    final_markings : int
         Number of dead markings that the net is meant to reach, as when all its jobs are done. The
         other dead markings are deadlocks.
     recurrent : int
@@ -96,7 +96,7 @@ class States(Tabular):
     immediate_firings: int
     dead: int
     stuck: int
-    proper_ends: int
+    final_markings: int
     recurrent: int
     classes: tuple[Recurrent, ...]
     home: int
@@ -154,7 +154,7 @@ class States(Tabular):
             "firings": {"timed": self.timed_firings, "immediate": self.immediate_firings},
             "dead": self.dead,
             "stuck": self.stuck,
-            "proper_ends": self.proper_ends,
+            "final_markings": self.final_markings,
             "recurrent": self.recurrent,
             "classes": [
                 {
@@ -220,8 +220,8 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph, ends: Ends) -> States:
         immediate_firings=immediate,
         dead=int(dead.sum()),
         stuck=int(stuck.sum()),
-        proper_ends=sum(
-            ends.is_proper(name_tokens(net, graph.markings[s].tolist()))
+        final_markings=sum(
+            ends.is_final(name_tokens(net, graph.markings[s].tolist()))
             for s in np.flatnonzero(dead).tolist()
         ),
         recurrent=len(final),
@@ -306,7 +306,10 @@ def _bounds(net: Net, graph: Graph) -> dict[str, tuple[int, int]]:
 def states_headline(summary: States) -> str:
     """Say how many markings and deadlocks there are."""
     scope = "If its delays are ignored, " if summary.approximate else ""
-    counts = {"deadlock": summary.dead - summary.proper_ends, "proper end": summary.proper_ends}
+    counts = {
+        "deadlock": summary.dead - summary.final_markings,
+        "final marking": summary.final_markings,
+    }
     ends = " and ".join(count(n, noun) for noun, n in counts.items() if n) or "no deadlock"
     stuck = f", but gets stuck in {count(summary.stuck, 'marking')}" if summary.stuck else ""
     return (

@@ -348,6 +348,8 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
 def _shade_unstable(axes: Axes, s: Series, colour: str) -> None:
     """Shade each point without a steady state, up to halfway to its neighbours."""
     edges = [(a + b) / 2 for a, b in pairwise(s.x[:1] + s.x + s.x[-1:])]
+    if len(s.x) == 1:  # A sweep may have been interrupted after its first point.
+        edges = [0.95 * s.x[0], 1.05 * s.x[0]]
     for x, (left, right) in zip(s.x, pairwise(edges), strict=True):
         if x in s.unstable:  # Smoothed edges would leave a seam between neighbours.
             axes.axvspan(left, right, color=colour, alpha=0.13, linewidth=0, antialiased=False)

@@ -36,3 +36,13 @@ def test_the_default_times_are_round_numbers_in_the_models_unit():
     table = spn.cdf(model, "time until #up == 0")
     assert table.unit("time") == ("h", 3600)
     assert table["time"] == [1080 * k for k in range(40)]
+
+
+def test_intervals_stay_between_zero_and_one():
+    """An exponential time with mean 1 is never 0, and exceeds 30 with probability 1e-13."""
+    model = spn.parse("units none  place up = 1  timed fail : up -> ~ exp(rate = 1)")
+    table = spn.cdf(model, "time until #up == 0", until=30, points=4, method="simulate", seed=1)
+    first, *_, last = (row.measures["probability"] for row in table.rows)
+    assert 0 == first.low == first.value < first.high and last.low < last.value == last.high == 1
+    (series,) = spn.plot(table).charts[0].series
+    assert min(series.low) == 0 and max(series.high) == 1

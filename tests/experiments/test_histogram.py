@@ -113,3 +113,23 @@ def test_histogram_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
     assert main([*arguments, "--json"]) == 0
     data = json.loads(capsys.readouterr().out)
     assert [b["low"] for b in data["bins"]] == [0, 1, 2, 3] and data["seed"] == 1
+
+
+@pytest.mark.parametrize("of", ["#q", "#q | arrive"])
+def test_the_bins_cover_the_whole_horizon(of: str) -> None:
+    """After 20,000 regular arrivals, each count has lasted equally long."""
+    model = spn.parse("units none  place q  timed arrive : -> q ~ det(1)")
+    table = spn.histogram(model, of, bins=10, horizon=20_000, method="simulate", seed=1)
+    assert list(table["probability"][:9]) == pytest.approx([0.1] * 9, abs=0.005)
+
+
+def test_the_bins_cover_values_that_few_runs_reach() -> None:
+    """One run in five holds 9 tokens. The survey misses them with probability 0.8^100."""
+    model = spn.parse("""units none  place start = 1, q
+        immediate few : start -> q weight 4  immediate many : start -> 9*q
+        place ticks  timed tick : -> ticks ~ exp(rate = 1)""")
+    for seed in range(3):
+        table = spn.histogram(model, "#q", horizon=5, method="simulate", seed=seed, precision=0.02)
+        last = table.details["bins"][-1]
+        assert (last["low"], last["single"]) == (9, True)
+        assert last["share"] == pytest.approx(0.2, abs=0.05)  # 5 standard errors

@@ -72,6 +72,26 @@ def test_quantiles_and_unknown_limits():
     check_overload(result)
     assert (result["q90"], result["p90"], result["prompt"]) == (math.inf, math.inf, 0)
     assert math.isnan(result["ratio"])
+    assert str(result.measures["ratio"]) == "unknown" and "nan" not in str(result)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("loss", "limit"),
+    [
+        ("immediate lose : done -> weight 0.1", math.inf),
+        ("immediate lose : done -> priority 2 when #q > 50", math.nan),
+    ],
+    ids=["at random", "when the queue is long"],
+)
+def test_a_delay_diverges_if_jobs_are_lost_only_at_random(loss, limit):
+    """Three servers of rate 1/3 never idle at load 1.2, and ten of eleven served jobs are kept."""
+    text = f"""place done, kept  timed serve : q -> done ~ gamma(mean = 3, cv = 0.4) servers 3
+        immediate keep : done -> kept  timed leave : kept -> ~ det(0.1) servers 1  {loss}
+        measure delay = E(time from arrive to leave)  measure busy = utilisation(serve)"""
+    result = spn.simulate(spn.parse(ARRIVALS + text), seed=1, max_firings=10_000_000)
+    assert result["delay"] == pytest.approx(limit, nan_ok=True)
+    assert str(result.measures["busy"]) == "1"
 
 
 @pytest.mark.heavy
@@ -180,3 +200,10 @@ def test_overload_is_reported_early_and_does_not_hold_up_the_next_queue():
     first = next(report for report in reports if report.growing)
     assert (first.growing, first.measures["length"].value) == (("q",), math.inf)
     assert first.firings <= result.details["firings"] / 2
+
+
+@pytest.mark.heavy
+def test_a_single_unstable_point_is_shaded():
+    table = spn.sweep(spn.parse(QUEUE), {"load": [1.2]}, seed=1, n_jobs=1)
+    (shade,) = spn.plot(table, y="length").figure.axes[0].patches
+    assert shade.get_x() < 1.2 < shade.get_x() + shade.get_width()

@@ -1,4 +1,4 @@
-"""Deadlocks and proper ends get the same names from every analysis."""
+"""Deadlocks and final markings get the same names from every analysis."""
 
 import pytest
 
@@ -57,6 +57,10 @@ CASES = {
     "replicas": (REPLICAS, True),
     "unused attempts": (RETRIES, True),
     "time until the end": (MIRROR + "measure life = E(time until #up == 0)", True),
+    "failure": (
+        "place up = 1, down  timed fail : up -> down ~ exp(mean = 1 h)  measure a = E(#up)",
+        True,
+    ),
     "declared endless": (BATCH + "property runs : deadlock_free", False),
     "unmatched join": (MISMATCH, False),
     "lost server": (LEAK, False),
@@ -64,15 +68,15 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize(("text", "is_proper"), CASES.values(), ids=CASES)
-def test_all_analyses_agree_on_the_kind_of_end(text, is_proper):
+@pytest.mark.parametrize(("text", "is_final"), CASES.values(), ids=CASES)
+def test_all_analyses_agree_on_the_kind_of_end(text, is_final):
     model = spn.parse(text)
     summary = spn.states(model)
-    assert summary.dead and summary.proper_ends == (summary.dead if is_proper else 0)
-    assert ("deadlock" in repr(summary)) != is_proper
+    assert summary.dead and summary.final_markings == (summary.dead if is_final else 0)
+    assert ("deadlock" in repr(summary)) != is_final
     view = View(model)
     marking = tuple(summary.classes[0].marking.get(p.name, 0) for p in view.net.places)
-    assert view.classify_end(marking) == ("proper" if is_proper else "dead")
+    assert view.classify_end(marking) == ("final" if is_final else "dead")
     for method, options in (("auto", {}), ("simulate", {"seed": 1, "precision": 0.2})):
         answer = " ".join(state_answer(spn.solve(model, method, **options), model))
-        assert ("proper end" in answer, "deadlock" in answer) == (is_proper, not is_proper)
+        assert ("final marking" in answer, "deadlock" in answer) == (is_final, not is_final)

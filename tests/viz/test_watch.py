@@ -640,11 +640,11 @@ def test_a_net_that_is_meant_to_end_has_no_deadlock(page, file):
     file.write_text("""place todo = 1, done
         timed work : todo -> done ~ exp(rate = 1/s)
         measure finished = E(#done)""")
-    expect(page.locator("#measures-0")).to_contain_text("proper end with probability 100 %")
+    expect(page.locator("#measures-0")).to_contain_text("final marking with probability 100 %")
     expect(page.locator("#status")).to_have_text("Up to date")
     page.get_by_role("button", name="Token game").click()
     page.get_by_role("button", name="Step", exact=True).click()
-    expect(page.locator("#game")).to_contain_text("The net has reached a proper end.")
+    expect(page.locator("#game")).to_contain_text("The net has stopped in a final marking.")
 
 
 def test_overload_is_shown_while_other_measures_are_computed(page, file):
@@ -680,6 +680,25 @@ def test_the_diagram_stays_in_view_beside_an_editor(page):
     expect(frame).to_be_in_viewport(ratio=0.99)
     box = frame.bounding_box()
     assert page.locator("#source").bounding_box()["y"] >= box["y"] + box["height"]
+
+
+def test_many_measures_hide_no_numbers_beside_an_editor(page, file):
+    page.set_viewport_size({"width": 720, "height": 900})
+    file.write_text(MACHINES + "measure above[k in 1..20] = P(#up >= k)")
+    expect(page.locator("#measures-0 tbody tr")).to_have_count(23)
+    assert page.locator(".answer").evaluate("box => box.scrollHeight <= box.clientHeight")
+    click_node(page, "repair")
+    expect(page.locator("#node table")).to_be_in_viewport(ratio=0.99)
+    expect(page.locator("#diagram-0 .content")).to_be_in_viewport(ratio=0.99)
+
+
+def test_both_time_frames_are_named_while_a_horizon_is_set(page):
+    click_node(page, "repair")
+    expect(page.get_by_text("(long run)")).to_be_hidden()
+    set_field(page, "Horizon", "8 h")
+    expect(page.get_by_text("(long run)")).to_be_visible()
+    for panel in ("#measures-0", "#node"):
+        expect(page.locator(panel).get_by_text("value over 8 h")).to_be_visible()
 
 
 def test_a_chosen_plot_is_in_view(page):

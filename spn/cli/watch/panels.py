@@ -75,7 +75,7 @@ OVERLOAD = (
     "Lower the load, or set a horizon to study a limited time."
 )
 DEADLOCK = "Deadlock: with probability {}, the net ends in a marking in which nothing can fire."
-PROPER_END = "The net reaches a proper end with probability {}."
+FINAL_MARKING = "The net stops in a final marking with probability {}."
 AFTER_END = (
     "Long-run values describe that end. Set a horizon to study the time before it, or play the "
     "token game."
@@ -195,7 +195,7 @@ def compute_measures(task: Task, report: Report) -> Panel:
     model = _add_default_measures(_load(revision))
     result = _solve(model, report, **_read_options(revision)).with_model_notes(model)
     _values, *classes = result.measure_blocks()
-    values = _tabulate(result.measures, "value", revision.previous)
+    values = _tabulate(result.measures, _name_values(revision), revision.previous)
     notes = list(result.list_notes())
     failures = [note for note in notes if note.kind is NoteKind.FAILED_MEASURE]
     growth = [note for note in notes if note.kind in GROWTH_KINDS]
@@ -212,10 +212,10 @@ def compute_measures(task: Task, report: Report) -> Panel:
         details += remarks
         remarks = []
     blocks: list[Block] = [*growth, values, *remarks]
-    deadlock, proper = sum_end_probabilities(model, result.classes)
+    deadlock, final = sum_end_probabilities(model, result.classes)
     deadlock += sum(c.probability for c in result.classes if c.kind == "stuck")
     ends = [
-        text.format(percent(p)) for text, p in ((DEADLOCK, deadlock), (PROPER_END, proper)) if p
+        text.format(percent(p)) for text, p in ((DEADLOCK, deadlock), (FINAL_MARKING, final)) if p
     ]
     if ends:
         blocks.insert(0, Note(" ".join([*ends, AFTER_END])))
@@ -281,6 +281,12 @@ def _format_value(estimate: Estimate) -> str:
     return f"{estimate} ({estimate.note})" if estimate.note else str(estimate)
 
 
+def _name_values(revision: Revision) -> str:
+    """Return the heading of a column of values, which names the horizon if there is one."""
+    horizon = dict(revision.run).get("horizon")
+    return f"value over {horizon}" if horizon else "value"
+
+
 def _tabulate(
     estimates: Mapping[str, Estimate], heading: str, previous: Mapping[str, Estimate]
 ) -> Table:
@@ -343,7 +349,7 @@ def measure_node(task: Task, report: Report) -> Panel:
     if (rate := estimates.get("throughput")) and not model.unitless:
         unit, size = common_unit([rate.value], RATE)
         estimates["throughput"] = replace(rate, unit=unit, unit_factor=size)
-    values = _tabulate(estimates, "value", {})
+    values = _tabulate(estimates, _name_values(revision), {})
     if not (isinstance(node, Place) and math.isfinite(estimates["mean tokens"].high)):
         return Panel(blocks=(values, *_list_caveats(result)))
     report(Panel(blocks=(values,), progress="computing the distribution"))

@@ -14,10 +14,11 @@ from contextlib import suppress
 from functools import cache, partial
 
 from spn.core import budget
+from spn.core.expr.nodes import constant
 from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
 from spn.core.measure import Delay
-from spn.core.net.model import Net, Place, cached_by_net
+from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, cached_by_net
 from spn.routes.jobs.places import JobGraph, find_job_places
 from spn.routes.jobs.token_path import NoTokenPathError, find_token_path
 
@@ -71,6 +72,20 @@ class JobRoute:
         """Return the transitions by which a job can leave before its end."""
         takers = (t for t in self.arcs if not self.places.isdisjoint(self.arcs[t].taken))
         return [t for t in takers if not self.leads_on(t)]
+
+    def is_random_branch(self, t: str) -> bool:
+        """Return whether a transition takes its jobs by a choice with fixed, positive probabilities."""
+        place, *_ = self.arcs[t].taken
+        entry = Arc(kind=ArcKind.INPUT, place=place)
+        branches = self.takers[place]
+        return all(
+            isinstance(u, Immediate)
+            and u.guard is None
+            and u.priority == branches[0].priority
+            and constant(u.weight)
+            and [a for a in u.arcs if a.kind is not ArcKind.OUTPUT] == [entry]
+            for u in branches
+        )
 
     def may_return(self) -> bool:
         """Return whether a job that leaves by an exit can come back to a start."""

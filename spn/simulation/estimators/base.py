@@ -86,7 +86,7 @@ from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges, find
 from spn.simulation.options import SimulationOptions
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.statespace.ends import mark_proper_ends
+from spn.statespace.ends import mark_final_markings
 from spn.statespace.growth import find_limit, set_limit
 
 PRECISION = 0.01  # default relative half-width
@@ -276,7 +276,7 @@ class Estimation:
             reason=self.reason,
             measures=estimates,
             converged=converged,
-            classes=mark_proper_ends(self.model.net, self._classes(sample)),
+            classes=mark_final_markings(self.model.net, self._classes(sample)),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
             seconds=time.monotonic() - started,

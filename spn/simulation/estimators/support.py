@@ -97,6 +97,8 @@ class SupportFinder:
         """Yield the values along a run. After n firings, the next n / `spacing` are skipped."""
         end = self.horizon or math.inf
         max_firings = MAX_FIRINGS_TO_HORIZON if self.horizon else SURVEY_FIRINGS
+        if self.horizon:  # The initial marking is part of the result.
+            yield self._read(engine.rates(), engine.totals())
         ending = StopReason.FIRINGS
         while ending is StopReason.FIRINGS and engine.firings < max_firings:
             simulator.run(engine, int(engine.firings / spacing), end)

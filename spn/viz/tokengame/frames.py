@@ -30,7 +30,7 @@ class Frame(TypedDict):
     time: float | None  # seconds; None where times are left out
     marking: list[int]
     able: list[int]  # the transitions of which one fires next
-    end: str  # "proper", "dead" (a deadlock), "stuck", or empty where something can fire
+    end: str  # "final", "dead" (a deadlock), "stuck", or empty where something can fire
     # (transition, active clocks, [(remaining seconds, remaining fraction of work), ...])
     clocks: list[tuple[int, int, list[tuple[float | None, float]]]]
     counts: list[int]  # firings of every transition
@@ -60,10 +60,10 @@ class View:
         self.compiled = compile_net(self.net, self.rewards)
 
     def classify_end(self, marking: Marking) -> str:
-        """Return "proper", "dead" or "stuck" for a marking in which nothing can fire."""
+        """Return "final", "dead" or "stuck" for a marking in which nothing can fire."""
         if not semantics.is_dead(self.rules, marking):
             return "stuck"
-        return "proper" if self._ends.is_proper(name_tokens(self.net, marking)) else "dead"
+        return "final" if self._ends.is_final(name_tokens(self.net, marking)) else "dead"
 
     def frame(
         self,

@@ -116,7 +116,7 @@ def test_running_estimates() -> None:
 def test_absorption_is_reported() -> None:
     game = Game(View(parse("place a = 1\ntimed go : a -> ~ det(2 s)\n")), seed=1)
     (frame,) = game.go_on(0, None, 5)
-    assert (frame["able"], frame["end"], frame["time"]) == ([], "proper", 2)
+    assert (frame["able"], frame["end"], frame["time"]) == ([], "final", 2)
     stuck = Game(
         View(
             parse(

@@ -426,7 +426,7 @@ function play(root, data, send, board = null) {
 
   function statusText(f, chosen) {
     const ends = {
-      proper: "The net has reached a proper end.",
+      final: "The net has stopped in a final marking.",
       dead: "Deadlock: no transition is enabled.",
       stuck: "Stuck marking: transitions are enabled, but every speed is 0.",
     };
