@@ -29,6 +29,7 @@ PRINTED_BY = {
     "core/result": "solve simulate compare",
     "experiments": SOLVING,
     "experiments/compare": "compare",
+    "experiments/crossover": "compare",
     "experiments/leaders": "compare",
     "experiments/sizing": "compare",
     "experiments/sensitivity": "sensitivity",
