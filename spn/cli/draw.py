@@ -127,6 +127,10 @@ class Draw(ModelCommand):
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")
         if self.width and (size := round(NAME_SIZE * drawing.scene.scale, 1)) < MIN_LEGIBLE_SIZE:
-            print_note(f"names are only {size} pt high at this width")
+            print_note(
+                f"names are only {size} pt high at this width, because only an open net wraps into "
+                "rows, and only where a single arc can be cut. Use more width, or put stages into "
+                "components, which the overview closes into boxes."
+            )
         echo(f"wrote {path}")
         return Code.OK

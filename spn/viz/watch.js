@@ -334,7 +334,7 @@ function activateDiagram(section, model) {
   // A click beside the nodes clears the selection. In a game, enabled transitions take their own clicks.
   function select(event) {
     const node = event.target.closest(NODES);
-    change({ node: node && [model, node.dataset.name] });
+    change({ node: node && [model, node.dataset.hottest ?? node.dataset.name] });
   }
 
   let press = null;

@@ -410,6 +410,17 @@ def test_a_copy_of_an_array_is_selected(page, file):
     expect_result(page, "mean tokens", "0.4")
 
 
+def test_a_click_selects_the_copy_for_which_the_colour_stands(page, file):
+    file.write_text("""place queue[i in 1..2] capacity 1
+        timed arrive[i in 1..2] : -> queue[i] ~ exp(rate = i * 1/s)
+        timed serve[i in 1..2] : queue[i] -> ~ exp(rate = 3/s) servers 1""")
+    expect(page.locator("#diagram-0:not(.outdated) svg")).to_contain_text("arrive")
+    page.locator("#diagram-0 .tools input[name=results]").check()
+    expect(page.locator("#diagram-0 .legend")).to_be_visible()
+    click_node(page, "serve[1]")
+    expect(page.get_by_label("Copy or part")).to_have_value("serve[2]")
+
+
 def test_measures_over_time_and_a_distribution(page, file):
     """One machine is up with probability 5/6 + exp(-0.6 t) / 6 after t hours."""
     text = MACHINES.replace("= 4", "= 1") + "measure busy = utilisation(repair)"

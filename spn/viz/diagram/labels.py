@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from fractions import Fraction
 from textwrap import wrap
 
@@ -24,16 +25,26 @@ Lines = tuple[str, ...]  # of a label
 
 @immutable()
 class Units:
-    """Dimensions used to format numbers; all dimensionless under ``units none``."""
+    """Dimensions used to format numbers; all dimensionless under ``units none``.
+
+    With `allows_rates`, an exponential delay is given by its rate if that is a round number.
+    """
 
     time: Dimension = TIME
     data: Dimension = DATA
     rate: Dimension = RATE
     bandwidth: Dimension = BANDWIDTH
+    allows_rates: bool = True
 
 
 WITH_UNITS = Units()
 UNITLESS = Units(NUMBER, NUMBER, NUMBER, NUMBER)
+
+
+def choose_form(copies: Iterable[Transition], units: Units) -> Units:
+    """Return units that give the delays of all copies of a transition as rates, or all as means."""
+    texts = (distribution_text(t.distribution, units) for t in copies if isinstance(t, Timed))
+    return replace(units, allows_rates=all(text.endswith("/s") for text in texts))
 
 
 def wrap_text(text: str, length: int) -> list[str]:
@@ -154,7 +165,7 @@ def distribution_text(distribution: Distribution, units: Units = WITH_UNITS) -> 
         text = quantity(rate, units.rate)
         if units.rate == NUMBER:  # no unit shows whether it is a rate or a mean
             return f"exp rate {text}"
-        if text.endswith("/s") and is_short(rate, units.rate):
+        if units.allows_rates and text.endswith("/s") and is_short(rate, units.rate):
             return f"exp {text}"
     return _describe(distribution, units.time)
 

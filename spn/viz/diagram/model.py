@@ -16,7 +16,7 @@ from typing import Final, Literal, TypeVar
 
 from spn.core.expr.nodes import ONE
 from spn.core.expr.text import to_text
-from spn.core.grouping import index_items
+from spn.core.grouping import group_pairs, index_items
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Link, Net, Timed, Transition
 from spn.viz.diagram.labels import (
@@ -24,6 +24,7 @@ from spn.viz.diagram.labels import (
     Lines,
     Units,
     capacity_text,
+    choose_form,
     place_lines,
     transition_lines,
     unwrap_scaled,
@@ -100,6 +101,8 @@ class Node:
         Whether the file adds the node to a net that it imports, as it does the ``added_notes``.
     is_pool : bool
         Whether the ``heat`` of a place is the share of its tokens in use.
+    hottest : str
+        The copy of an array for which the ``heat`` stands.
     """
 
     full: str
@@ -119,6 +122,7 @@ class Node:
     added_notes: Lines = ()
     heat: float | None = None
     is_pool: bool = False
+    hottest: str = ""
     is_turned: bool = False  # whether a bar is horizontal
 
     @property
@@ -181,9 +185,13 @@ class Footnote:
 
 @immutable()
 class Legend:
-    """The maxima of the overlay scales, the solution method, and what the marks on values mean."""
+    """The maxima of the overlay scales, the solution method, and what the marks on values mean.
+
+    A scale that nothing uses has an empty maximum.
+    """
 
     tokens: str
+    utilisation: str
     throughput: str
     method: str
     marks: str = ""
@@ -289,9 +297,11 @@ def describe_net(
             )
         )
     number = index_items(p.name for p in net.places)
+    copies = group_pairs((strip_indices(t.name), t) for t in net.transitions)
+    forms = {name: choose_form(transitions, units) for name, transitions in copies.items()}
     lines = []
     for t in net.transitions:
-        notes = list(transition_lines(t, units, links))
+        notes = list(transition_lines(t, forms[strip_indices(t.name)], links))
         flushed = [arc.place for arc in t.arcs if arc.kind is ArcKind.FLUSH]
         if len(flushed) > MAX_FLUSHES:  # So many arcs would hide the net.
             notes.append(f"flushes {', '.join(flushed)}")

@@ -8,13 +8,12 @@ colour of a queue shows its mean tokens, a halo shows utilisation, and arc width
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from itertools import product
 from typing import Final
 
 from spn.core.errors import AnalysisError
-from spn.core.expr.nodes import Node as Expression
 from spn.core.formatting import shorten
 from spn.core.model import Model
 from spn.core.net.model import FLUSH, INPUT, ArcKind
@@ -36,6 +35,7 @@ from spn.viz.diagram.readings import (
 
 MAX_LABEL: Final = 26  # characters; a longer label leaves its throughput to the tooltip
 MAX_MEASURE: Final = 120  # characters of a measure in a tooltip
+MIN_DOWNTIME: Final = 0.05  # share of the time; less is not worth a line
 DISCARD_LABEL: Final = "discard"
 
 
@@ -64,7 +64,7 @@ class _Overlay:
         ):  # The doubt concerns no value in particular.
             self.estimates = {x: replace(e, is_provisional=True) for x, e in self.estimates.items()}
         self.has_ended = self.result.converged and not self.formatter.highest_rate
-        lengths = [e.value for copies in self.quantities.queues for e in self._read(copies)]
+        lengths = [e.value for x in self.quantities.queues.values() for e in self._read(x)]
         # A queue that is nearly always empty must not be dark for want of a longer one.
         self.longest_queue = max([1.0, *filter(math.isfinite, lengths)])
         if math.inf in lengths:  # Reserve the darker half of the scale, so that these stand out.
@@ -85,9 +85,13 @@ class _Overlay:
                 remarks.insert(0, f"{p.name} = {p.value}")
         if self.has_ended:
             remarks.append("the net comes to an end")
+        coloured = [node for node in nodes if node.heat is not None]
+        queues = [node for node in coloured if node.is_place and not node.is_pool]
+        has_links = any(frame.heat is not None for node in nodes for frame in node.frames)
         legend = Legend(
-            self.formatter.format_limit(self.longest_queue, Unit.TOKENS),
-            self.formatter.format_limit(self.widest_arc, Unit.RATE),
+            self.formatter.format_limit(self.longest_queue, Unit.TOKENS) if queues else "",
+            "100 %" if has_links or coloured != queues else "",
+            self.formatter.format_limit(self.widest_arc, Unit.RATE) if self.widest_arc else "",
             ", ".join(remarks),
             "    ".join(f"{mark} {MARKS[mark]}" for mark in MARKS if mark in self.formatter.marks),
         )
@@ -113,31 +117,46 @@ class _Overlay:
             return self._annotate_place(k, node)
         if self.has_ended:
             return node
-        shown: list[Copies] = []
-        labels = []
+        rate = ""
         entering, leaving = self.quantities.flows[k]
         if self._is_conserved(entering, leaving):
-            shown.append(entering or leaving)
-            labels.append(self._format(entering or leaving))
-        frames = tuple(map(self._annotate_frame, node.frames))
+            rate = self._format(entering or leaving)
+            node = self._add_tooltip(node, entering or leaving)
         links = [copies for frame in node.frames for copies in self.quantities.links.get(frame, ())]
-        heat = None
+        node = replace(node, frames=tuple(map(self._annotate_frame, node.frames)))
         if links and self.diagram.cycle:  # An overview has no frames around its transfers.
             busiest = max(links, key=self._find_highest)
-            shown.append(busiest)
-            labels.append(f"link {self._format(busiest)} used")
-            heat = self._find_highest(busiest)
+            load = f"link {self._format(busiest)} used"
         elif loads := self.quantities.loads[k]:
             part, busiest = self._select_busiest(loads)
-            shown.append(busiest)
             state = "in use" if part.is_pool else "busy"
-            labels.append(f"{part.name} {self._format(busiest)} {state}".strip())
-            if k in self.quantities.coloured:
-                heat = self._find_highest(busiest)
-        label = ", ".join(labels)
-        if len(label) > MAX_LABEL:
-            label = labels[-1]
-        return self._add_label(replace(node, heat=heat, frames=frames), label, shown)
+            load = f"{part.name} {self._format(busiest)} {state}".strip()
+        else:
+            return _add_label(node, rate)
+        label = f"{rate}, {load}"
+        if not rate or len(label) > MAX_LABEL:
+            label = load
+        return self._add_halo(k, _add_label(node, label), busiest)
+
+    def _add_halo(self, k: int, node: Node, shares: Copies) -> Node:
+        """Colour a node by its utilisation, plus its downtime if that deserves a label.
+
+        A machine that is 64 % busy and 21 % down has less to spare than one that is 71 % busy.
+        """
+        node = self._add_tooltip(node, shares)
+        heats = [e.value for e in self._read(shares)]
+        down = self.quantities.downtimes.get(shares)
+        if down and self._find_highest(down) >= MIN_DOWNTIME:
+            node = self._add_tooltip(_add_label(node, f"{self._format(down)} down"), down)
+            heats = [heat + e.value for heat, e in zip(heats, self._read(down), strict=True)]
+        return self._colour(k, node, heats)
+
+    def _colour(self, k: int, node: Node, heats: list[float]) -> Node:
+        """Give a node the colour of its hottest copy."""
+        heat = max(heats)
+        if heats[1:] and not node.is_closed:
+            node = replace(node, hottest=self.quantities.name_copy(k, heats.index(heat)))
+        return replace(node, heat=min(1.0, heat))
 
     def _is_conserved(self, entering: Copies, leaving: Copies) -> bool:
         """Return whether a node has one throughput. A box may also lose or assemble tokens."""
@@ -168,41 +187,50 @@ class _Overlay:
     def _annotate_place(self, k: int, node: Node) -> Node:
         if k in self.quantities.inflows:
             is_filled = self._find_highest(self.quantities.inflows[k]) > 0
-            return self._add_label(node, "keeps counting" if is_filled else "", [])
+            return _add_label(node, "keeps counting" if is_filled else "")
         copies = self.quantities.tokens[k]
         if not copies:
             return node
+        node = self._add_tooltip(node, copies)
         if self.has_ended:
-            return self._add_label(node, f"ends with {self._format(copies)}", [copies])
+            tokens = self._format(copies)
+            return _add_label(node, "" if tokens == "0" else f"ends with {tokens}")
         if shares := self.quantities.loads[k].get(WHOLE_POOL):
-            node = replace(node, heat=self._find_highest(shares), is_pool=True)
-            return self._add_label(node, f"{self._format(shares)} in use", [shares, copies])
+            node = _add_label(replace(node, is_pool=True), f"{self._format(shares)} in use")
+            return self._add_halo(k, node, shares)
         means = [e.value for e in self._read(copies)]
         if math.inf in means:
-            label = "grows without bound"
-            if any(map(math.isfinite, means)):
-                label = "some grow without bound"
-            return self._add_label(replace(node, heat=1.0), label, [copies])
+            node = self._colour(k, node, [float(mean == math.inf) for mean in means])
+            return _add_label(_add_label(node, self._name_growing(node)), "without bound")
         if any(map(math.isnan, means)):
-            return self._add_label(node, "mean unknown", [copies])
-        if k in self.quantities.coloured:
-            node = replace(node, heat=self._find_highest(copies) / self.longest_queue)
-        return self._add_label(node, f"mean {self._format(copies)}", [copies])
+            return _add_label(node, "mean unknown")
+        if k in self.quantities.queues:
+            node = self._colour(k, node, [mean / self.longest_queue for mean in means])
+        return _add_label(node, f"mean {self._format(copies)}")
 
-    def _add_label(self, node: Node, label: str, shown: Sequence[Copies]) -> Node:
-        """Add a line to a node, and the measures behind that line to its tooltip."""
-        details = [node.details, *(line for copies in shown for line in self._explain(copies))]
-        label = _move_mark(label)
-        notes = (*node.notes, label) if label else node.notes
-        return replace(node, notes=notes, details="\n".join(filter(None, details)))
+    def _name_growing(self, node: Node) -> str:
+        """Say which copies of an overloaded place grow, as in ``queue[4] grows``."""
+        growing = [name for name in node.members if name in self.result.growing_places]
+        if len(growing) in (0, len(node.members)):
+            return "grows"
+        if len(growing) > 2:
+            return "some grow"
+        return f"{' and '.join(growing)} {'grow' if growing[1:] else 'grows'}"
 
-    def _explain(self, copies: Copies) -> Iterator[str]:
-        """Yield the measure and value of one copy, or of the two at the ends of a range."""
-        ranked: list[Expression] = sorted(copies, key=lambda x: self.estimates[x].value)
+    def _add_tooltip(self, node: Node, copies: Copies) -> Node:
+        """Add the measure and value of one copy, or of the two at the ends of a range."""
+        ranked = sorted(copies, key=lambda x: self.estimates[x].value)
         ends = [ranked[-1]] if are_alike(self._read(copies)) else [ranked[0], ranked[-1]]
+        details = node.details
         for expression in ends:
             measure = shorten(self.quantities.measures[expression].name, MAX_MEASURE)
-            yield f"{measure} = {_move_mark(self._format((expression,)))}"
+            details += f"\n{measure} = {_move_mark(self._format((expression,)))}"
+        return replace(node, details=details.lstrip())
+
+
+def _add_label(node: Node, label: str) -> Node:
+    """Add a line below a node, unless it is empty."""
+    return replace(node, notes=(*node.notes, _move_mark(label))) if label else node
 
 
 def _move_mark(label: str) -> str:

@@ -5,7 +5,7 @@ each obstructed label to the cheapest of some positions near its owner. A positi
 amount for each *obstacle* that it touches, and a little for its distance. For example, a label that
 an arc crosses costs 3 where it is. A free position 30 points away costs 0.6, so the label moves.
 A reader takes a text beside an arc for its label, so the label of an arc also moves if it is near
-another arc or far from its own.
+another arc or far from its own. Likewise, a node's label moves if another node is about as near.
 
 The lines of one label form a *block*, which moves as a whole. The search is greedy: blocks are placed
 one after another, and those that were obstructed get a second turn, in which they may also push
@@ -56,6 +56,7 @@ Kind = Literal["text", "node", "edge", "arc"]  # of an obstacle; "edge" is the b
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
 NEAR: Final = 6.0  # distance from an arc within which a text seems to be its label
 _COST_OF_DOUBT: Final = 2.0  # for each arc that a text wrongly seems to label, or not to label
+_COST_OF_MISLEADING: Final = 10.0  # for a node's label that is nearer to another node
 _COST_OF_PUSHING: Final = 1.0  # another label aside
 _COST_PER_POINT: Final = 0.02  # of displacement; avoiding an arc is worth a move of 150 points
 
@@ -88,7 +89,7 @@ class _Pieces:
     """Obstacle fragments, one per column.
 
     Each has a bounding box (left, top, right, bottom), a chord (a point for solid shapes), a radius
-    (infinite unless it is a disc) and the index of its obstacle.
+    (zero unless it is a disc) and the index of its obstacle.
     """
 
     boxes: Floats
@@ -109,7 +110,7 @@ class _SpatialIndex:
     ``pieces`` are sorted along the drawing's longer ``axis`` (0 for x, 1 for y), and extend at most
     ``longest`` along it. A binary search thus finds all that can reach a box. ``obstacles`` has the
     kind and name of each owner of pieces. ``texts`` has the current box of each block, and changes
-    as they move.
+    as they move. ``nodes`` are the pieces that are places and transitions.
     """
 
     axis: int
@@ -118,6 +119,7 @@ class _SpatialIndex:
     obstacles: tuple[tuple[Kind, str], ...]
     blocks: tuple[_Block, ...]
     texts: Floats
+    nodes: _Pieces
 
     def collisions(self, block: int, positions: Floats) -> tuple[Ints, Ints]:
         """Return the (position, obstacle) index pairs that collide for a label block.
@@ -197,8 +199,11 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     """
     block = index.blocks[n]
     is_on_arc = _classify_group(block.group) == "arc"
-    is_doubtful = is_on_arc and _count_doubts(index, n, index.texts[:, [n]])[0]
-    if not is_doubtful and not index.list_touched(n):
+    current = index.texts[:, [n]]
+    is_doubtful = (
+        _count_doubts(index, n, current) if is_on_arc else _find_lead(index, n, current) < 0
+    )
+    if not is_doubtful[0] and not index.list_touched(n):
         return False
     offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
     positions = np.array(block.box)[:, None] + np.tile(offsets, (2, 1))
@@ -212,6 +217,11 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
         cost += _COST_OF_DOUBT * _count_doubts(index, n, positions)
     if is_on_arc:  # A label that has to move anyway should also leave a crossing well behind.
         cost += _COST_OF_DOUBT / 2 * _count_doubts(index, n, positions, 2 * NEAR)
+    else:
+        lead = _find_lead(index, n, positions)
+        cost += _COST_OF_MISLEADING * (lead < 0) + _COST_OF_DOUBT * np.clip(
+            1 - lead / (2 * NEAR), 0, 1
+        )
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
@@ -248,6 +258,21 @@ def _count_doubts(index: _SpatialIndex, n: int, positions: Floats, near: float =
     return doubts
 
 
+def _find_lead(index: _SpatialIndex, n: int, positions: Floats) -> Floats:
+    """Return at each position how much nearer block `n` is to its own node than to any other.
+
+    A long label can touch its node with one end while most of it lies above the next node, so the
+    distances are taken both from its edge and from its middle.
+    """
+    is_own = index.nodes.owners == index.blocks[n].owner
+    if not is_own.any():  # the title of a frame
+        return np.full(positions.shape[1], np.inf)
+    middles = np.tile((positions[:2] + positions[2:]) / 2, (2, 1))
+    gaps = _measure_gaps(index.nodes, np.stack([positions, middles], axis=1)[..., None])
+    leads = gaps[..., ~is_own].min(axis=2, initial=np.inf) - gaps[..., is_own].min(axis=2)
+    return np.asarray(leads.min(axis=0))
+
+
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
     """Yield offsets along a frame's top, along both sides of an arc, or all around a node."""
     label = block.box
@@ -271,6 +296,10 @@ def _candidate_offsets(block: _Block) -> Iterator[Point]:
         for side, shift in itertools.product((-1, 1), shifts):
             yield dx + shift * across, dy + side * down
             yield dx + side * across, dy + shift * down
+        # Two arcs that fan out below a node leave room for a wide label only further down.
+        yield from (
+            (dx + shift * across / 2, dy + down + k * NEAR) for shift in shifts for k in range(1, 5)
+        )
 
 
 def _list_beside_curve(curve: Spline, label: Box) -> Iterator[Point]:
@@ -324,7 +353,8 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
     pieces = pieces.select(np.argsort(pieces.boxes[axis], kind="stable"))
     longest = float((pieces.boxes[axis + 2] - pieces.boxes[axis]).max(initial=0.0))
     boxes = np.array([b.box for b in blocks]).reshape(-1, 4).T.copy()
-    return _SpatialIndex(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes)
+    nodes = pieces.select(np.flatnonzero([obstacles[k][0] == "node" for k in pieces.owners]))
+    return _SpatialIndex(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes, nodes)
 
 
 def _walk_groups(items: Iterable[Shape | ShapeGroup]) -> Iterator[ShapeGroup]:
@@ -356,14 +386,14 @@ def _list_curves(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
 
 
 def _list_solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
-    """Yield a filled shape's bounding box and radius, which is infinite except for discs."""
+    """Yield a filled shape's bounding box and radius, which is zero except for discs."""
     match shape:
         case Polygon(points=points):
-            yield enclose(points).grow(LINE_PADDING), math.inf
+            yield enclose(points).grow(LINE_PADDING), 0
         case Circle(x=x, y=y, r=r, css="shape"):
             yield Box(x, y, x, y).grow(r), r
         case Rectangle(css="shape", x=x, y=y, width=width, height=height) if kind != "edge":
-            yield Box(x, y, x + width, y + height), math.inf
+            yield Box(x, y, x + width, y + height), 0
 
 
 def _build_pieces(
@@ -377,7 +407,7 @@ def _build_pieces(
     return _Pieces(
         np.concatenate([solid[:4], np.vstack([upper_left, lower_right])], axis=1),
         np.concatenate([np.zeros((4, solid.shape[1])), chords], axis=1),
-        np.concatenate([solid[4], np.full(len(owners), np.inf)]),
+        np.concatenate([solid[4], np.zeros(len(owners))]),
         np.concatenate([solid[5].astype(np.int64), owners]),
     )
 
@@ -424,9 +454,9 @@ def _boxes_overlap(a: Floats, b: Floats) -> Flags:
 def _intersects_text(pieces: _Pieces, texts: Floats) -> Flags:
     """Test exactly whether pieces intersect the labels whose boxes they overlap.
 
-    A chord does unless all corners of the label lie on one side of it, and a disc does if the label
-    is within its radius. Each piece takes both tests: a solid passes the first, since its chord is a
-    point, and all but discs pass the second, since their radius is infinite.
+    A chord does unless all corners of the label lie on one side of it, and a disc does if no gap is
+    left. Each piece takes both tests: a solid passes the first, since its chord is a point, and all
+    but discs pass the second, since their boxes overlap the label.
     """
     x0, y0, x1, y1 = pieces.chords
     left, top, right, bottom = texts
@@ -437,9 +467,13 @@ def _intersects_text(pieces: _Pieces, texts: Floats) -> Flags:
     crossed = (np.minimum(np.minimum(a, b), np.minimum(c, d)) <= 0) & (
         np.maximum(np.maximum(a, b), np.maximum(c, d)) >= 0
     )
-    x, y = (pieces.boxes[:2] + pieces.boxes[2:]) / 2
-    away = np.hypot(
-        np.maximum(0.0, np.maximum(left - x, x - right)),
-        np.maximum(0.0, np.maximum(top - y, y - bottom)),
-    )
-    return np.asarray(crossed & (away < pieces.radii))
+    return np.asarray(crossed & (_measure_gaps(pieces, texts) <= 0))
+
+
+def _measure_gaps(pieces: _Pieces, texts: Floats) -> Floats:
+    """Return the distances from labels to the discs or boxes of pieces, with broadcasting."""
+    left, top, right, bottom = pieces.boxes
+    # A disc consists of the points within its radius of a box that has shrunk to the centre.
+    across = np.maximum(left - texts[2], texts[0] - right) + pieces.radii
+    down = np.maximum(top - texts[3], texts[1] - bottom) + pieces.radii
+    return np.asarray(np.hypot(across.clip(0), down.clip(0)) - pieces.radii)

@@ -75,12 +75,14 @@ class Quantities:
         The rates at which tokens enter and leave each transition or box. Either may be empty.
     loads : dict
         The utilisations within each node, by the part that has them.
+    downtimes : dict
+        For the utilisations of copies that can fail or pause, the shares that are down.
     links : dict of Frame to list
         The utilisation of each link of a frame.
     arcs : list
         The throughput of each line; empty if no tokens move along it.
-    coloured : set of int
-        The queues, and the nodes that contain servers.
+    queues : dict
+        The mean tokens of those places in which tokens wait.
     """
 
     def __init__(self, diagram: Diagram, model: Model) -> None:
@@ -110,7 +112,8 @@ class Quantities:
         self.flows: dict[int, tuple[Copies, Copies]] = {}
         self.loads = defaultdict[int, dict[Part, Copies]](dict)
         self.links: dict[Frame, list[Copies]] = {}
-        self.coloured: set[int] = set()
+        self.downtimes: dict[Copies, Copies] = {}
+        self.queues: dict[int, Copies] = {}
         self._parts = [self._drop_equal(self._split_into_copies(node)) for node in diagram.nodes]
         for k, node in enumerate(diagram.nodes):
             if node.kind == "place":
@@ -122,10 +125,9 @@ class Quantities:
         )
         self.arcs = [self._express_arc(line) for line in diagram.lines]
 
-    @property
-    def queues(self) -> list[Copies]:
-        """The mean tokens of the queues."""
-        return [copies for k, copies in self.tokens.items() if k in self.coloured]
+    def name_copy(self, k: int, copy: int) -> str:
+        """Return the name in the net of one copy of a place or transition."""
+        return self._copies[self._parts[k][copy][0]][0]
 
     def _fold(self, names: Iterable[str]) -> list[str]:
         """Return the representatives of some nodes. An array without elements has none."""
@@ -177,6 +179,14 @@ class Quantities:
                 self.measures[expression] = measure
         return copies
 
+    def _request_load(self, shares: Iterable[Expression]) -> Copies:
+        """Create the measures for some utilisations, and for their downtimes if all have one."""
+        copies = self._request(Unit.SHARE, shares)
+        downtimes = self._resources.downtimes
+        if all(share in downtimes for share in copies):
+            self.downtimes[copies] = self._request(Unit.SHARE, (downtimes[x] for x in copies))
+        return copies
+
     def _select_replica(self, node: Expression, replica: int) -> Expression:
         """Return a marking expression for one replica."""
         if isinstance(node, Tokens):
@@ -223,23 +233,18 @@ class Quantities:
         # The tokens in a box of several places are of different kinds, and have no common mean.
         self.tokens[k] = () if node.is_closed else self._request(Unit.TOKENS, means)
         if len(places) == len(means) and all(p in resources.pools for p in places):
-            shares = (resources.pools[p] for p in places)
-            self.loads[k][WHOLE_POOL] = self._request(Unit.SHARE, shares)
+            self.loads[k][WHOLE_POOL] = self._request_load(resources.pools[p] for p in places)
         elif not resources.queues.isdisjoint(places):
-            self.coloured.add(k)
+            self.queues[k] = self.tokens[k]
 
     def _add_transition(self, k: int, node: Node) -> None:
-        resources = self._resources
         copies = [copy for copy in self._parts[k] if not self._transitions.keys().isdisjoint(copy)]
-        members = list(chain(*copies))
         if node.is_closed:
             self.flows[k] = self._express_flows(copies)
         else:
             self.flows[k] = self._express_rates(copies, copies), ()
-        if any(name in resources.pools or name in resources.servers for name in members):
-            self.coloured.add(k)
         loads = self._choose_loads(copies) if copies else {}
-        self.loads[k] = {part: self._request(Unit.SHARE, x) for part, x in loads.items()}
+        self.loads[k] = {part: self._request_load(x) for part, x in loads.items()}
         for frame in node.frames:
             if frame.kind is FrameKind.LINK:
                 self.links[frame] = [

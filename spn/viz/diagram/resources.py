@@ -15,9 +15,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from fractions import Fraction
 
-from spn.core.expr.nodes import Node, Tokens, constant, places_of
+from spn.core.expr.nodes import Node, Tokens, constant, equal, places_of
 from spn.core.expr.symbols import add_all, disjoin
 from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
@@ -55,6 +56,8 @@ class Resources:
     servers : set of str
         Those among these transitions that can be a bottleneck. They include the steps of a worker
         in a model of training.
+    downtimes : dict of expression to expression
+        For the utilisation of a server or pool that can fail or pause, the share that is down.
     queues : set of str
         The places in which tokens wait.
     """
@@ -81,11 +84,18 @@ class Resources:
         computing = {p for t in net.roles.compute for p in self._takes[t]}
         self._worker_places = {p for y in invariants if computing & y.keys() for p in y}
 
-        shares = {place: self._express_use(place) for place in self._invariants}
-        self.pools = {place: share for place, share in shares.items() if share is not None}
+        self.pools: dict[str, Node] = {}
+        self.downtimes: dict[Node, Node] = {}
+        for place in self._takers:
+            if place in self._invariants:
+                self._add_pool(place)
+            elif self._is_lock(place):
+                self.pools[place] = Average(equal(Tokens(place), 0))
         self.utilisations = {
             name: self._express_utilisation(t) for name, t in self._timed.items() if self._works(t)
         }
+        for name, utilisation in self.utilisations.items():
+            self._add_downtime(self._timed[name], utilisation)
         self.servers = {
             t
             for t in self.utilisations
@@ -111,8 +121,8 @@ class Resources:
 
     # --- pools
 
-    def _express_use(self, place: str) -> Node | None:
-        """Return the share of a pool's tokens that jobs hold, or None if the place is no pool."""
+    def _add_pool(self, place: str) -> None:
+        """Record the share of a place's tokens that jobs hold, if the place is a pool."""
         # Of several invariants, that with the fewest tokens is about the resource itself.
         invariant = min(
             self._invariants[place], key=lambda y: (self._count_tokens(y, place), len(y))
@@ -121,24 +131,41 @@ class Resources:
         borrowers = list(self._list_borrowers(place, invariant))
         is_worker = total == 1 and place in self._worker_places
         if is_worker or not (total and borrowers):
-            return None
+            return
 
         takers = self._takers[place]
+        # Once the place is known to be a pool, whatever joins its token to another is a job.
+        borrowers += (t for t in takers if self._takes[t] - invariant.keys())
         others = [t for t in takers if t not in borrowers]
         if any(map(self._is_automatic, others)):
-            return None  # No token stays here, as with a server that polls.
+            return  # No token stays here, as with a server that polls.
         held = self._follow(borrowers, place, invariant) - self._follow(others, place, invariant)
         if not held or any(self._initial[p] for p in held):
-            return None
+            return
         # A server that has failed or is switched off is not in use either.
-        unused = []
+        unused: dict[str, Node] = {}
         for p in sorted(invariant.keys() - held):
             if self.count_copies(p) < self.count_copies(place):
-                return None  # The place mixes the tokens of all replicas.
+                return  # The place mixes the tokens of all replicas.
             copies = self.count_copies(p) // self.count_copies(place)
             weight = Fraction(copies * invariant[p], invariant[place])
-            unused.append(Average(Tokens(p)) if weight == 1 else weight * Average(Tokens(p)))
-        return 1 - add_all(unused) / total
+            unused[p] = Average(Tokens(p)) if weight == 1 else weight * Average(Tokens(p))
+        self.pools[place] = 1 - add_all(unused.values()) / total
+        del unused[place]
+        if unused:
+            self.downtimes[self.pools[place]] = add_all(unused.values()) / total
+
+    def _is_lock(self, place: str) -> bool:
+        """Return whether jobs borrow the only token of a place, although no invariant shows it.
+
+        A disk that writes all waiting records at once has none, because the batches vary in size.
+        """
+        takers = self._takers[place]
+        if self._initial[place] != 1 or takers != list(self._list_borrowers(place, {place: 1})):
+            return False
+        held = self._follow(takers, place, self._initial)
+        givers = [t for t, places in self._gives.items() if place in places]
+        return bool(givers) and all(t not in takers and held & self._takes[t] for t in givers)
 
     def _follow(self, transitions: Collection[str], home: str, invariant: Invariant) -> set[str]:
         """Return the places that a token can pass after some transitions, until it is `home`."""
@@ -199,6 +226,20 @@ class Resources:
         if servers == t.servers:
             return Utilisation(t.name)
         return Average(clock_count_expression(t, self.net)) / servers
+
+    def _add_downtime(self, t: Timed, utilisation: Node) -> None:
+        """Record the share of the time in which switches, as in `?up` or `!down`, stop a server."""
+        moved = self._takes[t.name] | self._gives[t.name]
+
+        def is_flag(place: str) -> bool:
+            invariants = self._invariants.get(place, ())
+            return any(moved.isdisjoint(y) and self._is_isolated(y) for y in invariants)
+
+        arcs = tuple(arc for arc in t.arcs if is_flag(arc.place) and arc.kind is not OUTPUT)
+        guard = t.guard if t.guard is not None and all(map(is_flag, places_of(t.guard))) else None
+        is_up = enabling_condition(replace(t, arcs=arcs, guard=guard), self.net)
+        if places_of(is_up):
+            self.downtimes[utilisation] = 1 - Average(is_up)
 
     def _can_be_outnumbered(self, t: Timed) -> bool:
         """Return whether a transition can have more tokens than servers."""

@@ -237,9 +237,11 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     items: list[Shape] = []
     for title, scale, last in (
         ("mean queue", "tokens", legend.tokens),
-        ("utilisation", "use", "100 %"),
+        ("utilisation", "use", legend.utilisation),
         ("throughput", "", legend.throughput),
     ):
+        if not last:
+            continue
         right = left + 8 * step
         if scale:
             items += [
@@ -261,7 +263,8 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
         ]
         left = right + 32
     remarks = f"{legend.method}    {legend.marks}".strip()
-    items.append(Text(12, below + 1.6 * NOTE_SIZE, remarks, NOTE_SIZE, start=True, fill="note"))
+    baseline = below + 1.6 * NOTE_SIZE if items else top
+    items.append(Text(12, baseline, remarks, NOTE_SIZE, start=True, fill="note"))
     return replace(
         drawing,
         width=max(drawing.width, LEGEND_WIDTH),
@@ -341,6 +344,8 @@ def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool)
     items += _label_node(node, box.grow(gap), beside)
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
+    if node.hottest:
+        data["hottest"] = node.hottest
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
     return ShapeGroup(node.kind, tuple(items), format_id(node.kind, node.name), title, data)
 

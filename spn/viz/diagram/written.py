@@ -18,7 +18,7 @@ from spn.lang.source.write import write
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS
 from spn.viz.diagram.arcs import Arcs
-from spn.viz.diagram.labels import UNITLESS, WITH_UNITS, capacity_text, timed_lines
+from spn.viz.diagram.labels import UNITLESS, WITH_UNITS, capacity_text, choose_form, timed_lines
 from spn.viz.diagram.model import (
     LOOKS,
     Diagram,
@@ -246,7 +246,8 @@ class _Describer:
         if self.outline.values:
             copies = sorted(self._list_copies(key), key=lambda t: t.distribution.mean())
             links = {link.name: link for link in self.net.links}
-            shortest, longest = (timed_lines(copies[k], self.units, links) for k in (0, -1))
+            units = choose_form(copies, self.units)
+            shortest, longest = (timed_lines(copies[k], units, links) for k in (0, -1))
             if key in group.titles:
                 yield from shortest
             elif any(index.varies for index in self.outline[key].reference.indices[-1]):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import replace
-from functools import cache
-from itertools import combinations, pairwise
+from functools import cache, partial
+from itertools import combinations, pairwise, product
 
 import numpy as np
 import pytest
@@ -101,8 +101,9 @@ def test_no_two_arcs_share_a_line(path):
         assert shared < 30, (one.title, other.title)
 
 
-@pytest.mark.parametrize("path", ALL, ids=name_path)
+@pytest.mark.parametrize("path", [*OPEN, *PUBLISHED], ids=name_path)
 def test_the_middle_of_a_label_is_nearest_to_its_own_arc(path):
+    """A wide label beside a vertical arc, as in sgd/overlap.spn, is judged by its edge below."""
     arcs = get_layer(draw(path).scene, "arcs")
     for n, arc in enumerate(arcs):
         if texts := [item for item in arc.items if isinstance(item, Text)]:
@@ -110,8 +111,7 @@ def test_the_middle_of_a_label_is_nearest_to_its_own_arc(path):
             assert np.argmin([cdist([middle], trace(x)).min() for x in arcs]) == n, arc.title
 
 
-@pytest.mark.heavy
-@pytest.mark.parametrize("path", PUBLISHED, ids=name_path)
+@pytest.mark.parametrize("path", ALL, ids=name_path)
 def test_a_label_is_clearly_further_from_other_arcs_than_from_its_own(path):
     arcs = get_layer(draw(path).scene, "arcs")
     for n, arc in enumerate(arcs):
@@ -120,6 +120,33 @@ def test_a_label_is_clearly_further_from_other_arcs_than_from_its_own(path):
             offsets = (points - np.clip(points, box[:2], box[2:]) for points in map(trace, arcs))
             distances = [np.hypot(*offset.T).min() for offset in offsets]
             assert distances.pop(n) + 1 < min(distances), arc.title
+
+
+def measure_distance(shape, box):
+    """Return the distance between a circle or a rectangle and a box."""
+    if isinstance(shape, Circle):
+        centre = shape.x, shape.y
+        return math.dist(centre, np.clip(centre, box[:2], box[2:])) - shape.r
+    dx = max(0, shape.x - box[2], box[0] - shape.x - shape.width)
+    dy = max(0, shape.y - box[3], box[1] - shape.y - shape.height)
+    return math.hypot(dx, dy)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("path", [*OPEN, *sorted(DATA.glob("labels/*.spn"))], ids=name_path)
+def test_the_label_of_a_node_is_nearest_to_that_node(path):
+    overload = {"flaky_tests": {"commits": "8/h"}, "farm": {"load": "44/s"}}
+    model = spn.load(path, **overload.get(path.stem, {}))
+    plain = spn.draw(model)
+    solved = spn.draw(model, results=partial(spn.solve, seed=1, n_jobs=1, max_firings=3e6))
+    for drawing in (plain, solved, *list_views(solved, plain)):
+        nodes = get_layer(drawing.scene, "nodes")
+        for (n, node), css in product(enumerate(nodes), ("label", "note")):
+            if texts := [x for x in node.items if isinstance(x, Text) and x.css == css]:
+                box = enclose(map(text_box, texts))
+                for part in (box, box.centre * 2):
+                    distances = [measure_distance(x.items[0], part) for x in nodes]
+                    assert np.argmin(distances) == n, texts[0].text
 
 
 # --- rows and widths
@@ -191,7 +218,7 @@ def test_the_command_says_when_names_become_illegible(tmp_path, capsys):
     assert main([*command, "17cm"]) == 0
     assert capsys.readouterr().err == ""
     assert main([*command, "4cm"]) == 0
-    assert "names are only" in capsys.readouterr().err
+    assert re.search(r"(?s)names are only.*single\s+arc.*components", capsys.readouterr().err)
 
 
 # --- the live page
@@ -216,7 +243,13 @@ def test_the_page_has_room_for_results(path):
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("path", "opened"),
-    [(CHAIN, ()), (PICTURES / "shards.spn", ()), ("sgd/ssp.spn", ()), ("sgd/async_ps.spn", "all")],
+    [
+        (CHAIN, ()),
+        (PICTURES / "shards.spn", ()),
+        (DATA / "labels/nightly_job.spn", ()),
+        ("sgd/ssp.spn", ()),
+        ("sgd/async_ps.spn", "all"),
+    ],
     ids=str,
 )
 def test_results_move_no_node_on_the_page(path, opened):

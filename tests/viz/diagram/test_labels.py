@@ -31,10 +31,10 @@ VALUE = re.compile(r"(?<![\w.])(≈ )?(< )?([\d.]+(?:e-?\d+)?)(?: to ([\d.]+))?(
 
 
 def draw(model, **options):
-    """Return each node with its label, which is the line that the results add."""
+    """Return each node with its label, which is the lines that the results add."""
     plain = spn.draw(model, gantt=False, **options).diagram.nodes
     nodes = spn.draw(model, results=SOLVE, **options).diagram.nodes
-    return [(n, "".join(n.notes[len(p.notes) :])) for n, p in zip(nodes, plain, strict=True)]
+    return [(n, " ".join(n.notes[len(p.notes) :])) for n, p in zip(nodes, plain, strict=True)]
 
 
 def read_labels(model, **options):
@@ -57,9 +57,13 @@ def load_with(path, text, folder):
 def list_claims(node, label):
     """Yield each printed value with its measures: one per copy, or else those of the tooltip."""
     tooltip = re.findall(r"(?m)^(.*(?:E|throughput|utilisation)\(.*) = (.*)$", node.details)
+    if " down" in label:  # No model here has a range of downtimes.
+        downtimes = [tooltip.pop()]
     for match in VALUE.finditer(label):
         unit = match[5] or ""
-        if node.is_closed or "in use" in label or label[: match.start()].endswith("link "):
+        if label[match.end() :].startswith(" down"):
+            measures = [m for m, _ in downtimes]
+        elif node.is_closed or "in use" in label or label[: match.start()].endswith("link "):
             measures = [m for m, value in tooltip if ("%" in value) == (unit == " %")]
         elif node.is_place:
             measures = [f"E(#{name})" for name in node.members]
@@ -99,13 +103,15 @@ def test_labels_equal_the_measures_of_solve(path, tmp_path, monkeypatch):
         {
             frozenset(node.members): (
                 node.heat is None,
-                re.findall(r"busy|in use|used|/\w+", label),
+                re.findall(r"busy|in use|used|down|/\w+", label),
             )
             for node, label in version
         }
         for version in versions
     )
     assert first == second
+    for node, label in versions[0]:
+        assert node.heat is not None or not re.search("busy|in use", label), node.full
     claims = [
         claim
         for version in versions
@@ -172,13 +178,15 @@ def test_both_kinds_of_pool_show_their_utilisation():
         (NETS / "clinic.spn", {"doctors": 50}),
         # 30 / 0.9 attempts per second take 90 ms on 4 GPUs, which are written as a self-loop.
         (NETS / "inference.spn", {"infer": 75}),
+        # 3 patients per hour take 5 and 8 minutes of 2 nurses. Two are waiting at the start.
+        (NETS.parent / "open_nets/shared_nurse.spn", {"nurse": 32.5}),
     ],
 )
 def test_closed_forms(path, expected):
     labels = read_labels(spn.load(path))
     assert not any("?" in label for label in labels.values())
     for name, value in expected.items():
-        *_, last = VALUE.finditer(labels[name])
+        *_, last = VALUE.finditer(labels[name].partition(" in use")[0])
         assert float(last[3]) == pytest.approx(value, abs=10.0 ** -len(last[3].partition(".")[2]))
 
 
@@ -201,7 +209,7 @@ def test_a_box_names_its_busiest_server_and_has_no_throughput_if_it_loses_parts(
     labels = read_labels(spn.parse(text))
     assert re.fullmatch(r"8(\.0+)?/h, weld 6(7|6\.7) % busy", labels["welder"])
     assert re.fullmatch(r"40(\.0)? % busy", labels["booth"])
-    assert re.fullmatch(r"8(\.0+)?/h, 53(\.3)? % in use", labels["saw"])
+    assert re.fullmatch(r"8(\.0+)?/h, 53(\.3)? % in use (7|6\.6?7) % down", labels["saw"])
 
 
 def test_a_short_run_is_marked_and_explained():
@@ -213,19 +221,71 @@ def test_a_short_run_is_marked_and_explained():
 
 
 @pytest.mark.heavy
-def test_one_overloaded_copy_is_not_averaged_away():
-    model = spn.parse("""place queue[k in 1..2]
-    timed arrive[k in 1..2] : -> queue[k] ~ exp(rate = k * 7/s)
-    timed serve[k in 1..2] : queue[k] -> ~ det(0.1 s) servers 1""")
+@pytest.mark.parametrize(
+    ("copies", "subject"),
+    [(2, "queue[2] grows"), (3, "queue[2] and queue[3] grow"), (4, "some grow")],
+)
+def test_overloaded_copies_are_not_averaged_away(copies, subject):
+    model = spn.parse(f"""place queue[k in 1..{copies}]
+    timed arrive[k in 1..{copies}] : -> queue[k] ~ exp(rate = k * 7/s)
+    timed serve[k in 1..{copies}] : queue[k] -> ~ det(0.1 s) servers 1""")
     labels = read_labels(model)
-    assert labels["queue"] == "some grow without bound"
+    assert labels["queue"] == f"{subject} without bound"
     assert "70 to 100 % busy" in labels["serve"]
 
 
 def test_a_net_that_ends_has_no_throughputs():
     model = spn.load("basics/countdown.spn")
-    assert read_labels(model) == {"left": "ends with 0", "gone": "ends with 10", "tick": ""}
+    assert read_labels(model) == {"left": "", "gone": "ends with 10", "tick": ""}
     assert not list_coloured(model)
+
+
+@pytest.mark.parametrize(
+    ("file", "scales"),
+    [
+        (NETS / "nightly_job.spn", []),
+        ("basics/alternating_renewal.spn", ["throughput"]),
+        ("basics/mm1k.spn", ["mean queue", "utilisation", "throughput"]),
+    ],
+)
+def test_the_legend_has_only_the_scales_in_use(file, scales):
+    svg = spn.draw(file, results=SOLVE).svg()
+    assert re.findall(r">(mean queue|utilisation|throughput)<", svg) == scales
+
+
+@pytest.mark.parametrize(
+    "condition", [", ?up -> ~ {}", ", !off -> ~ {}", ", up -> up ~ {}", " -> ~ {} when #up > 0"]
+)
+def test_the_halo_of_a_server_counts_its_downtime(condition):
+    """The server is off for 1 hour in 5, and 6 parts per hour take 3 minutes each."""
+    model = spn.parse(f"""place queue, up = 1, off
+    timed arrive : -> queue ~ exp(rate = 6/h)
+    timed serve : queue{condition.format("exp(mean = 3 min) servers 1")}
+    timed fail : up -> off ~ exp(mean = 4 h)
+    timed repair : off -> up ~ exp(mean = 1 h)""")
+    (serve,) = (node for node, _ in draw(model) if node.full == "serve")
+    assert serve.notes[-2:] == ("6/h, 30 % busy", "20 % down")
+    assert serve.heat == pytest.approx(0.5, rel=1e-3)
+
+
+def test_the_bottleneck_is_darkest_although_another_machine_is_busier():
+    """The mill takes 4.5 minutes per part against 5, but is repaired for 1 hour after 3 of work."""
+    heats = {node.full: node.heat for node, _ in draw(spn.load(NETS / "machines.spn"))}
+    assert heats["mill"] / heats["paint"] == pytest.approx(4.5 / 5 * 4 / 3)
+    assert heats["saw"] / heats["paint"] == pytest.approx(4 / 5)
+
+
+def test_a_resource_that_serves_whole_batches_is_a_pool():
+    """A write of 4 ms finds no record waiting with a probability of about exp(-8)."""
+    heats = {node.full: node.heat for node, _ in draw(spn.load(NETS / "group_commit.spn"))}
+    assert (heats["disk"], heats["fsync"]) == pytest.approx((1, 1), abs=0.01)
+
+
+@pytest.mark.parametrize("options", [{"unfold": True}, {"values": True}])
+def test_the_copies_of_a_delay_have_one_form(options):
+    nodes = spn.draw(NETS / "farm.spn", **options).diagram.nodes
+    text = " ".join(" ".join(x.caption + x.notes) for x in nodes if x.full.startswith("serve"))
+    assert "exp 40 ms" in text and "exp 100 ms" in text and "/s" not in text
 
 
 def test_a_counter_is_no_queue_and_does_not_prevent_an_exact_solution():

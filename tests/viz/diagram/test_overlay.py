@@ -41,7 +41,7 @@ def test_a_place_that_grows_without_bound_is_the_darkest() -> None:
     model = parse_open_queue("40/h", "20/h")
     drawing = spn.draw(model, results=lambda m: spn.simulate(m, seed=1))
     nodes = {n.name: n for n in drawing.diagram.nodes}
-    assert nodes["queue"].notes == ("grows without bound",)
+    assert nodes["queue"].notes == ("grows", "without bound")
     assert (nodes["queue"].heat, nodes["packing"].heat) == (1, None)
 
 
