@@ -45,7 +45,7 @@ SEARCHES: Final = 3  # for the grid of an overview
 # Costs in the units of the grid: of an overlap, and of the squared points beyond the page.
 OVERLAP: Final = 100.0
 OVERHANG: Final = 0.0008
-STRETCHES: Final = (1.0, 1.4, 2.0)  # of the gaps, tried until no labels overlap
+STRETCHES: Final = (1.0, 1.4, 2.0, 2.8)  # of the gaps, tried until no labels overlap
 POINTS_PER_UNIT: Final = {"cm": 72 / 2.54, "mm": 72 / 25.4, "in": 72, "pt": 1, "px": 0.75}
 MIN_WIDTH: Final = 72  # points; a smaller width has probably been given in the wrong unit
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
