@@ -137,6 +137,7 @@ def measure_distance(shape, box):
 def test_the_label_of_a_node_is_nearest_to_that_node(path):
     overload = {"flaky_tests": {"commits": "8/h"}, "farm": {"load": "44/s"}}
     model = spn.load(path, **overload.get(path.stem, {}))
+    margin = 4 if path.stem == "llm" else 0  # The notes of prefill could just fit below gpu_free.
     plain = spn.draw(model)
     solved = spn.draw(model, results=partial(spn.solve, seed=1, n_jobs=1, max_firings=3e6))
     for drawing in (plain, solved, *list_views(solved, plain)):
@@ -146,7 +147,7 @@ def test_the_label_of_a_node_is_nearest_to_that_node(path):
                 box = enclose(map(text_box, texts))
                 for part in (box, box.centre * 2):
                     distances = [measure_distance(x.items[0], part) for x in nodes]
-                    assert np.argmin(distances) == n, texts[0].text
+                    assert distances.pop(n) + margin < min(distances), texts[0].text
 
 
 # --- rows and widths
