@@ -219,9 +219,12 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
         cost += _COST_OF_DOUBT / 2 * _count_doubts(index, n, positions, 2 * NEAR)
     else:
         lead = _find_lead(index, n, positions)
-        cost += _COST_OF_MISLEADING * (lead < 0) + _COST_OF_DOUBT * np.clip(
-            1 - lead / (2 * NEAR), 0, 1
-        )
+        doubt = np.clip(1 - lead / (2 * NEAR), 0, 1)
+        cost += _COST_OF_MISLEADING * (lead < 0) + _COST_OF_DOUBT * doubt
+        is_own = index.nodes.owners == block.owner
+        if is_own.any():  # A label that leaves its node to avoid an arc is no clearer for that.
+            gap = _measure_gaps(index.nodes, positions[..., None])[:, is_own].min(axis=1)
+            cost += _COST_OF_DOUBT * np.maximum(0, gap / NEAR - 1)
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))

@@ -142,7 +142,8 @@ class Formatter:
 
     def format_limit(self, value: float, unit: Unit) -> str:
         """Format the end of a scale."""
-        return number(self._factors[unit] * value, NEEDED_DIGITS) + self._suffixes[unit]
+        rounded = float(f"{self._factors[unit] * value:.{NEEDED_DIGITS}g}")
+        return number(rounded) + self._suffixes[unit]
 
     def format_span(self, ends: Sequence[Estimate]) -> str:
         """Format one value or a range, such as ``10 to 90 %``, with a mark if it is uncertain."""
