@@ -308,9 +308,14 @@ class Quantities:
         and self-loops are ignored.
         """
         inside = set(box)
-        kinds, opposite_kinds, opposite = [INPUT, FLUSH], [OUTPUT], self._givers
         if side is self._givers:
-            kinds, opposite_kinds, opposite = opposite_kinds, kinds, self._takers
+            kinds = [OUTPUT]
+            opposite_kinds = [INPUT, FLUSH]
+            opposite = self._takers
+        else:
+            kinds = [INPUT, FLUSH]
+            opposite_kinds = [OUTPUT]
+            opposite = self._givers
         crossing = []
         ends = []
         for name in inside & self._transitions.keys():
