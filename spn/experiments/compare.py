@@ -9,7 +9,7 @@ from dataclasses import fields, replace
 from functools import partial
 from typing import Any
 
-from spn.core import training
+from spn.core import budget, training
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error, require
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
@@ -37,6 +37,8 @@ from spn.lang.overrides import Params, Setting
 from spn.routes.gradients.description import describe_gradients
 from spn.solvers import Solver
 
+SCAN_SHARE = 0.4  # of a time limit
+
 
 @immutable(kw_only=True, slots=False)
 class Analyses:
@@ -55,12 +57,14 @@ class Analyses:
 
     @classmethod
     def take_from(cls, options: dict[str, Any]) -> Analyses:
-        """Remove the keywords that select analyses from `options`, and return their values."""
+        """Remove the keywords of the analyses from `options`, and set the default of ``paired``."""
         given = {f.name: options.pop(f.name) for f in fields(cls) if f.name in options}
         if given.get("prices") is not None:
             given["prices"] = dict(given["prices"])  # A Series has no truth value.
         texts = given.get("require")
         lines = [] if texts is None else [" ".join(text.split()) for text in list_names(texts)]
+        has_target = lines or {"precision", "absolute"} & {*options}
+        options.setdefault("paired", options.get("horizon") is not None and not has_target)
         return cls(**given | {"require": tuple(dict.fromkeys(lines))})
 
     def check(self, points: list[Point], context: Context) -> None:
@@ -224,8 +228,6 @@ def run_comparison(
     grid = convert_mapping(grid)
     params = convert_mapping(params)
     analyses = Analyses.take_from(options)
-    has_target = analyses.require or {"precision", "absolute"} & {*options}
-    options.setdefault("paired", options.get("horizon") is not None and not has_target)
     with Context.from_options(method, options).session() as context:
         if analyses.crossing:
             name, *ends = analyses.crossing
@@ -244,7 +246,9 @@ def run_comparison(
         derive = partial(analyses.derive, measure=measure, over=over, models=loaded.values())
         unused = describe_unused(points)
         checked = question.add_checks(points, measure)
-        table = derive(run(checked, method, context))
+        # A point at its limit would use all the time, of which the search for an edge needs most.
+        with budget.share(SCAN_SHARE if analyses.require and analyses.crossing else 1):
+            table = derive(run(checked, method, context))
         try:
             # After an interruption, the missing points could overturn any conclusion.
             if analyses.require:

@@ -12,12 +12,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import combinations, pairwise
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error, require
 from spn.core.formatting import number, with_unit
 from spn.core.note import Note
@@ -160,26 +162,35 @@ def add_thresholds(
     crossings = []
     sentences = []
 
-    def solve_at(point: Point, x: float) -> float:
-        return _read_certain_margin(_run_at([point], {over: x}, solver, context)[0])
+    def solve_at(point: Point, solved: dict[float, Row], x: float) -> float:
+        if x not in solved:
+            # A point at the limit would use all the time that it gets.
+            with budget.share(1 / BISECTIONS):
+                solved[x] = _run_at([point], {over: x}, solver, context)[0]
+        return _read_certain_margin(solved[x])
 
     for fixed, rows in table.along(over):
         name = fixed[MODEL] if MODEL in table.varying else "The model"
         subject = name + _describe_fixed(table, fixed)
-        margin_at = cache(partial(solve_at, point_of[id(rows[0])]))
+        solved = {row[over]: row for row in rows}
+        margin_at = partial(solve_at, point_of[id(rows[0])], solved)
         scan = [(row[over], margin) for row in rows if (margin := _read_certain_margin(row))]
-        brackets = _list_brackets(_search_window(scan, margin_at), margin_at)
+        with suppress(budget.TimeLimitError):
+            scan = _search_window(scan, margin_at)
+        brackets = _list_brackets(scan, margin_at)
         # Points without a steady state are always simulated, and say nothing about the others.
         meeting = [row for row in rows if row.meets] or rows
         is_exact = not any(e.confidence for row in meeting for e in row.measures.values())
         for bracket in brackets:
             table = _narrow(table, bracket, is_exact=is_exact)
+            last = solved[bracket.high if bracket.rising else bracket.low]
             crossings.append(
                 {
                     "low": bracket.low,
                     "high": bracket.high,
                     "at": bracket.root,
                     "holds": "above" if bracket.rising else "below",
+                    "measures": {name: estimate.value for name, estimate in last.measures.items()},
                     MODEL: fixed[MODEL],
                     "parameters": {n: v for n, v in fixed.items() if n != MODEL},
                 }
@@ -187,8 +198,10 @@ def add_thresholds(
         if brackets:
             sentences.append(f"{subject} meets {goal} {_describe_range(table, brackets, over)}.")
             sentences += _describe_edges(table, brackets, over)
+            if not any(row.meets for row in rows):
+                sentences.append("That range lies between two rows of the table.")
         else:
-            sentences.append(f"{subject} {_describe_scan(table, scan, over)}.")
+            sentences.append(f"{subject} {_describe_scan(table, rows, over)}.")
     if not crossings and all(row.meets is False for row in table):
         sentences = [describe_nearest(table)]
     table = replace(table, summary=(*sentences, *table.summary))
@@ -228,15 +241,19 @@ def _read_certain_margin(row: Row) -> float:
     return size if row.meets else -size
 
 
-def _describe_scan(table: ResultTable, scan: Sequence[tuple[float, float]], over: str) -> str:
+def _describe_scan(table: ResultTable, rows: Sequence[Row], over: str) -> str:
     """Describe a scan in which all decided points have the same verdict."""
     goal = name_requirements(table)
-    if not scan:
+    decided = [row for row in rows if row.meets is not None]
+    if not decided:
         return f"may or may not meet {goal}, since no value of {over} could be decided"
-    low, high = (table.format_coordinate(over, x) for x, _ in (scan[0], scan[-1]))
+    low, high = (table.format_coordinate(over, row[over]) for row in (decided[0], decided[-1]))
     span = with_unit(f"{over} = {low} to {high}", table.unit(over)[0])
-    verb = "meets" if scan[0][1] > 0 else "does not meet"
-    return f"{verb} {goal} at {len(scan)} values of {span}. To find the edge, widen the range"
+    verb = "meets" if decided[0].meets else "does not meet"
+    advice = "To find the edge, widen the range"
+    if len(decided) < len(rows):
+        advice = "The other values are undecided, so the edge may lie among them"
+    return f"{verb} {goal} at {len(decided)} values of {span}. {advice}"
 
 
 def _describe_range(table: ResultTable, brackets: Sequence[_Bracket], over: str) -> str:
@@ -261,8 +278,8 @@ def _describe_edges(table: ResultTable, brackets: Sequence[_Bracket], over: str)
         if not is_known:
             verb = "starts" if bracket.rising else "stops"
             yield (
-                f"It {verb} doing so between {low} and {high}. A longer run may narrow that, as "
-                "with --precision 0.5%."
+                f"It {verb} doing so between {low} and {high}. To narrow that, allow more time "
+                "with --max-seconds."
             )
 
 

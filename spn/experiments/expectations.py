@@ -214,7 +214,8 @@ def decide(
         passes = excess + half_width < tolerance
         fails = excess - half_width * (1 if half_width < tolerance else separation) > tolerance
     else:
-        passes = excess <= -separation * half_width
+        clearance = -excess - separation * half_width
+        passes = clearance >= 0 if "=" in e.op else clearance > 0
         fails = excess > separation * half_width
     if fails:
         return Outcome.FAIL

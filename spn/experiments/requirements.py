@@ -26,7 +26,7 @@ from typing import Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import Number
 from spn.core.expr.units import name_base_unit, read_literal_unit
 from spn.core.immutable import immutable
 from spn.core.measure import Expectation, Measure, Passage, atoms
@@ -80,22 +80,22 @@ class Requirement:
     measures: tuple[Measure, ...]
 
     def read_sides(self, estimates: Estimates) -> tuple[float, float, float | None]:
-        """Return the values of both sides, and the half-width of their difference."""
-        values = []
-        error = 0.0
+        """Return the values of both sides, and the error by which they could be closer."""
         bodies = self.condition.left, self.condition.right
-        for name, body in zip(self.sides, bodies, strict=True):
-            if (value := constant(body)) is not None:
-                values.append(float(value))
-                continue
-            estimate = estimates[name]
-            values.append(estimate.value)
-            is_missing = estimate.confidence and math.isnan(estimate.value)
-            if estimate.is_provisional or is_missing:
-                error = math.inf
-            else:
-                error += estimate.error or 0.0  # Adding the errors allows for any correlation.
-        return values[0], values[1], error or None
+        left, right = (
+            Estimate(value=float(body.value)) if isinstance(body, Number) else estimates[name]
+            for name, body in zip(self.sides, bodies, strict=True)
+        )
+        if any(e.is_provisional or (e.confidence and math.isnan(e.value)) for e in (left, right)):
+            return left.value, right.value, math.inf
+        # Adding the errors allows for any correlation.
+        if self.condition.op == "==" or left.value == right.value:
+            return left.value, right.value, (left.error or 0.0) + (right.error or 0.0) or None
+        # The interval of a quantile is asymmetric, and only the side that faces the limit matters.
+        lower, upper = sorted((left, right), key=lambda e: e.value)
+        above = lower.high - lower.value if lower.error else 0.0
+        below = upper.value - upper.low if upper.error else 0.0
+        return left.value, right.value, above + below or None
 
     def holds(self, estimates: Estimates, separation: float = 1) -> bool | None:
         """Return whether the condition holds, or None if the intervals leave that open."""
@@ -150,7 +150,7 @@ def parse_requirement(model: Model, text: str) -> Requirement:
         if name in declared:
             measures.append(declared[name])
             _check_percentage(declared[name], other)
-        elif constant(body) is None:
+        elif not isinstance(body, Number):
             measures.append(_show_in_unit_of(definition.parse_measure(name), other))
     return Requirement(text, condition, sides, tuple(measures))
 

@@ -163,12 +163,13 @@ def mark_line_chart(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
         locate(name, answer, kind="measured", colour=ANSWER_COLOUR)
     elif answer != meeting:  # A range needs no marks besides its rings.
         locate("candidates", answer, kind="measured", colour=ANSWER_COLOUR)
-    heights = [v for s in (*chart.series, *series) for v in s.y if math.isfinite(v)] or [0.0]
     for crossing in table.details.get("crossings", ()):
-        edge = crossing["low" if crossing["holds"] == "below" else "high"]
-        name = f"{x} = {with_unit(number(edge / factor, 4), table.unit(x)[0])}"
-        line = Series(name=name, x=(edge / factor,) * 2, y=(min(heights), max(heights)))
-        series.append(replace(line, kind="ideal", colour=ANSWER_COLOUR))
+        edge = crossing["low" if crossing["holds"] == "below" else "high"] / factor
+        height = crossing["measures"].get(y, math.nan) / table.measures[y].unit_factor
+        name = f"{x} = {with_unit(number(edge, 4), table.unit(x)[0])}"
+        series.append(
+            Series(name=name, x=(edge,), y=(height,), kind="measured", colour=ANSWER_COLOUR)
+        )
     return replace(chart, y=_zoom_in(table, chart.y, rows, y), series=(*chart.series, *series))
 
 
@@ -180,10 +181,11 @@ def _zoom_in(table: ResultTable, axis: Axis, rows: Sequence[Row], y: str) -> Axi
         return axis
     first = table.measures[y]
     origin = 1.0 if first.unit in ("", "%") and 0.9 <= min(limits) <= max(limits) < 1 else 0.0
-    kept = [*limits, *(row[y] for row in rows if row.meets)]
+    ringed = (row[y] for row in rows if row.meets is not False)
+    kept = [*limits, *filter(math.isfinite, ringed)]
     reach = ZOOM * max(abs(value - origin) for value in kept)
     ends = (end for row in rows for end in (row.measures[y].low, row.measures[y].high))
-    if not (reach and any(2 * reach < abs(end - origin) < math.inf for end in ends)):
+    if not (reach and any(3 * reach < abs(end - origin) < math.inf for end in ends)):
         return axis
     low, high = (origin - reach, origin) if origin else (min(0.0, *kept), reach)
     return replace(axis, low=low / first.unit_factor, high=high / first.unit_factor)

@@ -347,12 +347,20 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
 
 def _shade_unstable(axes: Axes, s: Series, colour: str) -> None:
     """Shade each point without a steady state, up to halfway to its neighbours."""
+    from matplotlib.colors import to_rgba
+
+    # The hatching tells this range from the band of an interval.
+    style: dict[str, Any] = {
+        "facecolor": to_rgba(colour, 0.06),
+        "edgecolor": to_rgba(colour, 0.4),
+        "hatch": "//",
+    }
     edges = [(a + b) / 2 for a, b in pairwise(s.x[:1] + s.x + s.x[-1:])]
     if len(s.x) == 1:  # A sweep may have been interrupted after its first point.
         edges = [0.95 * s.x[0], 1.05 * s.x[0]]
     for x, (left, right) in zip(s.x, pairwise(edges), strict=True):
         if x in s.unstable:  # Smoothed edges would leave a seam between neighbours.
-            axes.axvspan(left, right, color=colour, alpha=0.13, linewidth=0, antialiased=False)
+            axes.axvspan(left, right, linewidth=0, antialiased=False, **style)
 
 
 def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:

@@ -99,7 +99,9 @@ def test_a_range_between_two_points_of_the_scan_is_found():
     model = source("net", "x * (8 - x)")
     table = spn.compare(model, crossing=("x", 1, 7.4), require="rate >= 15.99/s", n_jobs=1)
     assert not any(row.meets for row in table)
-    assert table.summary == ("The model meets `rate >= 15.99/s` for x from 3.9 up to 4.1.",)
+    assert table.summary[0] == "The model meets `rate >= 15.99/s` for x from 3.9 up to 4.1."
+    *_, first, second = spn.plot(table).charts[0].series
+    assert (*first.x, *first.y, *second.x) == pytest.approx((3.9, 15.99, 4.1), rel=1e-5)
 
 
 def test_a_gap_in_the_values_is_pointed_out():
@@ -117,6 +119,9 @@ measure p99 in ms = quantile(0.99, time from arrive to done)""")
     for seed in (0, 1, 10):
         table = spn.compare(model, require="p99 <= 900 ms", seed=seed, max_firings=2e6, n_jobs=1)
         assert not table[0].meets
+    # The interval reaches far up, but that must not keep its lower end from refuting a limit.
+    (row,) = spn.compare(model, require="p99 <= 750 ms", seed=1, max_firings=5e6, n_jobs=1)
+    assert row.meets is False and 0.75 < row.measures["p99"].low < 0.996 < row.measures["p99"].high
     with pytest.raises(spn.ModelError, match="write 900 ms"):
         spn.compare(model, require="p99 <= 900")
 
@@ -218,6 +223,13 @@ def test_the_table_and_the_plot_show_the_limit():
     assert limit.y == pytest.approx([2.5 + x / 40 for x in range(1, 8)])
     assert rings.x == (3, 4, 5, 6, 7)
     assert (answer.x, answer.y) == ((3,), (3,))
+
+
+def test_a_small_limit_is_not_hidden_by_large_values():
+    (chart,) = spn.plot(compare_curve("x * x * x", "rate <= 2/s", n_jobs=1)).charts
+    assert 2 < chart.y.high < 27
+    (chart,) = spn.plot(compare_curve("x * x * x", "rate >= 2/s", n_jobs=1)).charts
+    assert chart.y.high is None  # The points that meet the requirement are never cut off.
 
 
 def test_a_checkpoint_keeps_verdicts_only_for_the_same_requirement(tmp_path):

@@ -224,8 +224,16 @@ class Assessment:
         is_provisional = any(
             p.severity >= Severity.UNSAMPLED and measure.name in p.measures for p in self.problems
         )
+        ends = None
+        if self.has_own_rule and isinstance(interval, QuantileInterval) and interval.half_width > 0:
+            # A rule may stop at a wide interval, whose upper side is often several times the lower.
+            longer_side = max(interval.value - interval.low, interval.high - interval.value)
+            allowance = interval.half_width - longer_side
+            if math.isfinite(allowance):
+                ends = interval.low - allowance, interval.high + allowance
         return Estimate(
             value=interval.value,
+            interval=ends,
             kind="statistical",
             error=math.nan if math.isnan(interval.value) else interval.half_width,
             confidence=interval.confidence,
