@@ -314,14 +314,15 @@ def _estimate_series(
     an error for it.
     """
     missing = Estimate(value=math.nan)
-    estimates = [row.measures.get(y, missing).scaled(1 / factor) for row in rows]
+    estimates = [row.measures.get(y, missing) for row in rows]
     estimates = [missing if math.isinf(e.value) else e for e in estimates]
     # A value without a bound on its error may be far off, and would dwarf the others.
     if any(e.half_width != math.inf for e in estimates):
         estimates = [missing if e.half_width == math.inf else e for e in estimates]
     ends = [(e.low, e.high) if e.cells()[1] else (math.nan, math.nan) for e in estimates]
-    low, high = zip(*ends, strict=True)
-    return Series(name=name, x=tuple(x), y=tuple(e.value for e in estimates), low=low, high=high)
+    low, high = (tuple(end / factor for end in side) for side in zip(*ends, strict=True))
+    values = tuple(e.value / factor for e in estimates)
+    return Series(name=name, x=tuple(x), y=values, low=low, high=high)
 
 
 def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> Chart:

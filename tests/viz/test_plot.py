@@ -15,6 +15,7 @@ from spn.core.table import format_table
 from spn.viz.chart import Axis, Chart, Series, table
 from spn.viz.plot import fit_charts
 from spn.viz.render_chart import open_figure
+from tests.datasets import DATA
 
 QUEUE = """param load : number = 0.5 in 0..10
 param room : count  = 2 in 1..100
@@ -40,6 +41,14 @@ def test_sweep_has_one_chart_per_measure() -> None:
     assert line.x == (0.5, 1.0, 2.0)
     assert line.y == pytest.approx([served(x) for x in line.x])
     assert not line.estimated(0)
+
+
+def test_a_value_that_is_printed_without_an_error_has_a_filled_marker() -> None:
+    desk = DATA / "pictures/desk.spn"
+    table = spn.sweep(desk, {"agents": [4, 5, 6]}, measures="in_2_min", n_jobs=1)
+    assert "±" not in str(table)
+    (line,) = spn.plot(table).charts[0].series
+    assert not any(map(line.estimated, range(3)))
 
 
 def test_plot_on_given_axes_and_edit_the_figure() -> None:

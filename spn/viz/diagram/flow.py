@@ -51,7 +51,7 @@ class Flow:
     def __init__(self, diagram: Diagram) -> None:
         self._successors = jobs = _follow_jobs(diagram)
         self.column = rank_nodes(jobs, {})
-        main_path = self._find_main_path()
+        main_path = self._find_main_path(diagram)
         self.weights = {}
         for tail, heads in jobs.items():
             if len(heads) == 1 and self.column[heads[0]] == self.column[tail] + 1:
@@ -67,14 +67,26 @@ class Flow:
         self._widen_crowded_gaps(diagram)
         self.order = sorted(self.column, key=lambda n: (n in jobs, n not in main_path, n))
 
-    def _find_main_path(self) -> list[int]:
-        """Return a longest path from an arrival to a node at which jobs leave."""
-        nodes = sorted(self._successors, key=self.column.__getitem__, reverse=True)
-        path = [min(nodes, key=lambda node: bool(self._successors[node]))]
-        for node in nodes:
-            if path[0] in self._successors[node] and self.column[node] < self.column[path[0]]:
-                path.insert(0, node)
-        return path
+    def _find_main_path(self, diagram: Diagram) -> list[int]:
+        """Return the path from an arrival to an exit that takes the most resources, or a longest one.
+
+        Jobs that time out and give up may pass more nodes than those that are served.
+        """
+        jobs = self._successors
+        borrowers = {
+            x.transition for x in diagram.lines if x.kind in MOVING and x.ends[0] not in jobs
+        }
+        nodes = sorted(jobs, key=self.column.__getitem__, reverse=True)
+        paths: dict[int, list[int]] = {}  # the best one to each node
+
+        def rate(path: list[int]) -> tuple[int, int]:
+            return len(borrowers.intersection(path)), len(path)
+
+        for node in reversed(nodes):
+            earlier = (x for x in nodes if node in jobs[x] and self.column[x] < self.column[node])
+            paths[node] = [*max((paths[x] for x in earlier), key=rate, default=[]), node]
+        exits = [node for node in nodes if not jobs[node]] or nodes
+        return max((paths[node] for node in exits), key=rate)
 
     def _move_past(self, frame: set[int], first: int) -> None:
         """Move the node `first`, and all that follow it, to the right of the nodes in a frame.

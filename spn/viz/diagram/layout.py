@@ -6,19 +6,21 @@ points (1/72 inch), with the origin at the upper left.
 
 from __future__ import annotations
 
+import cmath
 import json
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
-from itertools import chain, pairwise
+from itertools import chain, combinations, pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
 from spn.core.figure import Point
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
@@ -45,7 +47,8 @@ PAGE: Final = (1100, 780)  # points; A4 in landscape, at three quarters of the f
 MIN_SCALE: Final = 0.7  # leaves names of 7 points
 MAX_WIDTH: Final = 680  # points that fit 17 cm at that scale
 MARGIN: Final = 8.0
-ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a transition
+ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a node
+MIN_END_DISTANCE: Final = 4.0  # points; arcs that meet a place any closer are moved apart
 # Places, transitions and arcs. A larger layout takes minutes and is unreadable.
 MAX_ELEMENTS: Final = 10_000
 
@@ -314,7 +317,14 @@ def _lay_out(diagram: Diagram) -> Layout | None:
 def _spread_arc_ends(
     diagram: Diagram, curves: Sequence[Sequence[Point]], centres: Sequence[Point]
 ) -> tuple[Points, ...]:
-    """Spread the arcs along each side of a transition, where Graphviz puts them close together."""
+    """Spread the arcs at transitions and places, where Graphviz puts them close together."""
+
+    def is_blocked(curve: Sequence[Point], ends: Collection[int]) -> bool:
+        others = (n for n in range(len(centres)) if n not in ends)
+        boxes = (centre_box(*measure_shape(diagram.nodes[n])).move(*centres[n]) for n in others)
+        path = sample_spline(curve)
+        return any(b.left < x < b.right and b.top < y < b.bottom for b in boxes for x, y in path)
+
     lines = diagram.lines
     steps = [1 if line.kind is ArcKind.OUTPUT else -1 for line in lines]
     outwards = [list(curve[::step]) for curve, step in zip(curves, steps, strict=True)]
@@ -323,6 +333,8 @@ def _spread_arc_ends(
         x, y = centres[line.transition]
         if abs(points[0][1] - y) >= ARC_SPACING:  # The top and the bottom are too narrow.
             while len(points) > 4 and math.dist(points[3], (x, y)) < 1.5 * HEIGHT:
+                if is_blocked([*points[:2], *points[5:7]], line.ends):
+                    break  # The bend leads around a node, as in basics/fork_join.spn.
                 del points[1:4]  # A short segment would leave a kink.
             direction = math.copysign(1, points[3][0] - x)
             side = x + direction * measure_shape(diagram.nodes[line.transition])[0] / 2
@@ -341,7 +353,30 @@ def _spread_arc_ends(
         for k, points in enumerate(arcs):
             shift = centres[n][1] + (k - middle) * spacing - points[0][1]
             points[:2] = [(x, y + shift) for x, y in points[:2]]
+    for n, arcs in group_pairs(zip((line.place for line in lines), outwards, strict=True)).items():
+        if diagram.nodes[n].is_place:
+            for first, second in combinations(arcs, 2):
+                _separate_ends(first, second, complex(*centres[n]))
     return tuple(tuple(points[::step]) for points, step in zip(outwards, steps, strict=True))
+
+
+def _separate_ends(first: list[Point], second: list[Point], centre: complex) -> None:
+    """Move the ends of two splines apart along a place's circle, if they nearly coincide.
+
+    The arcs to a timeout and from a retry both meet a queue from below, and would look like one.
+    """
+    if math.dist(first[-1], second[-1]) >= MIN_END_DISTANCE:
+        return
+    # The arcs keep the order that they have further out, so that they do not cross.
+    reach = min(math.dist(points[0], points[-1]) for points in (first, second))
+    headings = []
+    for points in (first, second):
+        offsets = [complex(*point) - centre for point in sample_spline(points)]
+        headings.append(min(offsets, key=lambda offset: abs(abs(offset) - reach)))
+    angle = math.copysign(ARC_SPACING / HEIGHT, cmath.phase(headings[0] / headings[1]))
+    for points, turn in ((first, angle), (second, -angle)):
+        shift = (complex(*points[-1]) - centre) * (cmath.rect(1, turn) - 1)
+        points[-2:] = [(x + shift.real, y + shift.imag) for x, y in points[-2:]]
 
 
 def _find_angle(y: float, points: Sequence[Point]) -> float:

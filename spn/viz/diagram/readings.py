@@ -187,7 +187,10 @@ class Formatter:
 
 def _find_step(value: float, digits: int) -> float:
     """Return the unit in the last place of a value with some significant digits."""
-    return 10.0 ** (math.floor(math.log10(abs(value))) + 1 - digits) if value else 0.0
+    if not value:
+        return 0.0
+    rounded = float(f"{abs(value):.{digits}g}")  # With two digits, 0.998 is 1.0 and not 1.00.
+    return 10.0 ** (math.floor(math.log10(rounded)) + 1 - digits)
 
 
 def _format_multiple(value: float, step: float) -> str:

@@ -129,6 +129,13 @@ def test_the_main_path_is_straight_and_feedback_returns_underneath():
     assert all(picture.y(name) > picture.y("ship") + 20 for name in ("reject", "repair"))
 
 
+def test_the_main_path_leads_to_the_servers_and_not_to_the_timeout():
+    picture = Picture(spn.draw(NETS / "payments.spn"))
+    heights = [picture.y(name) for name in ("submit", "queue", "take", "working", "charge")]
+    assert max(heights) - min(heights) < 2
+    assert picture.y("expire") > max(heights) + 20
+
+
 @pytest.mark.parametrize(
     ("name", "resource", "busy"),
     [

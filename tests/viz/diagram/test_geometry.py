@@ -101,6 +101,31 @@ def test_no_two_arcs_share_a_line(path):
         assert shared < 30, (one.title, other.title)
 
 
+@pytest.mark.parametrize("path", OPEN, ids=name_path)
+def test_the_arcs_of_a_place_end_apart(path):
+    drawing = draw(path)
+    ends = [
+        (line.place, arc.items[0].points[0] if line.kind == "input" else arc.items[1].points[1])
+        for line, arc in zip(drawing.diagram.lines, get_layer(drawing.scene, "arcs"), strict=True)
+        if line.kind in ("input", "output")
+    ]
+    for (place, end), (other_place, other_end) in combinations(ends, 2):
+        assert place != other_place or math.dist(end, other_end) > 3
+
+
+@pytest.mark.parametrize("path", ALL, ids=name_path)
+def test_no_arc_passes_behind_a_transition(path):
+    drawing = draw(path)
+    shapes = [node.items[0] for node in get_layer(drawing.scene, "nodes")]
+    for line, arc in zip(drawing.diagram.lines, get_layer(drawing.scene, "arcs"), strict=True):
+        points = trace(arc)
+        for n, box in enumerate(shapes):
+            if n not in line.ends and not isinstance(box, Circle):
+                offsets = points - (box.x, box.y)
+                is_inside = (offsets > 0) & (offsets < (box.width, box.height))
+                assert not is_inside.all(axis=1).any(), arc.title
+
+
 @pytest.mark.parametrize("path", [*OPEN, *PUBLISHED], ids=name_path)
 def test_the_middle_of_a_label_is_nearest_to_its_own_arc(path):
     """A wide label beside a vertical arc, as in sgd/overlap.spn, is judged by its edge below."""
