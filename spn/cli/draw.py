@@ -128,9 +128,10 @@ class Draw(ModelCommand):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")
         if self.width and (size := round(NAME_SIZE * drawing.scene.scale, 1)) < MIN_LEGIBLE_SIZE:
             print_note(
-                f"names are only {size} pt high at this width, because only an open net wraps into "
-                "rows, and only where a single arc can be cut. Use more width, or put stages into "
-                "components, which the overview closes into boxes."
+                f"names are only {size} pt high at this width, because no further row can begin. A "
+                "row ends only at a single arc of an open net, and not where a pool or a bypass "
+                "spans the stages. Use more width, or put such stages into one component, which "
+                "the overview closes into a box."
             )
         echo(f"wrote {path}")
         return Code.OK

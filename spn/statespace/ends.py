@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from spn.core.expr.evaluate import UndefinedError, evaluate
+from spn.core.expr.nodes import ONE
 from spn.core.measure import Passage, list_atoms
 from spn.core.model import Model, get_folded
 from spn.core.net.model import ArcKind, Net
@@ -32,7 +33,12 @@ class Ends:
         arcs = [arc for transition in net.transitions for arc in transition.arcs]
         self._emptied = {arc.place for arc in arcs if arc.kind is ArcKind.INPUT}
         filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
-        self._has_supply = any(self._initial[place] for place in self._emptied - filled)
+        self._supplies = {place for place in self._emptied - filled if self._initial[place]}
+        self._collectors = self._emptied.copy()  # places that only fill batches
+        for transition in net.transitions:
+            needs = [arc for arc in transition.arcs if arc.kind is not ArcKind.OUTPUT]
+            if transition.guard is not None or len(needs) != 1 or needs[0].multiplicity == ONE:
+                self._collectors -= {arc.place for arc in needs if arc.kind is ArcKind.INPUT}
 
     def is_final(self, marking: Mapping[str, int]) -> bool:
         """Return whether a dead marking, given by its non-empty places, is a final marking.
@@ -41,11 +47,17 @@ class Ends:
         initial tokens, such as idle servers or unused spares. The net must also show that it has
         run its course: it has collected finished jobs, lives on a supply that nothing refills, or is
         empty. A cycle that has merely lost its server does none of these.
+
+        The last batch may be incomplete if only supplies have run out, as when 10 parts are packed
+        in boxes of 4.
         """
         gained = (Counter(marking) - self._initial).keys()
         lost = (self._initial - Counter(marking)).keys()
-        has_advanced = bool(gained or (lost and self._has_supply) or not marking)
-        is_final = has_advanced and gained.isdisjoint(self._emptied)
+        has_advanced = bool(gained or (lost and self._supplies) or not marking)
+        waiting = gained & self._emptied
+        if lost and lost <= self._supplies:
+            waiting -= self._collectors
+        is_final = has_advanced and not waiting
         return _apply_declarations(self._model, marking, is_final) if self._model else is_final
 
 

@@ -382,8 +382,14 @@ function showInspector() {
       find(".command", section).hidden = true;
     }
     // Scrolling at once would move the node away from the second click of a double click.
-    if (state.game === null) setTimeout(() => find("#source").scrollIntoView({ block: "nearest" }), DOUBLE_CLICK_MS);
+    if (state.game === null) setTimeout(scrollToInspector, DOUBLE_CLICK_MS);
   });
+}
+
+// Shows as much of a selected node's results as fits below its whole diagram.
+function scrollToInspector() {
+  find("#source").scrollIntoView({ block: "nearest" });
+  find(".diagram .content:has(.selected)")?.scrollIntoView({ block: "nearest" });
 }
 
 // --- the token game

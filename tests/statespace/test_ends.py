@@ -50,10 +50,19 @@ component job(idle : place) {
 use job j[i in 1..4](idle)
 measure x = E(#idle)
 """
+BARRIER = """
+place ready = 2, arrived, spares = 1
+timed work : ready -> arrived ~ exp(mean = 1 s) servers inf
+timed crash : ready, spares -> ~ exp(mean = 9 s)
+immediate release : 2*arrived -> 2*ready
+measure x = E(#ready)
+"""
 CASES = {
     "batch": (BATCH, True),
     "batch without a count": (BATCH.replace("done, ", ""), True),
     "batch with rework": (BATCH + "timed spoil : running -> todo, idle ~ exp(mean = 5 s)", True),
+    "incomplete last batch": (BATCH + "place boxes  immediate pack : 2*done -> boxes", True),
+    "barrier without a worker": (BARRIER, False),
     "replicas": (REPLICAS, True),
     "unused attempts": (RETRIES, True),
     "time until the end": (MIRROR + "measure life = E(time until #up == 0)", True),

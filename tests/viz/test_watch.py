@@ -395,7 +395,7 @@ def test_a_transition_is_selected_with_the_keyboard(page):
     expect(page.locator("#source pre:visible")).to_contain_text("timed repair : down -> up")
     repairs_per_hour = mean_working(4) / 10
     expect_result(page, "throughput", f"{24 * repairs_per_hour:.6g}/d")
-    expect_result(page, "utilisation", f"{2 * repairs_per_hour:.6g}")
+    expect_result(page, "utilisation", f"{200 * repairs_per_hour:.6g} %")
     page.keyboard.press("Escape")
     expect(page.locator("#source")).to_be_hidden()
 
@@ -691,6 +691,17 @@ def test_the_diagram_stays_in_view_beside_an_editor(page):
     expect(frame).to_be_in_viewport(ratio=0.99)
     box = frame.bounding_box()
     assert page.locator("#source").bounding_box()["y"] >= box["y"] + box["height"]
+
+
+def test_a_tall_diagram_stays_in_view_on_a_laptop(page):
+    page.set_viewport_size({"width": 1440, "height": 900})
+    frame = page.locator("#diagram-0 .content")
+    frame.evaluate("frame => frame.style.height = '70vh'")
+    click_node(page, "up")
+    expect(page.locator("#node .plot svg")).to_be_visible()
+    page.wait_for_timeout(1000)  # The page scrolls only after the time for a double click.
+    expect(page.locator("#source pre:visible")).to_be_in_viewport(ratio=0.99)
+    assert frame.bounding_box()["y"] >= 0
 
 
 def test_many_measures_hide_no_numbers_beside_an_editor(page, file):

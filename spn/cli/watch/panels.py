@@ -54,6 +54,7 @@ from spn.sgd.comparison.guarantees import derive_guarantees
 from spn.sgd.comparison.run import compare
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.simulation.history import path
+from spn.solvers import recurrent_classes
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
@@ -200,6 +201,12 @@ def compute_measures(task: Task, report: Report) -> Panel:
     failures = [note for note in notes if note.kind is NoteKind.FAILED_MEASURE]
     growth = [note for note in notes if note.kind in GROWTH_KINDS]
     shown_elsewhere = {*failures, *growth, *map(Note.from_warning, model.warnings)}
+    deadlock, final = sum_end_probabilities(model, result.classes)
+    deadlock += sum(c.probability for c in result.classes if c.kind == "stuck")
+    if (
+        final and not deadlock
+    ):  # The table of the classes, under "Details", lists the final markings.
+        shown_elsewhere.update(recurrent_classes.notes(result.classes))
     remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
     details: list[ResultBlock] = [*classes, *(f"Fitted {fit}." for fit in model.fits)]
     if model.has_bundled_net:
@@ -212,8 +219,6 @@ def compute_measures(task: Task, report: Report) -> Panel:
         details += remarks
         remarks = []
     blocks: list[Block] = [*growth, values, *remarks]
-    deadlock, final = sum_end_probabilities(model, result.classes)
-    deadlock += sum(c.probability for c in result.classes if c.kind == "stuck")
     ends = [
         text.format(percent(p)) for text, p in ((DEADLOCK, deadlock), (FINAL_MARKING, final)) if p
     ]
@@ -342,7 +347,8 @@ def measure_node(task: Task, report: Report) -> Panel:
     else:
         measures = [Measure(name="throughput", body=Throughput(node.name))]
     if isinstance(node, Timed) and node.servers != INFINITE:
-        measures.append(Measure(name="utilisation", body=Utilisation(node.name)))
+        busy = Utilisation(node.name)
+        measures.append(Measure(name="utilisation", body=busy, unit="%", unit_factor=0.01))
     options = {"max_seconds": NODE_SECONDS} | _read_options(revision)
     result = _solve(replace(model, measures=tuple(measures), properties=()), report, **options)
     estimates = dict(result.measures)

@@ -171,15 +171,16 @@ class Session:
         if self._game:  # Only the search for a counterexample may take long.
             index, follow = self._game
             yield self._models[index].make_task("game", panels.prepare_game, follow, not follow)
+        # Labels need few digits, so they should not wait for a measure that runs to its time limit.
+        for model in self._models:
+            if model.diagram.results:
+                yield model.make_task("diagram", panels.draw_diagram, model.diagram)
         for model in self._models:
             if model.summary.measures:
                 yield model.make_task("measures", panels.compute_measures)
         if self._node:
             index, name = self._node
             yield self._models[index].make_task("node", panels.measure_node, name)
-        for model in self._models:
-            if model.diagram.results:
-                yield model.make_task("diagram", panels.draw_diagram, model.diagram)
         revisions = tuple(model.revision for model in self._models)
         measure = self._plot.measure if self._plot.measure in self._list_measures() else ""
         plot = replace(self._plot, measure=measure)

@@ -264,8 +264,10 @@ class Resources:
         )
 
     def _is_isolated(self, invariant: Invariant) -> bool:
+        """Return whether the tokens of an invariant meet no others, except a pool such as a crew."""
         takers = (t for p in invariant for t in self._takers.get(p, ()))
-        return all(invariant.keys() >= self._list_inputs(t) | self._gives[t] for t in takers)
+        known = invariant.keys() | self.pools.keys()
+        return all(known >= self._list_inputs(t) | self._gives[t] for t in takers)
 
     def _list_inputs(self, transition: str) -> set[str]:
         """Return the places from which a transition takes tokens, except by a flush."""
@@ -336,7 +338,10 @@ class Resources:
     # --- queues
 
     def _is_queue(self, place: str) -> bool:
-        is_waiting = any(self._makes_wait(t, place) for t in self._takers[place])
+        takers = self._takers[place]
+        if any(map(self._is_automatic, takers)):
+            return False  # Tokens at most fill a batch here, which does not grow with the load.
+        is_waiting = any(self._makes_wait(t, place) for t in takers)
         # A worker is one token. A place in which it can have several counts its steps or credits.
         is_own = place in self._worker_places and self.count_copies(place) > 1
         is_counter = is_own and self._find_bound(place) > 1

@@ -244,7 +244,7 @@ def test_the_command_says_when_names_become_illegible(tmp_path, capsys):
     assert main([*command, "17cm"]) == 0
     assert capsys.readouterr().err == ""
     assert main([*command, "4cm"]) == 0
-    assert re.search(r"(?s)names are only.*single\s+arc.*components", capsys.readouterr().err)
+    assert re.search(r"(?s)names are only.*single\s+arc.*component", capsys.readouterr().err)
 
 
 # --- the live page

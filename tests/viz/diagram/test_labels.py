@@ -212,6 +212,15 @@ def test_a_box_names_its_busiest_server_and_has_no_throughput_if_it_loses_parts(
     assert re.fullmatch(r"8(\.0+)?/h, 53(\.3)? % in use (7|6\.6?7) % down", labels["saw"])
 
 
+def test_a_machine_that_waits_for_a_crew_shows_its_downtime():
+    """With a crew for each machine, the welder works for 1 h and is repaired for 1 h."""
+    text = (NETS / "shared_crew.spn").read_text().replace("crew = 1", "crew = 3")
+    nodes = {node.full: (label, node.heat) for node, label in draw(spn.parse(text))}
+    assert re.search(r"% busy 50(\.0)? % down", nodes["welder"][0])
+    assert nodes["welder"][1] > max(nodes["saw"][1], nodes["painter"][1])
+    assert nodes["painted"][1] is None  # It only collects batches of four.
+
+
 def test_a_short_run_is_marked_and_explained():
     solve = partial(SOLVE, max_firings=30_000)
     drawing = spn.draw(PICTURES / "chain.spn", results=solve)
