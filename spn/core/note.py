@@ -39,6 +39,7 @@ class NoteKind(StrEnum):
     NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
     SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
     OTHER_EXITS = auto()  # A delay is that of only those jobs that reach its end.
+    UNFINISHED_JOBS = auto()  # A delay leaves out the jobs that have not finished at the horizon.
     DISCARDS = auto()  # Some gradients are never applied.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
     ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.
@@ -73,9 +74,9 @@ class Note:
     effect : float or None
         In a prediction, the fraction of the step time that is at stake, if that is known.
     shares : tuple of float
-        For ``OTHER_EXITS``, the fraction of the jobs that reach the end, and for ``DISCARDS`` that
-        of the discarded gradients, for each point of a table. Their range replaces ``{shares}`` in
-        the message.
+        For ``OTHER_EXITS``, the fraction of the jobs that reach the end; for ``UNFINISHED_JOBS``,
+        that of the jobs left out; and for ``DISCARDS``, that of the discarded gradients. A table has
+        one for each point. Their range replaces ``{shares}`` in the message.
     scope : str
         In a table, the points that it concerns; empty if it concerns all of them.
 

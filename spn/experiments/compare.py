@@ -61,6 +61,10 @@ class Analyses:
         given = {f.name: options.pop(f.name) for f in fields(cls) if f.name in options}
         if given.get("prices") is not None:
             given["prices"] = dict(given["prices"])  # A Series has no truth value.
+        if crossing := given.get("crossing"):
+            is_triple = isinstance(crossing, tuple | list) and len(crossing) == 3
+            example = 'a parameter and two values, such as ("load", "1/s", "9/s")'
+            require(is_triple, "crossing", example, crossing)
         texts = given.get("require")
         lines = [] if texts is None else [" ".join(text.split()) for text in list_names(texts)]
         has_target = lines or {"precision", "absolute"} & {*options}
@@ -143,6 +147,8 @@ class _Question:
         The numeric parameters that vary, such as a number of servers.
     is_ranked : bool
         Whether the comparison's measure selects the answer. Otherwise the sizes alone do.
+    is_priced : bool
+        Whether the answer is instead the cheapest point, by the cost that follows from prices.
     measure : str or None
         The measure to show: the user's choice, or else the first that has a limit.
     """
@@ -150,6 +156,7 @@ class _Question:
     analyses: Analyses
     sizes: list[str]
     is_ranked: bool
+    is_priced: bool
     measure: str | None
 
     @classmethod
@@ -164,10 +171,19 @@ class _Question:
         sizes = [n for n in varied if n in numeric and all(n in p.coordinates for p in points)]
         has_objective = analyses.best or not sizes or (measure and len(varied) > 1)
         is_ranked = bool(varied and has_objective and not analyses.crossing)
+        is_priced = bool(
+            analyses.prices and varied[1:] and not (analyses.best or analyses.crossing)
+        )
         limited = (m.name for requirement in required for m in requirement.measures)
         if not (measure or is_ranked):
             measure = next(limited, None)
-        return cls(analyses=analyses, sizes=sizes, is_ranked=is_ranked, measure=measure)
+        return cls(
+            analyses=analyses,
+            sizes=sizes,
+            is_ranked=is_ranked or is_priced,
+            is_priced=is_priced,
+            measure=measure,
+        )
 
     def add_checks(self, points: list[Point], measure: str) -> list[Point]:
         """Return points that also decide the requirements, if there are any."""
@@ -199,6 +215,10 @@ class _Question:
             return table
         if self.analyses.crossing:
             return add_thresholds(table, points, self.analyses.crossing[0], method, context)
+        if self.is_priced:
+            cost = "derived cost" if "derived cost" in table.measures else "cost"
+            answered = add_answer(replace(table, measure=cost), self.sizes, [-1])
+            return replace(answered, measure=table.measure)
         # Unless the user says whether more or less is better, both ends are named.
         signs = [sign] if self.analyses.best else [sign, -sign]
         return add_answer(table, self.sizes, signs if self.is_ranked else [])

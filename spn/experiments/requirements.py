@@ -28,13 +28,14 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Number
 from spn.core.expr.units import name_base_unit, read_literal_unit
+from spn.core.formatting import DIGITS, percent
 from spn.core.immutable import immutable
 from spn.core.measure import Expectation, Measure, Passage, atoms
 from spn.core.model import Model
 from spn.core.note import NoteKind
 from spn.core.result import Estimate, Result, Verdict
 from spn.core.result_table import REQUIREMENTS, Row
-from spn.experiments.expectations import Outcome, decide
+from spn.experiments.expectations import ROUNDING, Outcome, decide
 from spn.experiments.paired import rescale_error
 from spn.experiments.runner import STALENESS_COLUMNS
 from spn.simulation.estimators.base import PRECISION, PatientRule
@@ -88,6 +89,12 @@ class Requirement:
         )
         if any(e.is_provisional or (e.confidence and math.isnan(e.value)) for e in (left, right)):
             return left.value, right.value, math.inf
+        # A load of 6 keeps 8 threads exactly 75 % busy, which rounding must not leave undecided.
+        if all(
+            not e.confidence and (e.error or 0) <= ROUNDING * abs(e.value) for e in (left, right)
+        ):
+            is_tie = abs(left.value - right.value) <= (left.error or 0) + (right.error or 0)
+            return right.value if is_tie else left.value, right.value, None
         # Adding the errors allows for any correlation.
         if self.condition.op == "==" or left.value == right.value:
             return left.value, right.value, (left.error or 0.0) + (right.error or 0.0) or None
@@ -149,17 +156,26 @@ def parse_requirement(model: Model, text: str) -> Requirement:
     for name, body, other in zip(sides, bodies, reversed(sides), strict=True):
         if name in declared:
             measures.append(declared[name])
-            _check_percentage(declared[name], other)
+            is_upper = condition.op.startswith("<" if name == sides[0] else ">")
+            _check_percentage(declared[name], other, is_upper=is_upper)
         elif not isinstance(body, Number):
             measures.append(_show_in_unit_of(definition.parse_measure(name), other))
     return Requirement(text, condition, sides, tuple(measures))
 
 
-def _check_percentage(measure: Measure, limit: str) -> None:
-    """Reject ``answered >= 90`` for a measure that is shown in %, since it would mean 9000 %."""
-    if measure.unit == "%" and read_literal_unit(limit) == ("", 1) and float(limit) >= 1:
+def _check_percentage(measure: Measure, limit: str, *, is_upper: bool) -> None:
+    """Reject a limit without a unit for a measure that is shown in %, if it may be meant in %.
+
+    ``answered >= 90`` would mean 9000 %, and ``lost <= 0.5`` would allow 50 %. Only a lower limit
+    below 1, as in ``answered >= 0.9``, is plainly a fraction.
+    """
+    if measure.unit != "%" or read_literal_unit(limit) != ("", 1):
+        return
+    value = float(limit)
+    if value >= 1 or (is_upper and value > 0):
         message = f"{measure.name} is in %, but its limit {limit} has no unit"
-        raise make_error(ModelError, "E0301", message, help=f"write {limit} %")
+        help = f"write {limit} %" if value >= 1 else f"write {limit} % or {percent(value, DIGITS)}"
+        raise make_error(ModelError, "E0301", message, help=help)
 
 
 def _show_in_unit_of(measure: Measure, limit: str) -> Measure:

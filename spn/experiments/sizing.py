@@ -12,15 +12,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import combinations, groupby
 
-from spn.core.formatting import count, join_names, with_unit
+from spn.core.formatting import count, join_names, percent, with_unit
 from spn.core.grouping import group_pairs
-from spn.core.note import GROWTH_KINDS
+from spn.core.note import GROWTH_KINDS, NoteKind
 from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.experiments.leaders import EXTREMES, leaders
 from spn.experiments.requirements import find_least_margin, read_margin
 
 MAX_NAMED = 5  # points in a sentence
 DIGITS = 4
+NOTABLE_SHARE = 0.01  # of unfinished jobs; fewer are only mentioned below the table
 AIMS = {1: "small", -1: "large"}
 
 
@@ -41,7 +42,8 @@ def add_answer(table: ResultTable, sizes: Sequence[str], signs: Sequence[int]) -
     # A value that the model has rejected was never converted to a number.
     valid = (row for row in table if all(isinstance(row[n], int | float) for n in sizes))
     answer, sentences = _find_answer(replace(table, rows=tuple(valid)), sizes, signs)
-    table = replace(table, summary=(*sentences, *_describe_undecided(table), *table.summary))
+    sentences += [*describe_unfinished(answer), *_describe_undecided(table)]
+    table = replace(table, summary=(*sentences, *table.summary))
     return table.annotate(answer=[dict(row.coordinates) for row in answer])
 
 
@@ -126,7 +128,8 @@ def describe_nearest(table: ResultTable) -> str:
     if len(table) == 1:
         return ": ".join(filter(None, (opening, value))) + "."
     if len(nearest) > 1:
-        return f"{opening}. The nearest is {_name_points(table, nearest)}."
+        detail = f"; at the first, {value}" if value else ""
+        return f"{opening}. The nearest is {_name_points(table, nearest)}{detail}."
     return f"{opening}. The nearest is {_name_points(table, nearest)}{value and ', where '}{value}."
 
 
@@ -208,7 +211,8 @@ def _describe_frontier(
         f"if {' and '.join(wishes)}."
     )
     if sum(row.meets is True for row in frontier) > 1:
-        sentence += " To choose among these, add --measure COST -O best=min."
+        example = f"2 * {sizes[0]} + {sizes[1]}" if sizes[1:] else "cost"
+        sentence += f' To choose among these, give a cost, as in --measure "{example}" -O best=min.'
     return sentence
 
 
@@ -245,6 +249,21 @@ def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:
             part += f" ({_format_measure(table, best[0], table.measure)})"
         parts.append(part)
     return f"{_introduce(len(meeting), goal)}, `{table.measure}` is {', and '.join(parts)}."
+
+
+def describe_unfinished(answer: Sequence[Row]) -> Iterator[str]:
+    """Qualify an answer that rests on the delays of only those jobs that finish before a horizon.
+
+    An understaffed clinic would otherwise pass unremarked, since its last patients never count.
+    """
+    notes = (note for row in answer if row.result for note in row.result.notes)
+    shares = (note.shares[0] for note in notes if note.kind is NoteKind.UNFINISHED_JOBS)
+    if (share := max(shares, default=0)) >= NOTABLE_SHARE:
+        yield (
+            f"That may be too optimistic: up to {percent(share, 2)} of the jobs are unfinished at "
+            "the horizon, and their delays are not counted. To count them, stop the arrivals in "
+            "the model, and set a horizon by which all jobs have finished."
+        )
 
 
 def _describe_undecided(table: ResultTable) -> Iterator[str]:

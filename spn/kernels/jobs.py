@@ -164,6 +164,7 @@ class JobObserver(Observer):
     taken: JobQueue  # the tokens that the current firing has taken
     jobs: JobQueue  # their jobs, each once
     delays: Buffer  # in seconds
+    n_started: int64_t
     n_finished: int64_t
     n_lost: int64_t
 
@@ -193,6 +194,10 @@ class JobObserver(Observer):
     def count_jobs(self) -> tuple[int, int]:
         """Return the numbers of measured jobs that have finished and that have left otherwise."""
         return self.n_finished, self.n_lost
+
+    def count_unfinished(self) -> int:
+        """Return the number of measured jobs that are still on their way."""
+        return self.n_started - self.n_finished - self.n_lost
 
     # --- the pool
 
@@ -513,6 +518,8 @@ class JobObserver(Observer):
                 n_jobs = count
         self.discard_taken(0)
         self.jobs.size = 0
+        if rule.is_first:
+            self.n_started += n_jobs
         for _ in range(n_jobs):
             number = self.create_job()
             self.get_job(number).start = firing.instant

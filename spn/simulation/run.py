@@ -37,7 +37,7 @@ from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
-from spn.routes.jobs.delays import expand_mean_delays, is_mean
+from spn.routes.jobs.delays import expand_mean_delays
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
@@ -412,14 +412,15 @@ def _may_use_recursion(options: SimulationOptions, engine: EngineChoice) -> bool
 
 def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:
     """Yield a note if the ends of a `horizon` bias a measure."""
+    if horizon is None:
+        return
+    # A mean delay for which Little's law does not hold is that of the finished jobs instead.
     delays = [
         m.name
-        for m in model.measures
-        if any(
-            isinstance(a, Sojourn) or (isinstance(a, Delay) and is_mean(a)) for a in atoms(m.body)
-        )
+        for m, expanded in zip(model.measures, expand_mean_delays(model).measures, strict=True)
+        if m.body != expanded.body or any(isinstance(a, Sojourn) for a in atoms(m.body))
     ]
-    if delays and horizon is not None:
+    if delays:
         yield (
             f"{join_names(delays)}: over a horizon, a mean delay is the time that tokens spend in it "
             "per arrival; tokens present at its start or end bias that unless it is much longer "

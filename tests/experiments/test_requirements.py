@@ -141,8 +141,8 @@ def test_a_time_limit_keeps_the_first_run(monkeypatch):
 def test_a_column_of_staleness_can_have_a_limit():
     """With 4 equal workers, a gradient waits for 3 others on average, and for more in the tail."""
     conditions = ["staleness <= 3.5", "staleness_p99 >= 3"]
-    table = spn.compare("sgd/async_ps.spn", require=conditions, guarantees=False, seed=1)
-    assert table[0].meets
+    table = spn.compare("sgd/async_ps.spn", require=conditions, seed=1)
+    assert table[0].meets and "guarantees" not in table.details
 
 
 def test_the_best_of_several_parameters():
@@ -154,6 +154,50 @@ def test_the_best_of_several_parameters():
     assert "if agents should be small and tickets should be large" in table.summary[0]
     table = spn.compare(DESK, grid, require="wait <= 30 s", measure="agents / tickets", best="min")
     assert list_answers(table, "agents", "tickets") == [(5, 15 / 3600)]
+
+
+def test_a_lower_limit_on_a_percentage_may_be_a_fraction():
+    table = spn.compare(DESK, {"agents": [5, 6]}, require="in_2_min >= 0.9", n_jobs=1)
+    assert [row.meets for row in table] == [in_2_min(n) >= 0.9 for n in (5, 6)]
+
+
+@pytest.mark.parametrize(
+    ("condition", "smallest"),
+    [("busy <= 75 %", 8), ("busy < 75 %", 9), ("throughput(done) >= 100/s", 7)],
+)
+def test_an_exact_value_may_equal_its_limit(condition, smallest):
+    """100 requests per second of 60 ms keep 6 threads busy, and none is lost."""
+    model = spn.parse("""param threads : count = 8
+    place queue, idle = threads, serving
+    timed arrive : -> queue ~ exp(rate = 100/s)
+    immediate start : queue, idle -> serving
+    timed done : serving -> idle ~ exp(mean = 60 ms) servers inf
+    measure busy in % = E(#serving) / threads""")
+    table = spn.compare(model, {"threads": range(7, 13)}, require=condition, n_jobs=1)
+    assert [row.meets for row in table] == [n >= smallest for n in range(7, 13)]
+
+
+def test_prices_choose_the_cheapest_alternative():
+    """Of the designs with x * y >= 4, a unit of the rate costs (3 x + y) / (x y)."""
+    model = spn.parse("""param x : count = 1  param y : count = 1
+    timed work : -> ~ exp(rate = x * y * 1/s)  measure rate = throughput(work)""")
+    grid = {"x": [1, 2, 3], "y": [1, 2, 4]}
+    conditions = ["rate >= 4/s", "rate <= 6/s"]
+    table = spn.compare(model, grid, require=conditions, prices={"x": 3, "y": 1}, n_jobs=1)
+    assert list_answers(table, "x", "y") == [(1, 4)]
+
+
+def test_an_answer_over_a_horizon_names_the_unfinished_jobs():
+    """With 2 agents for a load of 3, about a third of the calls are never answered."""
+    options = {"require": "in_2_min >= 1 %", "horizon": 8 * 3600, **SURE}
+    overloaded = spn.compare(DESK, params={"agents": 2}, **options)
+    assert "of the jobs are unfinished" in overloaded.summary[1]
+    assert "unfinished" not in str(spn.compare(DESK, params={"agents": 8}, **options).summary)
+
+
+def test_a_crossing_is_a_triple():
+    with pytest.raises(spn.SpnError, match="a parameter and two values"):
+        spn.compare(DESK, crossing="tickets=5/h..19/h", require="wait <= 2 min")
 
 
 def test_the_best_of_several_models():
@@ -253,6 +297,8 @@ def test_an_invalid_point_is_not_taken_for_a_failure():
         ("wait <= 2", "E0302"),
         ("wait <= 2/s", "E0302"),
         ("in_2_min >= 90", "E0301"),
+        ("busy <= 0.5", "E0301"),
+        ("0.5 > busy", "E0301"),
         ("wait", "E0115"),
         ("wait <= 2 min and busy <= 80 %", "E0101"),
         ("wait <= 2 min where agents = 3", "E0101"),

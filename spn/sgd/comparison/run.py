@@ -16,7 +16,7 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import require
 from spn.core.formatting import label_with_unit
-from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
+from spn.core.result_table import MODEL, REQUIREMENTS, Coordinates, ResultTable, Row
 from spn.core.table import Column, Table
 from spn.core.training import is_mechanism
 from spn.experiments.compare import first_models, run_comparison
@@ -79,7 +79,7 @@ def compare(
     guarantees : bool or None
         Add what is proved about each training mechanism, a bound on its throughput, and theorems on
         which is faster. The default, None, does so for models with the role ``step``, or with the
-        measures ``steps`` and ``step_time``.
+        measures ``steps`` and ``step_time``, unless `require` is given for a single model.
     properties : bool
         Also check the declared properties at each point.
     staleness : bool or None
@@ -131,6 +131,8 @@ def _add_proofs(
     """Add guarantees, theorems and bounds. If `guarantees` is None, do so if there is a mechanism."""
     if guarantees is False or len(rows) != len(points):
         return table
+    if guarantees is None and REQUIREMENTS in table.details and MODEL not in table.varying:
+        return table  # The question is which size one mechanism needs.
     # The points may have been solved for some measures only, but proofs need the whole model.
     points = [replace(point, measures=None, properties=True) for point in points]
     with budget.suspended():

@@ -132,3 +132,7 @@ class JobTracker:
     def count_jobs(self) -> tuple[int, int]:
         """Return the numbers of jobs that have finished, and that have left by another exit."""
         return self._kernel.count_jobs()
+
+    def count_unfinished(self) -> int:
+        """Return the number of jobs that are still on their way."""
+        return self._kernel.count_unfinished()

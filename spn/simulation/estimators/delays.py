@@ -253,8 +253,12 @@ class TokenDelayEstimation(Estimation):
         yield from super()._notes(sample)
         names = tuple(m.name for m in self.model.measures)
         if self.terminating:
-            message = "over a horizon, a `time from … to …` counts only the jobs that finish before its end"
-            yield Note(message)
+            if self.unfinished_share:
+                message = (
+                    f"the time from {self._first_delay().describe_ends()} counts only the jobs that "
+                    "finish before the horizon; it leaves out {shares}, which tend to take longer"
+                )
+                yield Note(message, NoteKind.UNFINISHED_JOBS, shares=(self.unfinished_share,))
             return
         finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
         if not (finished and lost):
@@ -284,7 +288,10 @@ class TokenDelayEstimation(Estimation):
         assert isinstance(sample, Sample)
         if self.terminating:
             totals = 1 + len(self.rewards)
-            self.pooled = [_thin_replications(sample.each[:, 0], sample.each[:, totals:])]
+            finished = sample.each[:, 0]
+            unfinished = sample.each[:, totals].sum()
+            self.unfinished_share = float(unfinished / max(1, unfinished + finished.sum()))
+            self.pooled = [_thin_replications(finished, sample.each[:, totals + 1 :])]
             sample = replace(sample, rows=sample.rows[:, :totals])
         else:
             self.pooled = self.runs.pooled
@@ -377,7 +384,8 @@ def _follow_jobs(
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
     """Return a task that follows the jobs of one replication, from the warm-up to the horizon.
 
-    Its row has the number of finished jobs, their totals, and `kept` of their delays in random order.
+    Its row has the number of finished jobs, their totals, the number of unfinished jobs, and `kept`
+    of the delays in random order.
     """
     _enable_log(simulator, route)  # Another process has a simulator of its own.
 
@@ -390,7 +398,8 @@ def _follow_jobs(
             while simulator.run(engine, LOGGED_FIRINGS, end) is StopReason.FIRINGS:
                 delays.append(tracker.read_delays())
             times = np.concatenate([*delays, tracker.read_delays()])
-        row = [len(times), *summarise(times), *np.resize(rng.permutation(times), kept)]
+        sampled = np.resize(rng.permutation(times), kept)
+        row = [len(times), *summarise(times), tracker.count_unfinished(), *sampled]
         return np.array(row), FinalState(key=None, marking=engine.marking, absorbed=False, size=0)
 
     return replicate

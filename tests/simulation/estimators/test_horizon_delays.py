@@ -40,6 +40,31 @@ def test_an_overloaded_queue(warmup, horizon):
     assert "only the jobs that finish" in str(result)
 
 
+def test_the_share_of_unfinished_jobs_is_given():
+    """Of the jobs that arrive within 10 s and take 2 s, those of the last 2 s are unfinished.
+
+    The tolerance is five standard errors for 20,000 jobs.
+    """
+    model = spn.parse(OVERLOADED.format("det(2 s)").replace("servers 1", "servers inf"))
+    result = spn.solve(model, horizon=10, replications=1000, seed=1)
+    (note,) = (note for note in result.notes if note.kind == spn.NoteKind.UNFINISHED_JOBS)
+    assert note.shares == pytest.approx([0.2], abs=0.015)
+
+
+def test_a_mean_of_finished_jobs_is_not_described_as_one_per_arrival():
+    text = (
+        OVERLOADED.format("exp(rate = 1.5/s)")
+        + """
+    timed give_up : queue -> ~ det(3 s) servers inf
+    measure mean = E(time from arrive to serve)"""
+    )
+    text = text.replace("place queue", "place queue order fifo").replace(
+        "exp(rate = 1.5/s)", "det(0.6 s)"
+    )
+    result = spn.solve(spn.parse(text), horizon=10, replications=10, seed=1)
+    assert "only the jobs that finish" in str(result) and "per arrival" not in str(result)
+
+
 def test_delays_are_undefined_if_no_job_finishes():
     result = spn.solve(spn.parse(OVERLOADED.format("det(1 s)")), horizon=0.5, seed=1)
     assert math.isnan(result["prompt"])
