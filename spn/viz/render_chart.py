@@ -507,7 +507,7 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
     elif axis.log:
         set_scale("log")
     elif axis.whole:
-        ticks.set_major_locator(MaxNLocator(integer=True, nbins=9, steps=[1, 2, 5, 10]))
+        ticks.set_major_locator(MaxNLocator(integer=True, nbins=9))
     if side == "y" and axis.low is not None and axis.high is None and axes.lines:
         # A fixed limit would clip the curves that a user adds to the figure.
         axes.update_datalim([(0, axis.low)], updatex=False)
