@@ -127,10 +127,12 @@ def describe_nearest(table: ResultTable) -> str:
     value = f"`{name}` is {_format_measure(table, nearest[0], name)}" if name else ""
     if len(table) == 1:
         return ": ".join(filter(None, (opening, value))) + "."
-    if len(nearest) > 1:
-        detail = f"; at the first, {value}" if value else ""
-        return f"{opening}. The nearest is {_name_points(table, nearest)}{detail}."
-    return f"{opening}. The nearest is {_name_points(table, nearest)}{value and ', where '}{value}."
+    sentence = f"{opening}. The nearest is {_name_points(table, nearest[:1])}"
+    if value:
+        sentence += f", where {value}"
+    if nearest[1:]:
+        sentence += f"; {_name_points(table, nearest[1:])} may be as near"
+    return f"{sentence}."
 
 
 def _describe_curve(

@@ -422,9 +422,9 @@ def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:
     ]
     if delays:
         yield (
-            f"{join_names(delays)}: over a horizon, a mean delay is the time that tokens spend in it "
-            "per arrival; tokens present at its start or end bias that unless it is much longer "
-            "than the delay"
+            f"{join_names(delays)}: over a horizon, a mean delay is the total time of all tokens, "
+            "per arrival; this is biased by the tokens that are present at the start or the end, "
+            "unless the horizon is much longer than the delay"
         )
 
 
