@@ -70,17 +70,13 @@ def _deeper(below: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     until = st.builds(
         lambda c, o, b: ast.Until(c, o, b, SPAN), comparisons(below), st.just(BinaryOp.LE), below
     )
+    ends = st.lists(_paths(small), min_size=1, max_size=2).map(tuple)
     waiting = st.one_of(
         until,
         st.builds(lambda a, b: ast.Before(a, b, SPAN), below, below),
         below.filter(lambda c: not _bounds(c)).map(lambda c: ast.Until(c, None, None, SPAN)),
-        st.builds(lambda a, b: ast.FromTo(a, b, None, None, SPAN), _paths(small), _paths(small)),
-        st.builds(
-            lambda a, b, x: ast.FromTo(a, b, BinaryOp.LE, x, SPAN),
-            _paths(small),
-            _paths(small),
-            below,
-        ),
+        st.builds(lambda a, b: ast.FromTo(a, b, None, None, SPAN), ends, ends),
+        st.builds(lambda a, b, x: ast.FromTo(a, b, BinaryOp.LE, x, SPAN), ends, ends, below),
     )
     requested = waiting.map(lambda w: ast.Argument(w, SPAN))
     arguments = st.lists(
