@@ -13,7 +13,7 @@ from spn.core.immutable import immutable
 TERMINAL_WIDTH = 80
 _HEADING_BREAK = re.compile(r" (?!%)|(?<=\w-)(?=\w)")
 # A text is broken after a comma or between words, so that "1 in idle" and "N - 1" stay whole.
-_TEXT_BREAK = re.compile(r"(?<=[,;:]) |(?<=[a-z]{2})(?<! in) (?=[a-z])(?!in )")
+_TEXT_BREAK = re.compile(r"(?<=[,;]) |(?<=[a-z]{2})(?<! in) (?=[a-z])(?!in )")
 _MARKDOWN = str.maketrans({c: "\\" + c for c in "|*<"})
 
 

@@ -15,7 +15,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from spn.core.expr.evaluate import UndefinedError, evaluate
-from spn.core.expr.nodes import ONE
+from spn.core.expr.nodes import constant
+from spn.core.grouping import group_pairs
 from spn.core.measure import Passage, list_atoms
 from spn.core.model import Model, get_folded
 from spn.core.net.model import ArcKind, Net
@@ -34,11 +35,13 @@ class Ends:
         self._emptied = {arc.place for arc in arcs if arc.kind is ArcKind.INPUT}
         filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
         self._supplies = {place for place in self._emptied - filled if self._initial[place]}
-        self._collectors = self._emptied.copy()  # places that only fill batches
-        for transition in net.transitions:
-            needs = [arc for arc in transition.arcs if arc.kind is not ArcKind.OUTPUT]
-            if transition.guard is not None or len(needs) != 1 or needs[0].multiplicity == ONE:
-                self._collectors -= {arc.place for arc in needs if arc.kind is ArcKind.INPUT}
+        # The fewest tokens that any transition takes from each place; 0 if the number varies.
+        sizes = group_pairs(
+            (arc.place, constant(arc.multiplicity) or 0)
+            for arc in arcs
+            if arc.kind is ArcKind.INPUT
+        )
+        self._batch_sizes = {place: min(own) for place, own in sizes.items()}
 
     def is_final(self, marking: Mapping[str, int]) -> bool:
         """Return whether a dead marking, given by its non-empty places, is a final marking.
@@ -56,7 +59,7 @@ class Ends:
         has_advanced = bool(gained or (lost and self._supplies) or not marking)
         waiting = gained & self._emptied
         if lost and lost <= self._supplies:
-            waiting -= self._collectors
+            waiting = {place for place in waiting if marking[place] >= self._batch_sizes[place]}
         is_final = has_advanced and not waiting
         return _apply_declarations(self._model, marking, is_final) if self._model else is_final
 

@@ -62,6 +62,10 @@ CASES = {
     "batch without a count": (BATCH.replace("done, ", ""), True),
     "batch with rework": (BATCH + "timed spoil : running -> todo, idle ~ exp(mean = 5 s)", True),
     "incomplete last batch": (BATCH + "place boxes  immediate pack : 2*done -> boxes", True),
+    "blocked batch": (
+        BATCH + "place boxes = 1 capacity 1  immediate pack : 2*done -> boxes",
+        False,
+    ),
     "barrier without a worker": (BARRIER, False),
     "replicas": (REPLICAS, True),
     "unused attempts": (RETRIES, True),

@@ -203,9 +203,8 @@ def compute_measures(task: Task, report: Report) -> Panel:
     shown_elsewhere = {*failures, *growth, *map(Note.from_warning, model.warnings)}
     deadlock, final = sum_end_probabilities(model, result.classes)
     deadlock += sum(c.probability for c in result.classes if c.kind == "stuck")
-    if (
-        final and not deadlock
-    ):  # The table of the classes, under "Details", lists the final markings.
+    if final and not deadlock:
+        # The table of the classes, under "Details", lists the final markings.
         shown_elsewhere.update(recurrent_classes.notes(result.classes))
     remarks = [block for block in result.closing_blocks() if block not in shown_elsewhere]
     details: list[ResultBlock] = [*classes, *(f"Fitted {fit}." for fit in model.fits)]

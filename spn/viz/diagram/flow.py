@@ -77,16 +77,17 @@ class Flow:
             x.transition for x in diagram.lines if x.kind in MOVING and x.ends[0] not in jobs
         }
         nodes = sorted(jobs, key=self.column.__getitem__, reverse=True)
-        paths: dict[int, list[int]] = {}  # the best one to each node
+        paths = {node: [node] for node in nodes}  # the best one to each node
 
-        def rate(path: list[int]) -> tuple[int, int]:
+        def score(path: list[int]) -> tuple[int, int]:
             return len(borrowers.intersection(path)), len(path)
 
-        for node in reversed(nodes):
-            earlier = (x for x in nodes if node in jobs[x] and self.column[x] < self.column[node])
-            paths[node] = [*max((paths[x] for x in earlier), key=rate, default=[]), node]
+        for tail in reversed(nodes):
+            for head in jobs[tail]:
+                if self.column[tail] < self.column[head]:
+                    paths[head] = max([*paths[tail], head], paths[head], key=score)
         exits = [node for node in nodes if not jobs[node]] or nodes
-        return max((paths[node] for node in exits), key=rate)
+        return max((paths[node] for node in exits), key=score)
 
     def _move_past(self, frame: set[int], first: int) -> None:
         """Move the node `first`, and all that follow it, to the right of the nodes in a frame.

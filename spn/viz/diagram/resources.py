@@ -180,6 +180,9 @@ class Resources:
         """Return whether a transition removes the tokens of its place at once, whatever happens."""
         t = self.net.transitions[transition_index(self.net)[name]]
         conditions = [arc for arc in t.arcs if arc.kind is not OUTPUT]
+        outputs = (self.net.places[place_index(self.net)[p]] for p in self._gives[name])
+        if any(place.capacity is not None for place in outputs):
+            return False  # A full place blocks the transition.
         return name not in self._timed and t.guard is None and len(conditions) == 1
 
     def _list_borrowers(self, place: str, invariant: Invariant) -> Iterator[str]:

@@ -52,15 +52,11 @@ def test_the_share_of_unfinished_jobs_is_given():
 
 
 def test_a_mean_of_finished_jobs_is_not_described_as_one_per_arrival():
-    text = (
-        OVERLOADED.format("exp(rate = 1.5/s)")
-        + """
+    text = """place queue order fifo
+    timed arrive  : -> queue ~ exp(rate = 2/s)
+    timed serve   : queue -> ~ det(0.6 s) servers 1
     timed give_up : queue -> ~ det(3 s) servers inf
     measure mean = E(time from arrive to serve)"""
-    )
-    text = text.replace("place queue", "place queue order fifo").replace(
-        "exp(rate = 1.5/s)", "det(0.6 s)"
-    )
     result = spn.solve(spn.parse(text), horizon=10, replications=10, seed=1)
     assert "only the jobs that finish" in str(result) and "per arrival" not in str(result)
 

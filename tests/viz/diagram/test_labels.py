@@ -221,6 +221,14 @@ def test_a_machine_that_waits_for_a_crew_shows_its_downtime():
     assert nodes["painted"][1] is None  # It only collects batches of four.
 
 
+def test_a_place_before_a_full_one_is_a_queue():
+    model = spn.parse("""place waiting capacity 30, serving capacity 2
+    timed arrive : -> waiting ~ exp(rate = 1.6/s)
+    immediate admit : waiting -> serving
+    timed serve : serving -> ~ exp(mean = 1 s) servers inf""")
+    assert list_coloured(model) == {"waiting"}
+
+
 def test_a_short_run_is_marked_and_explained():
     solve = partial(SOLVE, max_firings=30_000)
     drawing = spn.draw(PICTURES / "chain.spn", results=solve)
