@@ -30,6 +30,6 @@ for (const figure of document.querySelectorAll("figure.net")) {
   if (figure.querySelector("svg").width.baseVal.value <= 1.5 * figure.clientWidth) continue;
   const button = document.createElement("button");
   button.textContent = "Full size";
-  button.onclick = () => button.setAttribute("aria-pressed", figure.classList.toggle("large"));
+  button.onclick = () => button.setAttribute("aria-pressed", String(figure.classList.toggle("large")));
   figure.prepend(button);
 }

@@ -24,11 +24,17 @@ const REMEDIES = {
   unreliable_interval: ["max_seconds", "precision"],
 };
 
+/** @type {Panel} */
+const ABSENT_PANEL = { isAbsent: true, isCurrent: true, isBusy: false, html: null, data: null, error: "", progress: "", command: "" };
+
+/** @type {Partial<PageState>} */
 let state = { version: 0 };
 let lastChange = Promise.resolve();
 let game = null; // the running token game, with the data and the drawing that it uses
 const controlRows = new Map();
+/** @type {(selector: string, root?: ParentNode) => any} */
 const find = (selector, root = document) => root.querySelector(selector);
+/** @type {(selector: string, root?: ParentNode) => any[]} */
 const findAll = (selector, root = document) => [...root.querySelectorAll(selector)];
 
 // The address is relative, so that the page also works through a forwarded port.
@@ -147,6 +153,7 @@ function showChecks() {
 }
 
 // The game and the selected node may belong to any model, whose index ends the name of their slot.
+/** @returns {string} */
 function findSlot({ id }) {
   if (id === "game") return `${id}-${state.game}`;
   if (id === "source" || id === "node") return `${id}-${state.node?.[0]}`;
@@ -165,7 +172,7 @@ function listFindings(name) {
 
 function showPanel(section) {
   const content = find(".content", section);
-  const panel = state.panels[findSlot(section)] ?? { isAbsent: true, isCurrent: true, html: null, error: "", command: "" };
+  const panel = state.panels[findSlot(section)] ?? ABSENT_PANEL;
   section.hidden = panel.isAbsent && section.id !== "plot"; // The menus of the plot always stay.
   content.hidden = Boolean(panel.isAbsent);
   if (panel.html !== null) section.data = panel.data;
@@ -187,12 +194,12 @@ function showPanel(section) {
 
 function replaceContent(content, html) {
   const { scrollLeft, scrollTop } = content;
-  const focused = content.contains(document.activeElement) && document.activeElement.dataset.name;
+  const focused = content.contains(document.activeElement) && document.activeElement.getAttribute("data-name");
   content.html = html;
   content.innerHTML = html; // The server has escaped everything that comes from a model.
   findAll(".plot", content).forEach(activatePlot);
   content.views = findAll(".diagram figure.net", content);
-  content.views.forEach((view) => view.remove());
+  for (const view of content.views) view.remove();
   showBestView(content);
   findAll(NODES, content).find((node) => node.dataset.name === focused)?.focus({ preventScroll: true });
   content.scrollTo(scrollLeft, scrollTop);
@@ -246,10 +253,14 @@ function activatePanel(section) {
 
 // --- diagrams
 
+/** @param {number} model
+    @param {Partial<Diagram>} options */
 function changeDiagram(model, options) {
   change({ model, ...Object.assign(state.diagrams[model], options) });
 }
 
+/** @param {number} model
+    @param {string} name */
 function toggleInstance(model, name) {
   const { opened } = state.diagrams[model];
   const others = opened.filter((other) => other !== name && !other.startsWith(`${name}.`));
@@ -261,6 +272,8 @@ function listMembers(node) {
   return [...new Set([node.dataset.name, ...(node.dataset.members?.split(" ") ?? [])])];
 }
 
+/** @param {HTMLElement} section
+    @param {number} model */
 function showDiagramTools(section, model) {
   const diagram = state.diagrams[model];
   for (const box of findAll(".tools input", section)) {
@@ -366,7 +379,10 @@ function activateDiagram(section, model) {
 
 function showInspector() {
   find("#hint").hidden = Boolean(state.node);
-  if (!state.node) return (find("#inspector").shownData = null);
+  if (!state.node) {
+    find("#inspector").shownData = null;
+    return;
+  }
   const [model, name] = state.node;
   const node = find(`#diagram-${model} .selected`);
   const members = node ? listMembers(node) : [];
@@ -507,6 +523,8 @@ function createControlRow({ name, kind }) {
   return row;
 }
 
+/** @param {Control} control
+    @param {string} [setting] */
 function fillControlRow(row, control, setting) {
   const before = row.control ?? control;
   row.control = control;
@@ -584,6 +602,7 @@ function createResetButton(name, value, subject) {
 
 // --- the plot
 
+/** @param {Partial<Plot>} options */
 function changePlot(options) {
   change({ plot: { ...state.plot, ...options } });
 }
@@ -602,8 +621,7 @@ function choosePlot(kind, parameter = "") {
 
 function createPlotOption(text, kind, parameter = "") {
   const isSelected = state.plot.kind === kind && state.plot.parameter === parameter;
-  const option = new Option(text, text, false, isSelected);
-  option.choose = () => choosePlot(kind, parameter);
+  const option = Object.assign(new Option(text, text, false, isSelected), { choose: () => choosePlot(kind, parameter) });
   option.disabled = kind === "distribution" ? !state.distributions.length : !state.measures.length;
   return option;
 }

@@ -2,6 +2,7 @@
 const { workspace } = require("vscode");
 const { LanguageClient } = require("vscode-languageclient/node");
 
+/** @type {LanguageClient | undefined} */
 let client;
 
 exports.activate = () => {
@@ -10,4 +11,4 @@ exports.activate = () => {
   return client.start();
 };
 
-exports.deactivate = () => client && client.stop();
+exports.deactivate = () => client?.stop();

@@ -76,7 +76,7 @@ def play(
         return RecordedGame(model.name, standalone(view, game_seed, recording=recording))
     content = {
         "__repr__": lambda _: f"the token game of {model.name}: run this cell to play it",
-        "_esm": asset("game.js") + asset("widget.js"),
+        "_esm": asset("game.js") + asset("widget.mjs"),
         "_css": asset("game.css"),
         "data": traitlets.Dict().tag(sync=True),
     }

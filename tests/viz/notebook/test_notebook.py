@@ -178,7 +178,7 @@ def test_the_widget_asks_the_kernel(tab) -> None:
     widget._handle_custom_msg({"id": 1, "request": {"begin": 3}}, [])
     assert sent[0]["id"] == 1 and sent[0]["response"]["seed"] == 3  # type: ignore[index]
     page = PAGE.replace("STYLE", asset("game.css")).replace("DATA", embedded(widget.data))
-    page = page.replace("SCRIPT", embedded(asset("game.js") + asset("widget.js")))
+    page = page.replace("SCRIPT", embedded(asset("game.js") + asset("widget.mjs")))
     with PageServer(page, {"play": Games(View(model)).respond}) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         tab.goto(server.address)

@@ -11,11 +11,14 @@ const MAX_FRAME_RATE = 20; // redraws per second
 const MAX_ANIMATED_SPEED = 5; // highest speed at which tokens are animated
 const SECOND_CLICK_MS = 300; // how long a click on a closed box waits for a second one
 const MAX_LISTED = 40; // entries in the lists of enabled transitions and firings
+const TIME_UNITS = { d: 86400, h: 3600, min: 60, s: 1, ms: 1e-3, µs: 1e-6 }; // in seconds, the largest first
 
 /** Untimed backend that uses the table of reachable markings (spn.viz.tokengame.table). */
+// biome-ignore lint/correctness/noUnusedVariables: templates/game.html calls it.
 function tableBackend(table) {
   const number = new Map(table.markings.map((marking, i) => [String(marking), i]));
   const games = [];
+  /** @returns {Frame} */
   const frame = (at, arc, chosen) => ({
     fired: arc ? arc[0] : null, chosen, taken: arc ? arc[3] : [], brought: arc ? arc[4] : [],
     time: null, marking: table.markings[at], able: [...new Set(table.arcs[at].map((a) => a[0]))], end: table.ends[at] || "",
@@ -23,7 +26,11 @@ function tableBackend(table) {
   });
   const sampleArc = (arcs) => {
     let left = Math.random() * arcs.reduce((sum, arc) => sum + arc[2], 0);
-    return arcs.find((arc) => (left -= arc[2]) < 0) || arcs[arcs.length - 1];
+    for (const arc of arcs) {
+      left -= arc[2];
+      if (left < 0) return arc;
+    }
+    return arcs[arcs.length - 1];
   };
   return async (request) => {
     if ("begin" in request) {
@@ -79,8 +86,7 @@ function formatNumber(x, digits = 4) {
 /** Formats seconds in a suitable unit. */
 function duration(seconds) {
   if (seconds === null) return "frozen";
-  const [factor, unit] = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"], [1e-3, "ms"], [1e-6, "µs"]]
-    .find(([least]) => seconds >= least) || [1e-9, "ns"];
+  const [unit, factor] = Object.entries(TIME_UNITS).find(([, size]) => seconds >= size) ?? ["ns", 1e-9];
   return `${formatNumber(seconds / factor, 3)} ${unit}`;
 }
 
@@ -95,6 +101,7 @@ const wait = (milliseconds) => new Promise((done) => setTimeout(done, millisecon
    the total of their tokens, and is enabled if one of their transitions is. A box counts only the places that start empty, which hold
    the jobs inside it. With the idle servers added, the total of a station would never change. */
 class Picture {
+  /** @param {GameData} data */
   constructor(svg, data, fire) {
     this.svg = svg;
     this.data = data;
@@ -163,7 +170,8 @@ class Picture {
     return button;
   }
 
-  /** Shows a state: tokens, enabled transitions and clocks. */
+  /** Shows a state: tokens, enabled transitions and clocks.
+      @param {Frame} frame */
   show(frame) {
     this.finish();
     this.mark(frame.marking);
@@ -195,7 +203,10 @@ class Picture {
     }
   }
 
-  /** Animates a firing: tokens move along the input arcs, then along the output arcs. */
+  /** Animates a firing: tokens move along the input arcs, then along the output arcs.
+      @param {Frame} before
+      @param {Frame} frame
+      @param {number} milliseconds */
   async move(before, frame, milliseconds) {
     if (frame.fired === null || matchMedia("(prefers-reduced-motion: reduce)").matches) return;
     const between = before.marking.slice();
@@ -220,7 +231,11 @@ class Picture {
     if (!travellers.length) return Promise.resolve();
     return new Promise((done) => {
       const began = performance.now();
-      const end = () => { travellers.forEach(({ dot }) => dot.remove()); this.moving = null; done(); };
+      const end = () => {
+        for (const { dot } of travellers) dot.remove();
+        this.moving = null;
+        done(undefined);
+      };
       const step = (now) => {
         const part = Math.min(1, Math.max(0, (now - began) / milliseconds));
         for (const { dot, path, length } of travellers) {
@@ -312,7 +327,8 @@ class Viewport {
   }
 }
 
-/** Returns the transitions that may fire, the one whose clock expires first at the front. */
+/** Returns the transitions that may fire, the one whose clock expires first at the front.
+    @param {Frame} frame */
 function sortByClock(frame) {
   const seconds = new Map(frame.clocks.map(([t, , some]) => [t, some[0][0] ?? Infinity]));
   return frame.able.slice().sort((a, b) => (seconds.get(a) ?? 0) - (seconds.get(b) ?? 0));
@@ -341,7 +357,10 @@ function rows(heads, entries) {
     return changing;
   });
   const table = element("table", {}, element("thead", {}, element("tr", {}, ...heads.map((head) => element("th", { scope: "col" }, head)))), body);
-  return { table, body, set: (i, ...texts) => texts.forEach((text, k) => put(cells[i][k], text)) };
+  const set = (i, ...texts) => {
+    for (const [k, text] of texts.entries()) put(cells[i][k], text);
+  };
+  return { table, body, set };
 }
 
 function part(title, ...content) {
@@ -350,7 +369,10 @@ function part(title, ...content) {
 
 /** Starts a game with its controls in `root`. It is played on `data.svg`, or on `board` if the page already has a drawing of the net.
 
-   Returns the functions `moveTo`, which continues the game on another drawing of the same net, `restart` and `stop`. */
+   Returns the functions `moveTo`, which continues the game on another drawing of the same net, `restart` and `stop`.
+   @param {HTMLElement} root
+   @param {GameData} data */
+// biome-ignore lint/correctness/noUnusedVariables: each page and the notebook widget call it.
 function play(root, data, send, board = null) {
   const recording = data.recording;
   let frames = recording ? recording.frames.slice() : [];
@@ -418,12 +440,15 @@ function play(root, data, send, board = null) {
     put(message, statusText(f, chosen));
     listEnabled(f);
     listHistory();
-    data.measures.forEach((m, i) => measures.set(i, `${formatNumber(f.measures && f.measures[i])} ${m.unit}`.trim()));
-    data.places.forEach((_, i) => places.set(i, f.marking[i].toLocaleString("en"), formatNumber(f.tokens && f.tokens[i], 3)));
-    data.transitions.forEach((_, i) => transitions.set(
-      i, f.counts ? f.counts[i].toLocaleString("en") : "–", formatNumber(f.counts && f.time ? f.counts[i] / f.time : null, 3)));
+    for (const [i, { unit }] of data.measures.entries()) measures.set(i, `${formatNumber(f.measures?.[i])} ${unit}`.trim());
+    for (const i of data.places.keys()) places.set(i, f.marking[i].toLocaleString("en"), formatNumber(f.tokens?.[i], 3));
+    for (const i of data.transitions.keys()) {
+      const rate = f.counts && f.time ? f.counts[i] / f.time : null;
+      transitions.set(i, f.counts?.[i].toLocaleString("en") ?? "–", formatNumber(rate, 3));
+    }
   }
 
+  /** @param {Frame} f */
   function statusText(f, chosen) {
     const ends = {
       final: "The net has stopped in a final marking.",
@@ -437,6 +462,7 @@ function play(root, data, send, board = null) {
     return lines.join(" ").trim();
   }
 
+  /** @param {Frame} f */
   function listEnabled(f) {
     const clocks = new Map(f.clocks.map(([t, n, some]) => [t, { n, some }]));
     const sorted = sortByClock(f);
@@ -461,6 +487,7 @@ function play(root, data, send, board = null) {
     history.replaceChildren(...items.reverse());
   }
 
+  /** @param {Frame} f */
   function speak(f) {
     const held = data.places.flatMap((p, i) => (f.marking[i] ? [`${p.name} ${f.marking[i]}`] : []));
     const most = 12;
@@ -600,7 +627,7 @@ function play(root, data, send, board = null) {
     Object.assign(keys, { "+": () => viewport.zoom(1.3), "=": () => viewport.zoom(1.3), "-": () => viewport.zoom(1 / 1.3), 0: () => viewport.fit() });
   }
   const stopped = new AbortController();
-  (data.embedded ? root : document).addEventListener("keydown", (event) => {
+  (data.embedded ? root : document).addEventListener("keydown", (/** @type {KeyboardEvent & { target: Element }} */ event) => {
     const typing = event.target.closest("input, select"), pressing = event.target.closest("button, summary, [role=button]");
     if (typing || event.ctrlKey || event.metaKey || event.altKey || (pressing && event.key === " ")) return;
     const nth = able.querySelectorAll("button")[+event.key - 1];
