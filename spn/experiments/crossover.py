@@ -254,6 +254,8 @@ def _describe_scan(table: ResultTable, rows: Sequence[Row], over: str) -> str:
     advice = "To find the edge, widen the range"
     if len(decided) < len(rows):
         advice = "The other values are undecided, so the edge may lie among them"
+    if len(decided) == 1:
+        return f"{verb} {goal} at {with_unit(f'{over} = {low}', table.unit(over)[0])}. {advice}"
     return f"{verb} {goal} at {len(decided)} values of {span}. {advice}"
 
 

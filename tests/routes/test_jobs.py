@@ -96,3 +96,15 @@ def test_the_parts_of_the_only_job_cannot_be_mixed():
     assert_close(result.measures["fast"], (1 - math.exp(-2)) ** 4)
     with pytest.raises(spn.AnalysisError, match="parts of different jobs"):
         solve(MAP.format(jobs=2))
+
+
+def test_the_mean_delay_over_hundreds_of_places():
+    """One token passes 600 stages of 1 s. The sum of its places used to exceed Python's stack."""
+    model = spn.parse("""
+        place idle = 1, stage[i in 1..600]
+        timed enter : idle -> stage[1] ~ det(1 s)
+        timed move[i in 1..599] : stage[i] -> stage[i + 1] ~ det(1 s)
+        timed leave : stage[600] -> idle ~ det(1 s)
+        measure delay = E(time from enter to leave)
+    """)
+    assert spn.simulate(model, seed=1, n_jobs=1)["delay"] == pytest.approx(600, rel=0.01)

@@ -99,6 +99,35 @@ def test_each_answer_selects_its_reading(answer, lost):
     assert_close(simulate(model).measures["lost"], lost)
 
 
+def test_gradients_that_are_applied_together_include_those_of_a_flush():
+    """The update takes a sealed pair and all later arrivals, so only the rejected quarter is lost."""
+    text = """units none
+    place idle = 3, received, buffer, busy
+    timed train : idle -> received ~ exp(mean = 1)  servers inf
+    immediate accept : received -> buffer, idle  weight 3
+    immediate reject : received -> idle
+    immediate seal : 2*buffer, !busy -> busy
+    timed optimize : busy, flush buffer -> ~ exp(mean = 1)
+    role read : train  role gradient : received  role update : optimize
+    measure lost = P(discarded)
+    """
+    (warning,) = spn.parse(text).warnings
+    assert warning.help.endswith("buffer and busy together; then reject can discard gradients")
+    assert_close(simulate(spn.parse(text + list_lines(text)[-1])).measures["lost"], 0.25)
+
+
+def test_two_buffers_beside_waiting_workers_are_answered_in_two_steps():
+    text = PERIODIC.replace("(#first + #second)*idle", "#waiting*idle")
+    text = text.replace("first, second\n", "first, second, waiting\n")
+    text = text.replace("-> first", "-> first, waiting").replace("-> second", "-> second, waiting")
+    text = text.replace("flush second", "flush second, flush waiting")
+    text += "immediate drop : received -> waiting  weight 4\n"
+    (warning,) = spn.parse(text).warnings
+    assert "but not all, give `role signal` to the others" in warning.help
+    text += "role signal : waiting\n"
+    assert_close(simulate(spn.parse(text + list_lines(text)[-1])).measures["lost"], 0.5)
+
+
 def test_places_that_are_filled_and_flushed_together_are_not_asked_about():
     assert not list_lines(TOGETHER)
 

@@ -87,6 +87,7 @@ class Gradients:
         self._index_arcs()
         self._signals = set(roles.signal)
         self.routes = [self._trace(place, self._reads) for place in roles.gradient]
+        self._check_single_ends()
         self.places = {place for route in self.routes for place in route.places}
         arcs = [arc for place in roles.gradient for arc in self._consumers[place].items()]
         receivers = {t for t, _ in arcs}.difference(roles.fault)
@@ -166,9 +167,15 @@ class Gradients:
         is_shared = place not in self.owners
         return place in self._signals, is_marked, is_shared, len(self._producers[place]) > 1
 
+    def _check_single_ends(self) -> None:
+        for route in self.routes:
+            if earlier := self._gradient_places.intersection(route.places) - {route.end}:
+                raise UnsupportedError(
+                    f"gradients pass both {min(earlier)} and {route.end}, whereas a proof needs "
+                    "each to pass one place with the role gradient"
+                )
+
     def _check(self, route: Route) -> None:
-        if earlier := self._gradient_places.intersection(route.places) - {route.end}:
-            raise UnsupportedError(f"gradients pass both {min(earlier)} and {route.end}")
         if signals := self._signals.intersection(route.places):
             raise UnsupportedError(f"the tokens of {route.end} come from the signal {min(signals)}")
         takers = self.list_takers(route)

@@ -11,7 +11,7 @@ from typing import Any
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.immutable import immutable
 from spn.core.net.model import Net, Roles
-from spn.core.net.names import write_selection
+from spn.core.net.names import get_arrays, write_selection
 
 
 @immutable(kw_only=True)
@@ -62,5 +62,10 @@ class UnclearRouteError(UnsupportedError):
             lines.append(f"    role {answer.role} : {targets}")
             outcome = f"; then {answer.outcome}" if answer.outcome else ""
             lines.append(f"        if {answer.meaning}{outcome}")
+        if len(get_arrays(question.places)) > 2:
+            lines.append(
+                "    If several of these places hold gradients, but not all, give `role signal` to "
+                "the others, and check the model again."
+            )
         super().__init__(question.doubt, "\n".join(lines))
         self.question = question

@@ -22,9 +22,9 @@ from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, Memory, Net, timed_transitions
-from spn.core.net.names import get_array
+from spn.core.net.names import get_array, get_arrays
 from spn.core.net.token_clocks import is_ageing
-from spn.routes.arcs import Arcs, collect_arcs, find_consumers, find_counted_outputs
+from spn.routes.arcs import Arcs, collect_arcs, find_consumers, find_counted_outputs, find_producers
 
 Stage = tuple[str, bool]  # a place, and whether the stamps in it are finished
 Flush = tuple[str, str]  # a transition, and a place that it empties
@@ -206,8 +206,9 @@ def build_stamp_graph(net: Net, path_places: Set[str]) -> StampGraph:
         path_places=path_places,
         resources=_find_resources(net, path_places, caches={p for _, p in replacements}),
         resets=resets,
-        cancelling=resets.union(replacements, _find_cancelling_flushes(net)),
+        cancelling=resets | replacements,
     )
+    graph = replace(graph, cancelling={*graph.cancelling, *_find_cancelling_flushes(graph)})
     if not any((place, True) in graph.reached for place in roles.gradient):
         # In a delayed exchange, an update applies the last gradient and sends the next on its way.
         graph = replace(graph, passes_updates=True)
@@ -269,25 +270,44 @@ def _find_replacements(net: Net) -> Iterator[Flush]:
             yield from ((t, place) for t in flushers[place])
 
 
-def _find_cancelling_flushes(net: Net) -> Iterator[Flush]:
+def _find_cancelling_flushes(graph: StampGraph) -> Iterator[Flush]:
     """Yield the flush arcs that may remove unfinished work or late gradients, as with backups.
 
     Other flush arcs collect gradients, as ``flush summed`` does after gradient accumulation.
     """
-    roles = net.roles
-    all_arcs = collect_arcs(net)
-    updates = {*roles.update, *roles.local_update}
-    gradient_places = set(roles.gradient)
-    cancellable = _find_served_places(net) | gradient_places
-    for t, arcs in all_arcs.items():
+    gradient_places = graph.gradient_places
+    cancellable = _find_served_places(graph.net) | (gradient_places - _find_buffers(graph))
+    for t, arcs in graph.arcs.items():
         for place in cancellable.intersection(arcs.flushed):
             # In `3*ready, flush ready`, an update takes all gradients once there are three.
-            takes_all = t in updates and place in arcs.inputs
+            takes_all = t in graph.updates and place in arcs.inputs
             # In `new, flush sum -> sum`, the role gradient on both places says that they are merged.
             is_sum = place in gradient_places and arcs.outputs.get(place) == ONE
             merges = is_sum and not gradient_places.isdisjoint(arcs.inputs)
             if not (takes_all or merges):
                 yield t, place
+
+
+def _find_buffers(graph: StampGraph) -> set[str]:
+    """Return the gradient places that only finished gradients enter.
+
+    Such a place has its role to say that a join merges its gradients with others. The role must
+    therefore not turn the flush of that join into one that discards them.
+    """
+    if len(get_arrays(graph.gradient_places)) == 1:
+        return set()
+    producers = find_producers(graph.net)
+
+    def is_entered(place: str, *, is_finished: bool) -> bool:
+        return any(("firing", t, is_finished) in graph.reached for t in producers[place])
+
+    return {
+        place
+        for place in graph.gradient_places
+        if is_entered(place, is_finished=True)
+        and not is_entered(place, is_finished=False)
+        and graph.reads.isdisjoint(producers[place])
+    }
 
 
 def _find_served_places(net: Net) -> set[str]:

@@ -21,12 +21,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator
-from functools import reduce
 from itertools import chain
 
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Node, tokens
-from spn.core.expr.symbols import disjoin
+from spn.core.expr.symbols import add_all, disjoin
 from spn.core.graphs import find_reachable
 from spn.core.immutable import immutable
 from spn.core.net.enabling import enabling_condition
@@ -226,8 +225,7 @@ def _may_mix_jobs(net: Net, branches: list[Places]) -> bool:
 
 
 def _count_tokens(places: Iterable[str]) -> Node:
-    nodes: list[Node] = [tokens(p) for p in places]
-    return reduce(lambda a, b: a + b, nodes)
+    return add_all(tokens(p) for p in places)
 
 
 def _is_chain(net: Net, places: Places) -> bool:
