@@ -37,12 +37,19 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
     if not names:
         return
     clauses = join_names(f"`{name}` is {values[name]}" for name in names)
-    if options.get("horizon") or not _are_long_run(model, names):
-        yield f"The measure {clauses}."
-    else:
+    is_long_run = not options.get("horizon") and _are_long_run(model, names)
+    if is_long_run:
         yield f"In the long run, {clauses}."
+    else:
+        yield f"The measure {clauses}."
     # A long-run throughput of 0 is a surprise unless its cause stands beside it.
-    yield from _describe_ends(result, model)
+    ends = list(_describe_ends(result, model))
+    yield from ends
+    if ends and is_long_run:
+        yield (
+            "Long-run values describe that end. To study the time before it, add --horizon TIME, "
+            "or measure the `time until` a condition holds."
+        )
 
 
 def _describe_ends(result: Result, model: Model) -> Iterator[str]:

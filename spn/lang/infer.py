@@ -328,15 +328,32 @@ class Inference:
             is_node = any(self.scope.leads_to(kind, name) for kind in nodes)
             if self.scope.leads_to(Kind.FORMULA, name) or not is_node:
                 return self._symbol(name, self.scope.find(Kind.FORMULA, name, self.report), where)
-        help = "instances have places, transitions, links and formulas"
-        for kind, how in (
-            (Kind.PLACE, "#{0} is its marking"),
-            (Kind.TRANSITION, "throughput({0}) is its rate"),
-        ):
-            if self.scope.leads_to(kind, name):
-                help = how.format(name.text)
+        help = self._suggest_value(name)
         self.report.error("E0204", f"{name.text} is not a value", name.span, help=help)
         return None
+
+    def _suggest_value(self, name: ast.Name) -> str:
+        """Say what to write instead of an indexed or qualified name that has no value."""
+        if self.scope.leads_to(Kind.PLACE, name):
+            return f"#{name.text} is its marking"
+        if self.scope.leads_to(Kind.TRANSITION, name):
+            return f"throughput({name.text}) is its rate"
+        if self.scope.leads_to(Kind.LINK, name):
+            return f"utilisation({name.text}) is its load"
+        head = quoted(name.head)
+        if name.head in self.scope.instances:
+            return (
+                f"{head} is an instance, so name one of its places, transitions, links or formulas"
+            )
+        if name.head in self.scope.values:
+            return f"{head} is a single value, without an index or parts"
+        if name.head in (*MEASURES, *FUNCTIONS):  # Textbooks write E[X] and P[X > 0].
+            arguments = ", ".join(index.span.text for index in name.path[0].indices)
+            return f"use parentheses: {name.head}({arguments})"
+        near = self.report.nearest(name.head, [*self.scope.values, *self.scope.instances])
+        if near:
+            return f"did you mean {quoted(near)}?"
+        return f"there is no array or instance {head}"
 
     @contextmanager
     def indexed(self, ranges: Sequence[ast.Range | ast.Expr]) -> Iterator[None]:

@@ -8,7 +8,7 @@ from fractions import Fraction
 from numbers import Integral, Real
 
 from spn.core.errors import ModelError
-from spn.core.expr.dimensions import NUMBER
+from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.nodes import Exact, exact
 from spn.core.expr.units import TIME_WORDS
 from spn.core.model import Parameter
@@ -20,6 +20,7 @@ from spn.lang.scope import EvaluationError, Report, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 from spn.lang.syntax.parse import parse_constant
+from spn.lang.syntax.units import suggest_unit
 
 # A number in base units, or model source such as "10 Gbit/s".
 Given = int | float | Fraction | str | bool
@@ -136,6 +137,11 @@ def _from_text(text: str, p: ast.Param, evaluate: Evaluate, report: Report, scop
             raise EvaluationError
     checker = Checker(Scope(unitless=scope.unitless), report)
     kind = kind_of(p.type) or Type()
+    if isinstance(node, ast.Name) and not checker.scope.means_unit(node):
+        # A given value cannot refer to a declaration, so "not declared" would be no help.
+        expected = _describe_values(kind, checker.dimension(kind.dimension))
+        report.error("E0401", f"{_what(p)} must be {expected}, got {text}", node.span)
+        raise EvaluationError
     where = Context(_what(p))
     valid = (
         checker.condition(node, where)
@@ -145,6 +151,14 @@ def _from_text(text: str, p: ast.Param, evaluate: Evaluate, report: Report, scop
     if not valid:
         raise EvaluationError
     return evaluate(node, _what(p))
+
+
+def _describe_values(kind: Type, dimension: Dimension) -> str:
+    if kind.condition:
+        return "true or false"
+    if dimension == NUMBER:
+        return "a number"
+    return f"a number with a unit, such as {suggest_unit(dimension, '10')}"
 
 
 def check_value(

@@ -184,6 +184,17 @@ def test_a_deadlock_is_part_of_the_answer(spn):
     ]
 
 
+@pytest.mark.parametrize("command", ["solve", "simulate"])
+def test_a_model_that_ends_is_told_about_the_horizon(spn, command):
+    Path("batch.spn").write_text("""
+        place todo = 10, done
+        timed work : todo -> done ~ exp(mean = 2 s)
+        measure rate = throughput(work)
+    """)
+    assert "add --horizon TIME" in spn(command, "batch.spn", "--seed", "1").out
+    assert "--horizon" not in spn(command, "batch.spn", "--seed", "1", "--horizon", "10s").out
+
+
 @pytest.mark.parametrize("cost", [1, 3])
 def test_a_higher_price_raises_a_profit_of_either_sign(spn, cost):
     """The profit is 2 - cost = ±1, and 1 % of the price adds 0.02."""

@@ -109,3 +109,46 @@ def test_the_suggested_type_fits(declared: str, value: str, expected: str) -> No
 @pytest.mark.parametrize("rest", ["= 2 * mu", "= if(true, 1 s, 2 s)", "= 1)/2", "in 1..4", ""])
 def test_a_type_is_not_guessed(rest: str) -> None:
     assert "other types are" in read_error(f"param x {rest}").help
+
+
+QUEUE = """
+param limit : count = 3
+place q
+link up(capacity = 1 GB/s)
+timed arrive : -> q ~ exp(rate = 1/s)
+timed serve  : q -> ~ exp(rate = 2/s)
+"""
+
+
+@pytest.mark.parametrize(("written", "value"), [("E[#q]", 1), ("P[#q > 0]", 0.5)])
+def test_a_measure_in_brackets_is_given_parentheses(written: str, value: float) -> None:
+    """An M/M/1 queue with a load of 1/2 holds one job on average."""
+    advised = read_error(f"{QUEUE} measure m = {written}").help.removeprefix("use parentheses: ")
+    assert spn.solve(spn.parse(f"{QUEUE} measure m = {advised}"))["m"] == pytest.approx(value, 1e-4)
+
+
+@pytest.mark.parametrize(
+    ("written", "help"),
+    [
+        ("limit[2]", "limit is a single value, without an index or parts"),
+        ("limits[2]", "did you mean limit?"),
+        ("zzz.idle", "there is no array or instance zzz"),
+    ],
+)
+def test_only_an_instance_gets_advice_on_instances(written: str, help: str) -> None:
+    assert read_error(f"{QUEUE} measure m = {written}").help == help
+
+
+@pytest.mark.parametrize(
+    ("kind", "word", "expected"),
+    [
+        ("bool", "yes", "true or false"),
+        ("count", "many", "a number"),
+        ("time", "times.csv", "a number with a unit, such as 10 s"),
+    ],
+)
+def test_a_word_for_a_parameter_is_told_what_is_expected(
+    kind: str, word: str, expected: str
+) -> None:
+    with pytest.raises(ModelError, match=f"parameter x must be {expected}, got {word}"):
+        spn.parse(f"param x : {kind}", params={"x": word})

@@ -106,7 +106,7 @@ def test_numbers_of_numpy_can_be_given() -> None:
         ("workers", float("nan"), "E0401", "not finite"),
         ("workers", float("inf"), "E0401", "not finite"),
         ("workers", "4 s", "E0303", "expected a plain number, got a time"),
-        ("workers", "four", "E0201", "four is not declared"),
+        ("workers", "four", "E0401", "workers must be a number, got four"),
         ("workers", "4 +", "E0118", "expected an expression"),
         ("workers", "", "E0101", "expected an expression"),
         ("workers", "4; place b", "E0101", "`;`"),
