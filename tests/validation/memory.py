@@ -13,7 +13,7 @@ import spn
 from tests.validation.plans import VOCABULARY, describe_sailor, group_by
 from tests.validation.published import like, read_table
 
-VERDICTS = ("fits", "tight", "does not fit", "unknown")
+VERDICTS = ("fits", "tight", "unlikely to fit", "does not fit", "unknown")
 
 
 def describe(kind, layers, hidden, heads, **others):

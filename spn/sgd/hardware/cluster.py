@@ -38,6 +38,11 @@ FLOPS_KIND = "number in 1e9..1e18"
 MFU_KIND = "number in 0.001..1"
 _FIELDS = ("source", "memory", "peak_flops", "mfu", "contention", "node", "network")
 _LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark", "guess")
+UNEQUAL_NODES_HELP = (
+    "all nodes are modelled with the same number of devices. To approximate unequal nodes, keep "
+    "their number and use their mean size: for nodes of 8 and 4 devices, give -p per_node=6 "
+    "--workers 12. If the mean is not a whole number, round it up, and rely only on the step time"
+)
 
 
 @immutable(kw_only=True, enforced=True)
@@ -265,6 +270,8 @@ def _convert_level(tables: Mapping[str, Any], key: str, source: str, base: Path)
     if (fields := tables.get(key)) is None:
         return None
     _check_names(fields, _LEVEL_FIELDS, f"[{key}]")
+    if key == "node" and isinstance(fields.get("devices"), list):
+        raise ValueError(f"devices must be one number, since {UNEQUAL_NODES_HELP}")
     size = int(_read_field(fields, "devices", "count in 2..10000000") or 0)
     bandwidth = _read_field(fields, "bandwidth", "bytes/s in 1 kB/s..1000 TB/s")
     latency = _read_field(fields, "latency", "time in 0 s..1 s")

@@ -28,7 +28,7 @@ from spn.sgd.hardware.network import Level, read_benchmark
 from spn.sgd.job.profile import OperationGraph, Profile, Recording
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.settings import NODES, Settings, Values, is_sequence
-from spn.sgd.model.terms import Terms
+from spn.sgd.model.terms import TERMS, Terms
 from spn.sgd.reading.read import list_paths, read_profile
 from spn.sgd.reading.servers import attribute_pauses
 from spn.traces.records import Trace
@@ -208,7 +208,10 @@ class Inputs:
         replicas = workers / self.tensor
         if Trait.PIPELINE in mechanism.traits:
             replicas /= self.get_count("stages", workers // self.tensor)
-        return global_batch / (self.batch * replicas)
+        batch = self.batch
+        if "batch" in self.params:  # A measured run can have another batch than the prediction.
+            batch = parse_quantity(self.params["batch"], "batch", TERMS["batch"])
+        return global_batch / (batch * replicas)
 
     def count_doublings(self, workers: int) -> float:
         """Return how often the timed devices have to double to become `workers` devices."""

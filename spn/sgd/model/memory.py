@@ -50,6 +50,7 @@ class MemoryVerdict(StrEnum):
 
     FITS = "fits"
     TIGHT = "tight"
+    UNLIKELY = "unlikely to fit"
     DOES_NOT_FIT = "does not fit"
     UNKNOWN = "unknown"
 
@@ -98,6 +99,8 @@ class Memory:
             return MemoryVerdict.UNKNOWN
         if self.high <= (1 - HEADROOM) * capacity:
             return MemoryVerdict.FITS
+        if self.peak > capacity:
+            return MemoryVerdict.UNLIKELY
         return MemoryVerdict.TIGHT
 
     def has_room(self, capacity: float) -> bool:

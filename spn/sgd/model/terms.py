@@ -25,7 +25,7 @@ from spn.core.immutable import immutable
 from spn.core.result import Result
 from spn.lang.overrides import Setting
 from spn.sgd.errors import make_parameter_error
-from spn.sgd.hardware.cluster import FLOPS_KIND, MFU_KIND, parse_parameter
+from spn.sgd.hardware.cluster import FLOPS_KIND, MFU_KIND, UNEQUAL_NODES_HELP, parse_parameter
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.settings import Settings, convert_value, declare, list_kinds, parse_numbers
@@ -173,6 +173,9 @@ def parse_params(
     if "buffer" in params.keys() - declared and "switch_buffer" not in params:
         params["switch_buffer"] = params.pop("buffer")
     _reject_conflicts(params, declared)
+    if re.fullmatch(r"[\[(]?\d+(, ?\d+)+[\])]?", sizes := str(params.get("per_node"))):
+        message = f"per_node must be one number, got {sizes}"
+        raise make_parameter_error(message, help=UNEQUAL_NODES_HELP)
     params |= _convert_unequal_batches(params)
 
     names = [name for name in params if name in TERMS and name not in declared]
@@ -232,6 +235,12 @@ def _parse_term(name: str, value: Setting) -> Any:
         value = 1024 * int(context[1])  # as in "a context of 4k"
     if TERMS[name].startswith(("count", "number")):
         value = expand_suffix(value)
+    if name == "recompute" and value == "selective":  # Megatron's --recompute-granularity
+        raise make_parameter_error(
+            "recompute must be true (whole layers are recomputed) or false, got selective",
+            help="selective recomputation drops only the attention scores, as flash attention "
+            "does: give -p recompute=false -p flash_attention=true",
+        )
     parameter = parse_parameter(value, name, TERMS[name])
     if TERMS[name] == "bool":
         return bool(parameter.value)

@@ -42,7 +42,7 @@ from spn.sgd.model.scenario import (
     parameter_values,
     try_plans,
 )
-from spn.sgd.model.settings import Values
+from spn.sgd.model.settings import Values, parse_numbers
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
 from spn.sgd.prediction.intervals import list_own_times, summarise_result
 from spn.sgd.prediction.result import Breakdown, Prediction
@@ -178,7 +178,11 @@ def _split_step(
     """Return the parts of a step and its bottleneck, given its time on an `instant` network."""
     step_time = result["step_time"]
     means = find_own_means(inputs, plan.mechanism, plan.workers)
-    values = parameter_values(result) | means
+    values = {**parameter_values(result), **means}
+    if Trait.SERVER in plan.mechanism.traits and values.get("shards", 1) > 1:
+        # The servers update their parts at the same time, so the largest part decides.
+        sizes = parse_numbers(plan.configure(inputs).params.get("shard_size"), "shard_size")
+        values["update"] *= max(sizes) / sum(sizes) if sizes else 1 / values["shards"]
     local = min(local_time(values), step_time)
 
     def time_step(changes: dict[str, Setting]) -> float:

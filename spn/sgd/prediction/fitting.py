@@ -196,7 +196,7 @@ def _warn_unexplained(run: Run, modelled: float) -> Note:
         f"no plausible inputs explain all measured runs, so the intervals are wide: {run.plan.label} "
         f"took {format_time(run.step_time)} per step, and the "
         f"closest model takes {format_time(modelled)}. Check its mechanism and the given values, "
-        "or let the runs determine one of them, as in -p compute=fit"
+        "or let the runs determine one of these with -p NAME=fit"
     )
     return make_caveat(message, "W0809", abs(modelled / run.step_time - 1))
 

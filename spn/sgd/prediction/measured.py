@@ -12,6 +12,7 @@ which the net is built. docs/how-to/runs.md describes the formats.
 
 from __future__ import annotations
 
+import difflib
 import gzip
 import math
 import os
@@ -27,7 +28,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, closest_match, make_error
+from spn.core.errors import DataError, SpnError, make_error
 from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.immutable import immutable
@@ -587,7 +588,9 @@ def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
         for name in names:
             if name.startswith(word) and "_" not in name:
                 return name
-    return closest_match(column, names)
+    # A looser match would advise renaming `nodes` to `per_node`, or `model` to `delay`.
+    similar = difflib.get_close_matches(column.lower(), names, n=1, cutoff=0.75)
+    return similar[0] if similar else None
 
 
 def _error(path: StrPath, problem: str, help: str = "") -> SpnError:

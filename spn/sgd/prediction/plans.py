@@ -19,11 +19,12 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from spn.core.errors import require
+from spn.core.errors import AnalysisError, make_error, require
 from spn.core.formatting import count
 from spn.core.note import Note
 from spn.sgd.caveat import make_caveat
 from spn.sgd.errors import make_job_error, make_parameter_error
+from spn.sgd.hardware.cluster import UNEQUAL_NODES_HELP
 from spn.sgd.mechanism import Mechanism, find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan
@@ -91,6 +92,9 @@ def resolve_workers(
     """Return the requested or the default numbers of workers, in ascending order."""
     node = inputs.per_node
     replica = _count_replica(inputs, mechanisms)
+    _require_whole_nodes(
+        (run.workers for run in runs if "per_node" not in run.plan.overrides), node
+    )
     if workers is None and inputs.settings.slowdown:  # It has one value for each worker.
         workers = len(inputs.settings.slowdown) * inputs.tensor
     if workers is None:
@@ -108,13 +112,20 @@ def resolve_workers(
         f"multiples of {replica}, the devices that hold one copy of the model",
         partial_replicas,
     )
-    require(
-        may_skip or not partial_nodes,
-        "workers beyond one node",
-        f"multiples of per_node ({node})",
-        partial_nodes,
-    )
+    if not may_skip:
+        _require_whole_nodes(counts, node)
     return sorted(map(int, possible))
+
+
+def _require_whole_nodes(counts: Iterable[int], per_node: int) -> None:
+    for workers in counts:
+        if workers > per_node and workers % per_node:
+            fewer = workers - workers % per_node
+            message = (
+                f"{workers} workers do not fill whole nodes of {per_node} devices (per_node); "
+                f"the nearest numbers that do are {fewer} and {fewer + per_node}"
+            )
+            raise make_error(AnalysisError, "E0705", message, help=UNEQUAL_NODES_HELP)
 
 
 def _choose_workers(inputs: Inputs, mechanisms: Sequence[Mechanism], replica: int) -> set[int]:
@@ -163,7 +174,11 @@ def keep_global_batch(
             f"{uneven[0]} workers cannot divide the global batch of {global_batch:,.0f} into whole "
             f"passes of {inputs.batch:g}"
         )
-        help = "global_batch must be a multiple of batch times the data-parallel workers"
+        help = (
+            "global_batch must be a multiple of batch times the data-parallel workers, so give a "
+            "batch that suits the most workers. Runs with another batch need a CSV file with a "
+            "column batch"
+        )
         raise make_parameter_error(message, help=help)
     too_few = [n for n in counts if n not in uneven and passes(mechanisms[0], n) > MAX_PASSES]
     possible = [n for n in counts if n not in uneven and n not in too_few]

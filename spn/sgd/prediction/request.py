@@ -18,7 +18,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from spn.core.errors import require, suggest
+from spn.core.errors import ModelError, require, suggest
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
@@ -156,7 +156,19 @@ def _parse_rates(bandwidth: object) -> list[Any]:
         return [bandwidth]
     rates = split_values(bandwidth)
     require(bool(rates), "bandwidth", "at least one rate", rates)
-    return [parse_quantity(rate, "bandwidth", SETTINGS["bandwidth"]) for rate in rates]
+    return [_parse_rate(rate) for rate in rates]
+
+
+def _parse_rate(rate: Any) -> float:
+    try:
+        return parse_quantity(rate, "bandwidth", SETTINGS["bandwidth"])
+    except ModelError:
+        if not os.path.isfile(str(rate)):
+            raise
+    raise make_parameter_error(
+        f"bandwidth must be a rate such as 25Gbit/s, but {rate} is a file",
+        help=f"give the output of iperf3 or nccl-tests like a trace: spn predict TRACE {rate}",
+    )
 
 
 def _is_unknown(value: object) -> bool:

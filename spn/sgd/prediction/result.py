@@ -183,7 +183,8 @@ class Prediction(ResultTable):
     ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device). That is the
     larger of ``backward_memory`` and ``update_memory``. ``to_pandas()`` and ``to_dict()`` add its
     range from ``memory_low`` to ``memory_high``, its ``memory_largest_part``, and the
-    ``memory_verdict`` on that range: "fits", "tight", "does not fit" or "unknown".
+    ``memory_verdict`` on that range: "fits", "tight", "unlikely to fit", "does not fit" or
+    "unknown".
     If training pauses, for example to evaluate the model, ``pauses`` is the part of ``duration`` that
     is spent in pauses, and ``steps_per_pause`` is the mean number of steps from one to the next.
     Given measured runs, ``to_pandas()`` adds ``measured_steps`` and their relative leave-one-out

@@ -2,8 +2,9 @@
 
 :mod:`spn.sgd.model.memory` estimates two peaks: in the backward pass, which holds the activations,
 and in the update, which holds the optimizer's temporary values. Its *verdict* compares the range of
-the larger peak with the capacity of a device: "fits", "tight", "does not fit" or "unknown". This
-module only presents that estimate, and names the inputs that would decide an unknown verdict.
+the larger peak with the capacity of a device: "fits", "tight", "unlikely to fit", "does not fit" or
+"unknown". This module only presents that estimate, and names the inputs that would decide an unknown
+verdict.
 """
 
 from __future__ import annotations
@@ -109,8 +110,8 @@ def describe_peak(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: 
 
 def _explain_verdict(inputs: Inputs, memory: Memory, capacity: float) -> str:
     verdict = memory.judge(capacity)
-    if verdict is MemoryVerdict.TIGHT and memory.peak > capacity:
-        return "The job probably does not fit, although the low end of that range would."
+    if verdict is MemoryVerdict.UNLIKELY:
+        return "The job is unlikely to fit, although the low end of that range would."
     if verdict is MemoryVerdict.TIGHT:
         return "That is tight: the job may not fit, so try it first."
     if verdict is not MemoryVerdict.UNKNOWN:

@@ -158,13 +158,17 @@ def test_doubtful_iperf(tmp_path):
         ("gradient_accumulation_steps", "name it accumulation"),
         ("bucket_cap_mb", "name it bucket"),
         ("precision", "ignored: precision"),
+        ("gpus_per_node", "name it per_node"),
+        ("nodes", "ignored: nodes"),
+        ("model", "ignored: model"),
+        ("data", "ignored: data"),
         ("run_id", None),
         ("Notes", None),
     ],
 )
 def test_ignored_columns_are_named(tmp_path, column, warning):
     (tmp_path / "runs.csv").write_text(f"workers,step_time,{column}\n2,0.5,4\n")
-    names = {"workers", "step", "accumulation", "bucket"}
+    names = {"workers", "step", "accumulation", "bucket", "per_node", "delay", "update"}
     _, warnings = read_runs(tmp_path / "runs.csv", [find_mechanism("all-reduce")], names)
     assert [warning in text for text in warnings] == [True] * bool(warning)
 

@@ -156,9 +156,16 @@ def test_verdict_rests_on_the_range(tmp_path):
     config = write_config(tmp_path, LLAMA)
     row = estimate(PASS, config)
     low, high = row["memory_low"], row["memory_high"]
-    capacities = 0.99 * low, 1.01 * low, high, 1.07 * high
+    capacities = (
+        0.99 * low,
+        1.01 * low,
+        0.99 * row["memory"],
+        1.01 * row["memory"],
+        high,
+        1.07 * high,
+    )
     verdicts = [estimate(PASS | {"memory": size}, config)["memory_verdict"] for size in capacities]
-    assert verdicts == ["does not fit", "tight", "tight", "fits"]
+    assert verdicts == ["does not fit", *2 * ["unlikely to fit"], "tight", "tight", "fits"]
 
 
 def test_fused_loss(tmp_path):

@@ -162,3 +162,25 @@ def test_a_guess_is_true_or_false(tmp_path):
     (file := tmp_path / "lab.toml").write_text('[network]\nbandwidth = "1 GB/s"\nguess = "no"')
     with pytest.raises(spn.DataError, match="guess must be true or false"):
         spn.read_cluster(file)
+
+
+def test_servers_share_the_time_of_the_update_in_the_parts_of_a_step():
+    """Each of 4 servers needs 50 ms, and its link carries 8 × 25 MB in each direction in 160 ms."""
+    job = {"compute": 0.1, "update": 0.2, "size": "100 MB", "shards": 4, "spread": 0}
+    job |= {"sharing": "ideal", "exact": "all"}
+    table = spn.predict(
+        mechanism="sync-ps", workers=8, bandwidth="10 Gbit/s", params=job, seed=1, n_jobs=1
+    )
+    parts = table.breakdowns[0].parts
+    assert parts["compute"] == pytest.approx(0.15)
+    assert parts["network"] == pytest.approx(0.32, rel=0.05)
+
+
+def test_a_run_reaches_the_global_batch_with_its_own_batch():
+    """32 samples at 16 per second take 2 s, whichever batch the prediction has."""
+    runs = pd.DataFrame({"workers": [1, 2], "batch": [32, 16], "samples_per_s": [16, 25]})
+    job = {"size": "100 MB", "global_batch": 32, "batch": 4}
+    table = spn.predict(
+        workers=8, bandwidth="10 Gbit/s", params=job, measured=runs, seed=1, **QUICK
+    )
+    assert [run.step_time for run, _ in table.runs] == pytest.approx([2, 32 / 25])

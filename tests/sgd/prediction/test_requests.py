@@ -178,3 +178,42 @@ def test_a_plan_counts_declared_passes_and_reports_unused_values():
     )
     assert plan.best["global_batch"] == 4 * 4 * 8
     assert "parameter slow_factor has no effect" in str(plan)
+
+
+def test_a_benchmark_given_as_the_bandwidth_is_sent_to_the_traces(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "out").mkdir()
+    for name in ("iperf.json", "out/iperf.json", "./nccl.txt"):
+        (tmp_path / name).write_text("{}")
+        with pytest.raises(spn.SpnError, match=f"spn predict TRACE {name}"):
+            predict(params={"compute": 1, "size": 1e9}, bandwidth=name)
+
+
+def test_selective_recomputation_is_explained():
+    with pytest.raises(spn.SpnError, match="-p recompute=false -p flash_attention=true"):
+        predict(params=JOB | {"recompute": "selective"})
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"params": JOB | {"per_node": 8}, "workers": 12},
+        {"params": JOB | {"per_node": 8}, "measured": {12: 2.0}},
+        {"params": JOB | {"per_node": "8,4"}},
+        {"params": JOB | {"per_node": [8, 4]}},
+    ],
+)
+def test_unequal_nodes_are_given_an_approximation(options):
+    with pytest.raises(spn.SpnError, match="-p per_node=6 --workers 12"):
+        predict(**options)
+
+
+def test_a_cluster_of_unequal_nodes_is_given_the_same_approximation(tmp_path):
+    file = tmp_path / "lab.toml"
+    file.write_text('[node]\ndevices = [8, 4]\nbandwidth = "100 GB/s"')
+    with pytest.raises(spn.SpnError, match="-p per_node=6 --workers 12"):
+        spn.read_cluster(file)
+    advised = predict(
+        params={"compute": 1, "size": 1e9, "per_node": 6}, workers=12, cluster="a100-efa"
+    )
+    assert list(advised["workers"]) == [12]
