@@ -110,6 +110,7 @@ nav:
           - reference/errors/files.md
           - reference/errors/commands.md
           - reference/errors/warnings.md
+      - reference/limits.md
       - reference/stability.md
       - reference/architecture.md
   - Theory:

@@ -43,6 +43,58 @@ def test_the_tables_of_the_readme_fit_a_terminal() -> None:
     assert max(map(len, rules)) <= 80
 
 
+def find_row(markdown: str, label: str) -> list[str]:
+    """Return the cells of the row of a table that begins with `label`."""
+    for line in markdown.splitlines():
+        cells = [cell.strip() for cell in line.strip("|").split("|")]
+        if cells[0] == label:
+            return cells
+    raise AssertionError(f"no row begins with {label}")
+
+
+def read_accuracy(section: str, label: str) -> tuple[str, str, str, str]:
+    """Return the error, the baseline's error, the covered runs and the half-width of a validation."""
+    page = (ROOT / "docs/validation.md").read_text(encoding="utf-8")
+    cells = find_row(page.partition(f"<!-- {section} -->")[2].partition("<!-- end -->")[0], label)
+    if section == "gpu":
+        covered, width = cells[3].split(" covered, median half-width ")
+        return cells[4], cells[6], covered, width
+    if section == "scaling":
+        _, points, error, baseline, share, width, _ = cells
+        covered_points = round(int(points) * float(share.removesuffix(" %")) / 100)
+        return error, baseline, f"{covered_points} of {points}", width
+    _, error, _, baseline, covered, width = cells
+    return error, baseline, covered, width
+
+
+# For each row of the README's table: its link, and the generated table and row that it summarises.
+ACCURACY_ROWS = {
+    "real-architectures": ("architectures", "all"),
+    "later-recordings": ("later", "all"),
+    "slow-links-and-shallow-queues": ("slow_links", "deep queue"),
+    "gpu-jobs": ("gpu", "mean absolute error"),
+    "published-runs-with-and-without-small-runs": ("scaling", "scaling series, from one device"),
+}
+
+
+def test_the_accuracy_table_of_the_readme_repeats_the_validation() -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    rows = dict(re.findall(r"(?m)^\| \[.*\]\(docs/validation.md#(.*?)\) \| (.*) \|$", readme))
+    assert rows.keys() == ACCURACY_ROWS.keys()
+    errors = []
+    for anchor, source in ACCURACY_ROWS.items():
+        error, baseline, covered, width = read_accuracy(*source)
+        errors.append(float(error.split()[0]))
+        expected = [round_error(error), round_error(baseline), covered, f"±{width}"]
+        assert [cell.split(" (")[0] for cell in rows[anchor].split(" | ")] == expected
+    assert f"errors are {min(errors):.0f} to {max(errors):.0f} %" in " ".join(readme.split())
+
+
+def round_error(cell: str) -> str:
+    """Keep two digits of a mean error, so that "19.8 % (+43 %)" becomes "20 %"."""
+    return f"{float(cell.split(maxsplit=1)[0]):#.2g}".removesuffix(".") + " %"
+
+
 def list_recipes() -> dict[str, str]:
     """Return the model text that the cookbook shows for each bundled file."""
     cookbook = (ROOT / "docs/cookbook.md").read_text(encoding="utf-8")
