@@ -48,7 +48,7 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
     if ends and is_long_run:
         yield (
             "Long-run values describe that end. To study the time before it, add --horizon TIME, "
-            "or measure the `time until` a condition holds."
+            "or measure `E(time until CONDITION)`."
         )
 
 

@@ -307,6 +307,8 @@ def _list_all_candidates(
             if batches := _list_batches(inputs, reference, request.workers):
                 candidates += list_candidates(network_basis, name, searched, batches)
     if not candidates:
+        if request.workers is not None:  # This rejects sizes that fill no whole nodes.
+            resolve_workers(reference, [], request.workers, ())
         size = reference.terms.global_batch
         batch = f"the global_batch of {size:,.0f} samples" if size else "the batch"
         message = (

@@ -569,8 +569,8 @@ def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterato
     for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
         if name := _match_parameter(column, parameters):
             yield (
-                f"column {column} of the measured runs is ignored: name it {name} to set that "
-                "parameter"
+                f"column {column} of the measured runs is ignored: if it holds the parameter "
+                f"{name}, name it {name}"
             )
         else:
             others.append(column)

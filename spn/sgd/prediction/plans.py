@@ -92,9 +92,7 @@ def resolve_workers(
     """Return the requested or the default numbers of workers, in ascending order."""
     node = inputs.per_node
     replica = _count_replica(inputs, mechanisms)
-    _require_whole_nodes(
-        (run.workers for run in runs if "per_node" not in run.plan.overrides), node
-    )
+    _require_whole_nodes((run.workers for run in runs), node, "workers of a measured run")
     if workers is None and inputs.settings.slowdown:  # It has one value for each worker.
         workers = len(inputs.settings.slowdown) * inputs.tensor
     if workers is None:
@@ -113,16 +111,16 @@ def resolve_workers(
         partial_replicas,
     )
     if not may_skip:
-        _require_whole_nodes(counts, node)
+        _require_whole_nodes(counts, node, "workers")
     return sorted(map(int, possible))
 
 
-def _require_whole_nodes(counts: Iterable[int], per_node: int) -> None:
+def _require_whole_nodes(counts: Iterable[int], per_node: int, subject: str) -> None:
     for workers in counts:
         if workers > per_node and workers % per_node:
             fewer = workers - workers % per_node
             message = (
-                f"{workers} workers do not fill whole nodes of {per_node} devices (per_node); "
+                f"{workers} {subject} do not fill whole nodes of {per_node} devices (per_node); "
                 f"the nearest numbers that do are {fewer} and {fewer + per_node}"
             )
             raise make_error(AnalysisError, "E0705", message, help=UNEQUAL_NODES_HELP)

@@ -208,6 +208,12 @@ def test_unequal_nodes_are_given_an_approximation(options):
         predict(**options)
 
 
+def test_a_plan_for_unequal_nodes_is_given_the_same_approximation():
+    job = JOB | {"per_node": 8, "batch": 4, "samples": 1e6}
+    with pytest.raises(spn.SpnError, match="-p per_node=6 --workers 12"):
+        spn.plan(params=job, workers=12, deadline="1 week", n_jobs=1)
+
+
 def test_a_cluster_of_unequal_nodes_is_given_the_same_approximation(tmp_path):
     file = tmp_path / "lab.toml"
     file.write_text('[node]\ndevices = [8, 4]\nbandwidth = "100 GB/s"')
