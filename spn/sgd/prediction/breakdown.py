@@ -179,7 +179,8 @@ def _split_step(
     step_time = result["step_time"]
     means = find_own_means(inputs, plan.mechanism, plan.workers)
     values = {**parameter_values(result), **means}
-    if Trait.SERVER in plan.mechanism.traits and values.get("shards", 1) > 1:
+    has_several_servers = Trait.SERVER in plan.mechanism.traits and values.get("shards", 1) > 1
+    if has_several_servers and "update" in values:
         # The servers update their parts at the same time, so the largest part decides.
         sizes = parse_numbers(plan.configure(inputs).params.get("shard_size"), "shard_size")
         values["update"] *= max(sizes) / sum(sizes) if sizes else 1 / values["shards"]

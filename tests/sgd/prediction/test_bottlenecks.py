@@ -176,6 +176,27 @@ def test_servers_share_the_time_of_the_update_in_the_parts_of_a_step():
     assert parts["network"] == pytest.approx(0.32, rel=0.05)
 
 
+def test_a_mechanism_with_several_servers_need_not_declare_an_update(tmp_path):
+    (file := tmp_path / "own.spn").write_text("""
+        param workers : count = 4
+        param shards : count = 2
+        param compute : time = 100 ms
+        param size : bytes = 10 MB
+        param bandwidth : bytes/s = 1 Gbit/s
+        traits server, asynchronous
+        place idle = workers
+        place ready
+        timed work : idle -> ready ~ exp(mean = compute)  servers inf
+        timed send : ready -> idle ~ exp(mean = size / shards / bandwidth)  servers 1
+        measure steps = throughput(send)
+    """)
+    job = {"compute": 0.1, "size": "10 MB"}
+    table = spn.predict(
+        mechanism=file, workers=4, bandwidth="1 Gbit/s", params=job, seed=1, n_jobs=1
+    )
+    assert table.breakdowns[0].parts["compute"] == pytest.approx(0.1)
+
+
 def test_a_run_reaches_the_global_batch_with_its_own_batch():
     """32 samples at 16 per second take 2 s, whichever batch the prediction has."""
     runs = pd.DataFrame({"workers": [1, 2], "batch": [32, 16], "samples_per_s": [16, 25]})
