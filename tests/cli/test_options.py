@@ -24,6 +24,7 @@ PRINTED_BY = {
     "": " ".join(COMMANDS),
     "recorder": "record",
     **{f"cli/{name}": name for name in COMMANDS},
+    "cli/answer": "solve simulate",
     "cli/command": "solve simulate compare sensitivity",
     "core/budget": f"{SOLVING} simulate",
     "core/result": "solve simulate compare",
