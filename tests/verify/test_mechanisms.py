@@ -58,12 +58,20 @@ def test_against_an_independent_simulator(name, rule):
     )
 
 
-@pytest.mark.parametrize(("name", "workers"), [("local_sgd", 1024), ("backup_workers", 256)])
-def test_a_large_barrier_does_not_seem_to_drift(name, workers):
+@pytest.mark.parametrize(
+    ("name", "workers", "notes"),
+    [
+        ("local_sgd", 1024, []),
+        # One worker is a backup, so each round discards 1 of 256 gradients.
+        ("backup_workers", 256, ["0.39 % of the gradients are discarded by cancel"]),
+    ],
+)
+def test_a_large_barrier_does_not_seem_to_drift(name, workers, notes):
     result = spn.simulate(
         spn.load(f"sgd/{name}.spn", workers=workers), seed=1, n_jobs=1, max_firings=20_000_000
     )
-    assert result.converged and not list(result.warnings())
+    assert result.converged
+    assert list(result.warnings()) == notes
 
 
 @pytest.mark.parametrize(
