@@ -116,31 +116,33 @@ def model_files(texts: Iterable[str], *, with_libraries: bool = True) -> list[Pa
 
 
 def parse_assignments(texts: Iterable[str] | None, code: str = "E0903") -> dict[str, str]:
-    """Parse ``name=value`` texts with distinct names."""
+    """Parse ``name=value`` texts with distinct names, which may be in backquotes."""
     values: dict[str, str] = {}
     for text in texts or ():
-        match = re.fullmatch(r"\s*([^\W\d][\w.\[\]]*)\s*=\s*(.*\S)\s*", text)
+        match = re.fullmatch(r"\s*(`[^`]+`|[^\W\d][^=]*?)\s*=\s*(.*\S)\s*", text)
         if not match:
             raise make_error(ModelError, code, f"expected name=value, got {text!r}")
-        if match[1] in values:
+        name = match[1].replace("`", "")
+        if name in values:
             raise make_error(ModelError, code, f"{match[1]} is set twice")
-        values[match[1]] = match[2]
+        values[name] = match[2]
     return values
 
 
 def parse_names(text: str) -> list[str]:
-    """Split at commas outside brackets, as in ``steps,busy[1,2]``."""
+    """Split at commas outside brackets and backquotes, as in ``steps,busy[1,2]``."""
     parts = [""]
     depth = 0
+    is_quoted = False
     for character in text:
-        if character in "([":
-            depth += 1
-        elif character in ")]":
-            depth -= 1
-        if character == "," and not depth:
+        if character == "`":
+            is_quoted = not is_quoted
+        elif character == "," and not depth and not is_quoted:
             parts.append("")
         else:
             parts[-1] += character
+            if not is_quoted:
+                depth += (character in "([") - (character in ")]")
     return [part.strip() for part in parts]
 
 
