@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
+from itertools import starmap
 
 from spn.core.errors import Diagnostic, suggest_closest
 from spn.core.expr.dimensions import NUMBER, Dimension
@@ -28,8 +29,18 @@ from spn.core.expr.nodes import (
     walk,
 )
 from spn.core.immutable import immutable
+from spn.core.net.enabling import express_entries
 from spn.core.net.folding import Unfoldable
-from spn.core.net.model import INFINITE, ArcKind, Net, Timed
+from spn.core.net.model import (
+    FLUSH,
+    INFINITE,
+    INPUT,
+    OUTPUT,
+    Net,
+    Timed,
+    cached_by_net,
+    find_arc_places,
+)
 from spn.core.net.names import name_alternatives
 from spn.core.source import Span
 
@@ -109,7 +120,8 @@ class Utilisation(Atom):
 class Sojourn(Atom):
     """Mean time in seconds that a token spends in a place.
 
-    By Little's law, this is the mean token count divided by the rate of token arrivals.
+    By Little's law, this is the mean token count divided by the rate of token arrivals. A token
+    that a firing takes and puts back has not left the place, and does not arrive again.
 
     Attributes
     ----------
@@ -384,7 +396,8 @@ def ratio(atom: Atom, net: Net) -> Ratio:
         case Utilisation(target=name):
             return _utilisation(name, net)
         case Sojourn(place=p):
-            return Ratio((TimeAverage(Tokens(p)),), _inflow(p, net))
+            entries = tuple(starmap(FiringRate, express_entries(net, p).items()))
+            return Ratio((TimeAverage(Tokens(p)),), entries)
         case Staleness(value=v, quantile=None):
             return Ratio((GradientRate(v),), (GradientRate(),))
         case Discarded():
@@ -404,13 +417,22 @@ def _utilisation(name: str, net: Net) -> Ratio:
     return Ratio((LinkRate(name),), factor=1.0 / float(link.capacity))
 
 
-def _inflow(place: str, net: Net) -> tuple[Reward, ...]:
-    return tuple(
-        FiringRate(t.name, arc.multiplicity)
-        for t in net.transitions
-        for arc in t.arcs
-        if arc.kind is ArcKind.OUTPUT and arc.place == place
-    )
+def find_self_loop_measures(measures: Iterable[Measure], net: Net) -> list[str]:
+    """Return the measures with the sojourn time of a place to which some firing returns a token."""
+    return [
+        m.name
+        for m in measures
+        if any(
+            isinstance(atom, Sojourn) and atom.place in _find_self_loops(net)
+            for atom in atoms(m.body)
+        )
+    ]
+
+
+@cached_by_net
+def _find_self_loops(net: Net) -> set[str]:
+    loops = (find_arc_places(t, INPUT, FLUSH) & find_arc_places(t, OUTPUT) for t in net.transitions)
+    return set().union(*loops)
 
 
 def accumulated_reward(passage: Passage) -> TimeAverage | FiringRate:

@@ -107,6 +107,26 @@ def express_after(expression: Node, arcs: Sequence[Arc]) -> Node:
     return fold(map_expression(expression, count))
 
 
+def express_entries(net: Net, place: str) -> dict[str, Node]:
+    """Return the number of new tokens that a firing brings to a place, for each transition that can.
+
+    A token that the firing takes and puts back has not left the place, and is not new.
+    """
+    entries = {}
+    for t in net.transitions:
+        kinds = {arc.kind for arc in t.arcs if arc.place == place}
+        if ArcKind.OUTPUT not in kinds:
+            continue
+        count = _total_multiplicities(t, ArcKind.OUTPUT)[place]
+        taken = Tokens(place) if ArcKind.FLUSH in kinds else _inputs(t).get(place)
+        if taken == count:
+            continue
+        count = fold(count if taken is None else call("max", count - taken, 0))
+        if count != as_node(0):
+            entries[t.name] = count
+    return entries
+
+
 def _inhibitor_condition(arc: Arc) -> Node:
     """Return the condition of an inhibitor arc; multiplicity 0 never inhibits."""
     below = Tokens(arc.place) < arc.multiplicity

@@ -48,8 +48,9 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.components import map_expressions
+from spn.core.net.enabling import express_entries
 from spn.core.net.folding import Aggregate, ReplicaClass
-from spn.core.net.model import INPUT, OUTPUT, Net, Place, Timed, Transition, timed_transitions
+from spn.core.net.model import INPUT, Net, Place, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import expand, running_clocks
 from spn.core.net.queues import find_fifo_inputs, has_shared_queue
 from spn.core.net.token_clocks import is_ageing
@@ -198,13 +199,8 @@ class _Representatives:
         raise NotFoldableError("a measure follows single tokens")
 
     def _apply_littles_law(self, place: str) -> Node:
-        inflows = (
-            (t.name, arc.multiplicity)
-            for t in self.unfolded.transitions
-            for arc in t.arcs
-            if arc.kind is OUTPUT and arc.place == place
-        )
-        return Average(Tokens(place)) / _sum_rewards(inflows)
+        entries = express_entries(self.unfolded, place)
+        return Average(Tokens(place)) / _sum_rewards(entries.items())
 
     def _fold_name(self, name: str) -> str:
         if name not in self.members:
