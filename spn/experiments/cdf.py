@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from fractions import Fraction
+from itertools import pairwise
 from numbers import Real
 from typing import Any
 
@@ -18,6 +19,7 @@ from spn.core.model import validate_model
 from spn.core.note import GROWTH_KINDS
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, split_result
+from spn.experiments.histogram import assert_sums_to_one
 from spn.experiments.transient import choose_time_unit, merge_point_notes, round_up
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
@@ -62,7 +64,8 @@ def cdf(
     Returns
     -------
     ResultTable
-        The measure ``probability`` over the coordinate ``time``.
+        The measure ``probability`` over the coordinate ``time``. ``details["beyond"]`` is the
+        probability of a time beyond the last, which includes an infinite one.
 
     Raises
     ------
@@ -108,6 +111,7 @@ def cdf(
     result = evaluate(bodies, **targets | options)
     result = merge_point_notes(result, list(times))
     result = replace(result, measures={name: _clip(e) for name, e in result.measures.items()})
+    beyond = _find_remainder(result)
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}
     )
@@ -116,8 +120,22 @@ def cdf(
         method=result.method,
         times=table["time"],
         shares=table["probability"],
+        beyond=beyond,
         half_widths=[e.error for e in result.measures.values()],
     )
+
+
+def _find_remainder(result: Result) -> float:
+    """Return the probability beyond a curve, and check that it completes a distribution."""
+    points = [Estimate(value=0.0), *result.measures.values()]
+    # A curve that falls anywhere, or passes 1, makes the sizes of its steps sum to more than one.
+    steps = [
+        replace(b, value=abs(b.value - a.value), error=2 * ((a.error or 0) + (b.error or 0)))
+        for a, b in pairwise(points)
+    ]
+    remainder = max(1 - points[-1].value, 0.0)
+    assert_sums_to_one(steps, result, remainder)
+    return remainder
 
 
 def _clip(estimate: Estimate) -> Estimate:

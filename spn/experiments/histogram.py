@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import partial
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Any
 
 import numpy as np
@@ -20,7 +20,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import Average, Measure, Staleness
 from spn.core.model import Model, validate_model
 from spn.core.note import Note, NoteKind, separate_point_notes
-from spn.core.result import Result
+from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, split_result
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control
@@ -40,6 +40,7 @@ PRECISION = 0.002  # target half-width of the confidence interval of each probab
 # For SSP with 16 workers, a half-width of 0.002 can take more than 100 million firings.
 STALENESS_PRECISION = 0.01
 PILOT_SEED = 0  # An exact result must have the same rows every time.
+SUM_TOLERANCE = 1e-6  # The shares of a simulation come from one sample, so they too sum to one.
 TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
@@ -64,7 +65,7 @@ def histogram(
         99th percentile and the discarded share are then in ``summary`` and in ``details``.
     bins : int or sequence of float, optional
         The maximum number of bins (default 40), or their edges. Each value gets its own bin if
-        there are few enough. Values outside the edges get two further bins.
+        there are few enough. Further bins collect all other values, so the probabilities sum to one.
     method : str
         As for :func:`spn.solve`. By default, the net is simulated only if no exact method applies.
     precision : float, optional
@@ -128,8 +129,8 @@ def histogram(
     if not isinstance(average, Staleness):
         _reject_divergence(average, text, result, model)
     estimates = [result.measures[m.name] for m in measures]
-    filled = [k for k, e in enumerate(estimates) if e.value != 0] or [0, len(ranges) - 1]
-    used = range(filled[0], filled[-1] + 1)
+    assert_sums_to_one(estimates, result)
+    used = _list_shown_bins(ranges, estimates)
     table = split_result(
         result, "probability", {f"bin {k}": {text: _label(ranges[k])} for k in used}
     )
@@ -178,6 +179,17 @@ def solve_shares(model: Model, method: str, precision: float, options: Mapping[s
         message = "some probabilities rest on a few episodes, so their intervals are rough"
         notes.append(Note(message, NoteKind.UNRELIABLE_INTERVAL))
     return replace(result, notes=tuple(notes))
+
+
+def assert_sums_to_one(shares: Sequence[Estimate], result: Result, rest: float = 0.0) -> None:
+    """Check that a distribution is complete, if its unlisted values have the probability `rest`.
+
+    Shares that are undefined or have not converged claim nothing.
+    """
+    total = math.fsum(e.value for e in shares) + rest
+    allowed = SUM_TOLERANCE + sum(e.error or 0 for e in shares if not e.confidence)
+    is_wrong = result.converged and abs(total - 1) > allowed
+    assert not is_wrong, f"the probabilities of a distribution sum to {total}"
 
 
 def _check_bins(bins: object) -> None:
@@ -249,18 +261,18 @@ def _choose_bins(
     support = find_support()
     low = support.values[0]
     high = support.values[-1]
-    values = (
-        [float(x) for x in range(round(low), round(high) + 1)]
-        if support.is_integer and high - low < max_bins
-        else list(support.values)
-    )
+    values = [*support.values] if support.is_integer else _drop_rounding_errors(support.values)
+    if support.is_integer and (not support.complete or high - low < max_bins):
+        # The integers that a trial run has missed are possible too, and the lowest get own bins.
+        integers = map(float, range(round(low), round(high) + 1))
+        missed = (x for x in integers if x not in support.values)
+        values = sorted([*values, *islice(missed, max(0, max_bins - len(values)))])
     if len(values) <= max_bins and (support.complete or support.is_integer):
-        singles = [_Range(x, x, single=True) for x in values]
-        return (
-            singles
-            if support.complete
-            else [_Range(-math.inf, low), *singles, _Range(high + 1, math.inf)]
-        )
+        ranges = [_Range(x, x, single=True) for x in values]
+        if not support.complete:
+            ends = pairwise([-math.inf, *values, math.inf])
+            ranges += [_Range(a + 1, b) for a, b in ends if a + 1 < b]
+        return sorted(ranges, key=lambda r: r.low)
     width = (high - low) / max_bins or 1.0
     if support.is_integer:
         width = math.ceil((high - low + 1) / max_bins)
@@ -270,13 +282,26 @@ def _choose_bins(
     return [_Range(a, b) for a, b in pairwise([-math.inf, *edges, math.inf])]
 
 
+def _drop_rounding_errors(values: Sequence[float]) -> list[float]:
+    """Keep one of sorted values such as 0.3 and 0.1 + 0.2, which the same bin covers."""
+    later = (b for a, b in pairwise(values) if not math.isclose(a, b, rel_tol=TOLERANCE / 2))
+    return [values[0], *later]
+
+
+def _list_shown_bins(ranges: Sequence[_Range], estimates: Sequence[Estimate]) -> list[int]:
+    """Leave out the empty bins at both ends, and all empty ones between scattered values."""
+    filled = [k for k, e in enumerate(estimates) if e.value != 0] or [0, len(ranges) - 1]
+    is_scattered = any(r.single for r in ranges) and not all(r.single for r in ranges[1:-1])
+    return filled if is_scattered else list(range(filled[0], filled[-1] + 1))
+
+
 def _share(average: Average | Staleness, r: _Range) -> Average | Staleness:
     """Build the measure P(low <= expression < high), or P(expression = low) if ``r.single``."""
     return replace(average, value=_build_condition(average.value, r))
 
 
 def _build_condition(e: Node, r: _Range) -> Node:
-    if r.single and r.low.is_integer():
+    if r.single and is_integer_valued(e):
         return Binary(BinaryOp.EQ, e, _number(r.low))
     if r.single:
         slack = TOLERANCE * abs(r.low)

@@ -27,7 +27,7 @@ from spn.core.net.model import name_tokens
 from spn.core.note import Note
 from spn.core.result import WIDE_INTERVAL, Estimate, Result
 from spn.core.result_table import ResultTable, split_result
-from spn.experiments.histogram import PILOT_SEED, solve_shares
+from spn.experiments.histogram import PILOT_SEED, assert_sums_to_one, solve_shares
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
 from spn.simulation.history import path
@@ -118,7 +118,8 @@ def stationary(
         # Smaller differences from 1 are within the tolerance of the solvers.
         unlisted = max(0.0, round(1 - math.fsum(table["probability"]), 10))
         summary += f" The others together have about {number(unlisted, 3)}."
-    estimates = (result.measures[name] for name in listed)
+    estimates = [result.measures[name] for name in listed]
+    assert_sums_to_one(estimates, result, unlisted)
     is_wide = any(e.confidence and (e.half_width or 0) > WIDE_INTERVAL * e.value for e in estimates)
     if is_wide and result.converged and not options.get("horizon"):
         note = (

@@ -1,5 +1,9 @@
 """Simulated distribution functions of passage times, against the exact solver."""
 
+import math
+
+import pytest
+
 import spn
 
 QUEUE = """units none  place q capacity 12
@@ -46,3 +50,9 @@ def test_intervals_stay_between_zero_and_one():
     assert 0 == first.low == first.value < first.high and last.low < last.value == last.high == 1
     (series,) = spn.plot(table).charts[0].series
     assert min(series.low) == 0 and max(series.high) == 1
+
+
+def test_remainder_completes_the_distribution() -> None:
+    model = spn.parse("place up = 1  timed fail : up -> ~ exp(rate = 1/s)")
+    table = spn.cdf(model, "time until #up == 0", until=2)
+    assert table.details["beyond"] == pytest.approx(math.exp(-2))

@@ -133,3 +133,49 @@ def test_the_bins_cover_values_that_few_runs_reach() -> None:
         last = table.details["bins"][-1]
         assert (last["low"], last["single"]) == (9, True)
         assert last["share"] == pytest.approx(0.2, abs=0.05)  # 5 standard errors
+
+
+def list_bins(table):
+    return [
+        (b["low"], b["low"] + 1 if b["single"] else b["high"], b["share"])
+        for b in table.details["bins"]
+    ]
+
+
+def test_bins_cover_the_values_that_the_trial_run_missed() -> None:
+    """In an M/M/12 queue with a load of 10, P(at least k wait) is Erlang's C times (10/12)^k."""
+    model = spn.parse(
+        """place waiting order fifo, free = 12, talking
+        timed call       :               -> waiting ~ exp(rate = 200/h)
+        immediate answer : waiting, free -> talking
+        timed hang_up    : talking       -> free    ~ exp(mean = 3 min) servers inf"""
+    )
+    all_busy = 10**12 / math.factorial(12) * 6
+    erlang_c = all_busy / (all_busy + sum(10**k / math.factorial(k) for k in range(12)))
+    table = spn.histogram(model, "#waiting")
+    assert sum(table["probability"]) == pytest.approx(1)
+    for low, high, share in list_bins(table)[1:]:
+        assert share == pytest.approx(erlang_c * ((5 / 6) ** low - (5 / 6) ** high), rel=1e-4)
+
+
+@pytest.mark.parametrize("of", ["#q * #q", "100 * #q", "-7 * #q", "#q * #q | serve", "#q / 3"])
+@pytest.mark.parametrize("options", [{}, {"method": "simulate", "seed": 1, "precision": 0.02}])
+def test_scattered_values_sum_to_one(of, options) -> None:
+    table = spn.histogram(spn.parse(QUEUE), of, **options)
+    assert sum(table["probability"]) == pytest.approx(1)
+
+
+def test_empty_bins_between_scattered_values_are_left_out() -> None:
+    table = spn.histogram(spn.parse(QUEUE), "100 * #q")
+    assert list_bins(table)[:2] == [(0, 1, pytest.approx(0.5)), (100, 101, pytest.approx(0.25))]
+
+
+def test_values_that_differ_by_rounding_share_a_bin() -> None:
+    table = spn.histogram(spn.parse(POOL), "0.1 * #up + 0.1 * #down + 0.7 * #up - #up * 0.7")
+    assert table["probability"] == pytest.approx([1])
+
+
+def test_a_distribution_with_a_hole_is_never_returned(monkeypatch) -> None:
+    monkeypatch.setattr("spn.experiments.histogram._drop_rounding_errors", lambda x: x[1:])
+    with pytest.raises(AssertionError, match=r"sum to 0\.96"):
+        spn.histogram(spn.parse(POOL), "#up / 2")
