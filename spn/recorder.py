@@ -22,6 +22,8 @@ import itertools
 import json
 import math
 import os
+import re
+import shlex
 import shutil
 import signal
 import socket
@@ -881,6 +883,17 @@ def choose_folder(output: Path) -> Path:
     return folder
 
 
+def quote_folder(folder: Path) -> str:
+    """Write a folder as one argument for the shell."""
+    name = f"./{folder}" if str(folder).startswith("-") else str(folder)
+    if sys.platform != "win32":
+        return shlex.quote(name)
+    # PowerShell expands $ and ` within double quotes.
+    return (
+        name if re.fullmatch(r"[\w./\\:-]+", name) else '"' + re.sub("[$`]", r"`\g<0>", name) + '"'
+    )
+
+
 def record(command: list[str], output: str, warmup: int, steps: int, stop: bool) -> int:
     """Record a command and return its exit code. Raise OSError if it cannot be started."""
     folder = choose_folder(Path(output))
@@ -895,8 +908,7 @@ def record(command: list[str], output: str, warmup: int, steps: int, stop: bool)
         }
         code = run_command(command, environment)
     if any(folder.glob("rank*.gz")):
-        # Every shell accepts the double quotes that this puts around a name with spaces.
-        report(f"next, run `spn predict {subprocess.list2cmdline([folder])}`")
+        report(f"next, run `spn predict {quote_folder(folder)}`")
     else:
         needed = warmup + TIMED_BEFORE_PROFILE + 1 + steps
         report(

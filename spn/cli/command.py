@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -26,7 +27,7 @@ from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_
 from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import OPEN_QUESTION, DataError, Diagnostic, ModelError, make_error, suggest
-from spn.core.files import writable, write
+from spn.core.files import check_output, write
 from spn.core.note import Note
 from spn.core.shell import format_command
 from spn.solvers.auto.methods import METHODS
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
     from spn.core.result import Result
     from spn.core.result_table import ResultTable
     from spn.core.source import Source
+
+OUTPUTS = ("output", "plot", "draw", "trajectory")  # the fields that name output files
 
 
 def option(help: str, metavar: str | None = None, *names: str, **settings: Any) -> Any:
@@ -133,15 +136,17 @@ class Command:
         return {n: value for n in names if (value := getattr(self, n, None)) is not None}
 
     def check_outputs(self) -> None:
-        """Fail before any work if an output cannot be written or would overwrite an input."""
-        inputs = [
-            path for path in self._paths("file", "files", "params", "measured") if path.is_file()
-        ]
-        for target in self._paths("output", "plot", "draw", "checkpoint", "trajectory"):
-            writable(target)
-            if target.is_file() and any(target.samefile(path) for path in inputs):
-                message = f"cannot write {target}: it is an input of this command"
-                raise make_error(DataError, "E0914", message, help="choose another output file")
+        """Fail before any work if an output cannot be written, or is also the checkpoint."""
+        for target in self._paths(*OUTPUTS, "checkpoint"):
+            check_output(target)
+        for target, checkpoint in product(self._paths(*OUTPUTS), self._paths("checkpoint")):
+            if target.resolve() == checkpoint.resolve():
+                message = f"cannot write {target}: it is the checkpoint of this command"
+                raise make_error(DataError, "E0914", message, help="give another path")
+
+    def writes_files(self) -> bool:
+        """Return whether the command has work to finish even if nobody reads what it prints."""
+        return any(self._paths(*OUTPUTS))
 
     def _paths(self, *names: str) -> Iterator[Path]:
         for value in self.values(*names).values():

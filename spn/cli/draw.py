@@ -12,7 +12,9 @@ from spn.cli.codes import Code
 from spn.cli.command import Lossy, Method, ModelCommand, ModelFile, Precision, Seed, flag, option
 from spn.cli.inputs import model_file, parse_duration
 from spn.cli.terminal import echo, print_note, status
+from spn.core.errors import DataError, make_error
 from spn.core.files import write
+from spn.core.output_kinds import is_diagram
 
 MAX_EXPANDED = 16  # workers; with more, the overview is drawn without building the net
 MIN_LEGIBLE_SIZE = 5  # points; of names in a diagram that is scaled down
@@ -81,6 +83,9 @@ class Draw(ModelCommand):
     precision: Precision = None
     lossy: Lossy = False
 
+    def writes_files(self) -> bool:
+        return self.output != "-"
+
     def run(self) -> int:
         from spn.io.loading import load_unexpanded
         from spn.viz.diagram.dot import NAME_SIZE
@@ -123,6 +128,9 @@ class Draw(ModelCommand):
         stem = Path(self.file).stem + ("_gantt" if self.gantt else "")
         path = self.output or f"{stem}.{self.format or 'svg'}"
         form = choose_format(path, self.format)
+        if not self.output and Path(path).is_file() and not is_diagram(Path(path)):
+            message = f"cannot write {path}: it exists, and is not an earlier diagram"
+            raise make_error(DataError, "E0914", message, help="name the output with -o")
         write(drawing.render(form), path)
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")

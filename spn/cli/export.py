@@ -8,8 +8,7 @@ from typing import Annotated
 
 from spn.cli.codes import Code
 from spn.cli.command import ModelCommand, ModelFile, flag, option
-from spn.cli.terminal import echo, print_diagnostics, print_note
-from spn.core.files import write
+from spn.cli.terminal import echo, print_data, print_diagnostics, print_note
 
 
 @dataclass(kw_only=True)
@@ -46,9 +45,8 @@ class Export(ModelCommand):
         if self.output == "-":
             if others := ", ".join(filter(None, exported.files)):
                 print_note(f"the files {others} are written only if -o names a file")
-            echo(exported.files[""].removesuffix("\n"))
+            print_data(exported.files[""])
             return Code.OK
-        for file, text in exported.placed(Path(self.output)).items():
-            write(text.encode(), file)
+        for file in exported.save(Path(self.output)):
             echo(f"wrote {file}")
         return Code.OK

@@ -12,9 +12,9 @@ from typing import Annotated
 from spn.cli.codes import Code
 from spn.cli.command import ModelCommand, ModelFiles, flag
 from spn.cli.inputs import model_files
-from spn.cli.terminal import echo, print_diagnostics, print_error, print_note
+from spn.cli.terminal import echo, print_data, print_diagnostics, print_error, print_note
 from spn.core.errors import DataError, ModelError, SpnError, make_error
-from spn.core.files import decode_text, write
+from spn.core.files import create_output, decode_text
 from spn.core.formatting import count
 
 
@@ -38,6 +38,9 @@ class FormatFiles(ModelCommand):
     unroll: Annotated[
         bool, flag("--unroll", "Print the net with components and loops expanded.")
     ] = False
+
+    def writes_files(self) -> bool:
+        return not (self.check or self.stdout or self.unroll)
 
     def run(self) -> int:
         if (self.check or self.freeze) if self.unroll else (self.parameter or self.params):
@@ -71,7 +74,7 @@ class FormatFiles(ModelCommand):
         data = read_bytes(path) if path else sys.stdin.buffer.read()
         subject = path or decode_source(data, "<stdin>")
         if self.unroll:
-            sys.stdout.write(unroll_model(subject, params=self.overrides(subject))[1])
+            print_data(unroll_model(subject, params=self.overrides(subject))[1])
             if path:
                 self.load(path)  # for its warnings, such as a -p without effect
             return False
@@ -82,7 +85,7 @@ class FormatFiles(ModelCommand):
         before = decode_text(data)
         name = str(path or "stdin")
         if not self.check and (self.stdout or not path):
-            sys.stdout.write(after)
+            print_data(after)
         elif before != after and self.check:
             diff = difflib.unified_diff(
                 before.splitlines(), after.splitlines(), name, f"{name} (formatted)", lineterm=""
@@ -90,6 +93,7 @@ class FormatFiles(ModelCommand):
             echo("\n".join(diff) or f"{name}: line breaks would become \\n")
         elif before != after and path:
             line_break = "\r\n" if b"\r" in data else "\n"
-            write(after.replace("\n", line_break).encode(), path)
+            with create_output(path) as draft:
+                draft.write_bytes(after.replace("\n", line_break).encode())
             echo(f"formatted {path}")
         return before != after

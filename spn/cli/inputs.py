@@ -130,13 +130,14 @@ def parse_assignments(texts: Iterable[str] | None, code: str = "E0903") -> dict[
 
 
 def parse_names(text: str) -> list[str]:
-    """Split at commas outside brackets and backquotes, as in ``steps,busy[1,2]``."""
+    """Split at commas outside brackets, as in ``steps,busy[1,2]``. A name may be in backquotes."""
     parts = [""]
     depth = 0
     is_quoted = False
     for character in text:
         if character == "`":
             is_quoted = not is_quoted
+            parts[-1] += character if depth else ""
         elif character == "," and not depth and not is_quoted:
             parts.append("")
         else:

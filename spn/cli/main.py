@@ -9,15 +9,16 @@ import sys
 import threading
 import traceback
 from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 
 import typer
 
 from spn.cli.app import COMMANDS, build_app
 from spn.cli.codes import Code, error_code
 from spn.cli.command import Command
-from spn.cli.terminal import print_diagnostics, print_error, supervise
+from spn.cli.terminal import discard, print_diagnostics, print_error, status, supervise
 from spn.core.errors import RunInterruptedError, SpnError
+from spn.core.files import record_reads
 
 DEBUG = "SPN_DEBUG"
 
@@ -52,8 +53,12 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         with parser.make_context("spn", list(argv)) as context:
             command: Command = parser.invoke(context)
         command.check_outputs()
-        with supervise(command.time_limit()) if owns_process else nullcontext():
+        status.must_go_on = command.writes_files()
+        status.lost_output = None
+        with record_reads(), supervise(command.time_limit()) if owns_process else nullcontext():
             code = command.run()
+        if status.lost_output and code == Code.OK:
+            raise status.lost_output
         sys.stdout.flush()
         return code
     except typer.Exit as stop:
@@ -66,7 +71,7 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         print_error("interrupted")
         return Code.INTERRUPTED
     except BrokenPipeError:
-        _discard_output()
+        discard(sys.stdout)
         return Code.BROKEN_PIPE
     except SpnError as error:
         print_diagnostics(*error.diagnostics)
@@ -75,7 +80,7 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         print_error("out of memory", "use smaller parameter values, or simulate the model")
         return Code.FAILED
     except OSError as error:
-        _discard_output()
+        discard(sys.stdout)
         print_error(
             f"{error.filename}: {error.strerror}"
             if error.filename
@@ -103,12 +108,6 @@ def _prepare_streams() -> None:
             # Windows would write files and pipes in a code page that lacks λ and ≤.
             keeps_encoding = stream.isatty() or os.environ.get("PYTHONIOENCODING")
             stream.reconfigure(encoding=None if keeps_encoding else "utf-8", errors="replace")
-
-
-def _discard_output() -> None:
-    """Prevent a second error when the interpreter flushes stdout at exit."""
-    with suppress(OSError):
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 if __name__ == "__main__":

@@ -25,6 +25,8 @@ from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, make_error
+from spn.core.files import check_output
+from spn.core.output_kinds import OutputKind
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.result import Prediction
@@ -201,13 +203,13 @@ class Predict(PredictionCommand):
 
 
 def _check_output(path: str) -> None:
-    """Reject unknown formats early, and never let a simulated timeline replace a trace."""
-    from spn.simulation.timeline import replaceable
+    """Reject unknown formats, and files that must not be replaced, before the work."""
     from spn.viz.output import output_format
 
-    if not path.endswith(".spn") and output_format(path) == "json" and not replaceable(path):
-        message = f"cannot write {path}: it exists and is not a simulated timeline"
-        raise make_error(DataError, "E0914", message, help="choose another output file")
+    if path.lower().endswith(".json"):
+        check_output(path, OutputKind.TIMELINE)
+    elif not path.endswith(".spn"):
+        output_format(path)
 
 
 def _save(prediction: Prediction, path: str, command: str) -> list[Path]:

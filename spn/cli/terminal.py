@@ -22,6 +22,7 @@ from spn.cli.codes import Code
 from spn.core import budget
 from spn.core.display import ResultBlock, format_blocks, format_json
 from spn.core.errors import Diagnostic, render
+from spn.core.escapes import show_controls
 
 if TYPE_CHECKING:
     from spn.core.result import Estimate
@@ -50,6 +51,8 @@ class Status:
 
     def __init__(self) -> None:
         self.finishing = False  # Output files are being written, so the time limit is lifted.
+        self.must_go_on = False  # Files are to be written, even if the reader of a stream has gone.
+        self.lost_output: OSError | None = None
         self._text = ""
         self._fraction = math.nan
         self._estimates: Mapping[str, Estimate] = {}
@@ -93,7 +96,8 @@ class Status:
         ]
         if len(values) > MAX_VALUES:
             values[MAX_VALUES:] = [f"and {len(values) - MAX_VALUES} more"]
-        return wrap_prose(f"provisional: {', '.join(values)}", sys.stderr) if values else ""
+        text = show_controls(f"provisional: {', '.join(values)}")
+        return wrap_prose(text, sys.stderr) if values else ""
 
     @contextmanager
     def stage(self, text: str) -> Iterator[None]:
@@ -115,10 +119,11 @@ class Status:
 
     def print(self, text: str, stream: TextIO) -> None:
         """Print text, with colours if the stream shows them (see https://no-color.org)."""
-        with self._lock:
+        text = show_controls(text)
+        with self._lock, self._tolerate_loss(stream):
             self._erase()
             if not stream.isatty() or os.environ.get("NO_COLOR"):
-                print(text, file=stream)
+                print(text, file=stream, flush=self.must_go_on)
                 return
             from rich.console import Console
             from rich.text import Text
@@ -128,12 +133,22 @@ class Status:
                 styled.highlight_regex(f"(?m){pattern}", style)
             Console(file=stream).print(styled, soft_wrap=True)
 
+    @contextmanager
+    def _tolerate_loss(self, stream: TextIO) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if not self.must_go_on:
+                raise
+            self.lost_output = error
+            discard(stream)
+
     def draw(self, elapsed: float) -> None:
         """Update the line on a terminal, or append one to a log."""
         with self._lock, suppress(OSError):
             if not self._text:
                 return
-            line = f"{elapsed:.0f} s: {self._text}"
+            line = show_controls(f"{elapsed:.0f} s: {self._text}")
             if sys.stderr.isatty():
                 self._redraw(line)
                 return
@@ -176,6 +191,17 @@ status = Status()
 def echo(text: str = "") -> None:
     """Print a line of the result."""
     status.print(text, sys.stdout)
+
+
+def print_data(text: str) -> None:
+    """Print the content of a file. Only a terminal gets its control characters replaced."""
+    sys.stdout.write(show_controls(text) if sys.stdout.isatty() else text)
+
+
+def discard(stream: TextIO) -> None:
+    """Send the rest of a broken stream nowhere, so that it does not fail again."""
+    with suppress(OSError), open(os.devnull, "wb") as nowhere:
+        os.dup2(nowhere.fileno(), stream.fileno())
 
 
 def wrap_prose(text: str, stream: TextIO) -> str:

@@ -47,8 +47,8 @@ class ShowTrace(TraceCommand):
     def run(self) -> int:
         from spn.sgd.reading.recording import read_recording
         from spn.traces.export import write_records
-        from spn.traces.files import list_files
         from spn.traces.fitting.inputs import require_durations
+        from spn.traces.readers.folders import list_files
         from spn.traces.readers.registry import read, sound
         from spn.traces.records import Problem
         from spn.traces.summary import summary

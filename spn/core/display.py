@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Any, ClassVar
 
+from spn.core.escapes import CONTROLS, escape_cell, show_controls
 from spn.core.latex import ResultOrigin, format_document
 from spn.core.note import Note
-from spn.core.table import Table, format_markdown, format_table
+from spn.core.table import Table, escape_markdown, format_markdown, format_table
 
 ResultBlock = str | Note | Table  # Results are presented as sentences, notes and tables.
 
@@ -57,19 +58,21 @@ class Tabular(NotebookDisplay, ABC):
         return self.blocks()
 
     def to_csv(self) -> str:
-        """Return :meth:`to_records` as CSV. Missing values are empty."""
+        """Return :meth:`to_records` as CSV. Missing values are empty.
+
+        A text that a spreadsheet would take for a formula, such as ``=A1``, gets a leading apostrophe.
+        """
         records = self.to_records()
         buffer = io.StringIO()
         names = dict.fromkeys(name for record in records for name in record)
-        writer = csv.DictWriter(buffer, list(names), lineterminator="\n")
-        writer.writeheader()
-        writer.writerows(records)
+        rows = [names, *(map(record.get, names) for record in records)]
+        csv.writer(buffer, lineterminator="\n").writerows(map(escape_cell, row) for row in rows)
         return buffer.getvalue()
 
     def to_markdown(self) -> str:
         """Return the sentences and tables of the result as Markdown."""
         return "\n\n".join(
-            format_markdown(b) if isinstance(b, Table) else format_sentence(b)
+            format_markdown(b) if isinstance(b, Table) else escape_markdown(format_sentence(b))
             for b in self.document_blocks()
         )
 
@@ -108,7 +111,7 @@ def make_data_frame(data: object) -> Any:
 
 def format_sentence(block: str | Note) -> str:
     """Return a sentence as it is, and a note with its label."""
-    return block.headline() if isinstance(block, Note) else block
+    return show_controls(block.headline() if isinstance(block, Note) else block)
 
 
 def format_blocks(blocks: Iterable[ResultBlock], wrap: Callable[[str], str] = str) -> str:
@@ -123,4 +126,5 @@ def format_blocks(blocks: Iterable[ResultBlock], wrap: Callable[[str], str] = st
 
 def format_json(data: object) -> str:
     """Serialise JSON-compatible data."""
-    return json.dumps(data, indent=2, ensure_ascii=False, allow_nan=False)
+    text = json.dumps(data, indent=2, ensure_ascii=False, allow_nan=False)
+    return CONTROLS.sub(lambda control: f"\\u{ord(control[0]):04x}", text)

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import StrEnum
 
+from spn.core.escapes import show_controls
 from spn.core.immutable import immutable
 from spn.core.source import Span, line_at, position
 
@@ -192,7 +193,7 @@ def render(diagnostic: Diagnostic) -> str:
     if diagnostic.help:
         lines.append(f"  help: {diagnostic.help}")
     lines.extend(f"  note: {note}" for note in diagnostic.notes)
-    return "\n".join(lines)
+    return show_controls("\n".join(lines))
 
 
 def _format_location(head: str, span: Span, label: str) -> list[str]:

@@ -8,13 +8,16 @@ from collections.abc import Sequence
 from enum import StrEnum
 from itertools import product
 
+from spn.core.escapes import show_controls, show_on_one_line
 from spn.core.immutable import immutable
 
 TERMINAL_WIDTH = 80
 _HEADING_BREAK = re.compile(r" (?!%)|(?<=\w-)(?=\w)")
 # A text is broken after a comma or between words, so that "1 in idle" and "N - 1" stay whole.
 _TEXT_BREAK = re.compile(r"(?<=[,;]) |(?<=[a-z]{2})(?<! in) (?=[a-z])(?!in )")
-_MARKDOWN = str.maketrans({c: "\\" + c for c in "|*<"})
+_MARKDOWN = str.maketrans({c: "\\" + c for c in "|*"})
+# Code spans, which stay as they are, and the starts of tags and of links' targets.
+_MARKUP = re.compile(r"(`[^`]*`)|<(?=[A-Za-z/!?])|(?<=\])\(|\\(?=[\\`<(])")
 
 
 class Align(StrEnum):
@@ -67,7 +70,10 @@ def format_table(grid: Table) -> str:
     visible = drop_empty_columns(grid)
     columns = visible.columns
     # The texts of each column, beginning with its heading.
-    texts = [[c.name, *(row[i] for row in visible.rows)] for i, c in enumerate(columns)]
+    texts = [
+        [show_controls(c.name), *(show_on_one_line(row[i]) for row in visible.rows)]
+        for i, c in enumerate(columns)
+    ]
     for column, own in zip(columns, texts, strict=True):
         if column.align is Align.POINT:
             own[1:] = align_decimals(own[1:])
@@ -81,7 +87,7 @@ def format_table(grid: Table) -> str:
         )
         return "".join(padded)[columns[0].gap :].rstrip()
 
-    lines = [visible.title] if visible.title else []
+    lines = [show_controls(visible.title)] if visible.title else []
     for index, row in enumerate(zip(*texts, strict=True)):
         if index == 0:  # Headings end on the same line.
             upper, _, lower = zip(*(text.rpartition("\n") for text in row), strict=True)
@@ -161,10 +167,19 @@ def _fraction_width(text: str) -> int:
     return len(text) - point if point >= 0 else 0
 
 
+def escape_markdown(text: str) -> str:
+    """Keep the names in a text from becoming tags, links or pictures."""
+    return _MARKUP.sub(lambda match: match[1] or f"\\{match[0]}", text)
+
+
+def _format_markdown_cell(text: str) -> str:
+    return escape_markdown(show_on_one_line(text)).translate(_MARKDOWN)
+
+
 def format_markdown(grid: Table) -> str:
     """Render a table as Markdown."""
     grid = drop_empty_columns(grid)
     rules = ["---" if c.align is Align.LEFT else "---:" for c in grid.columns]
     rows = [[c.name for c in grid.columns], rules, *grid.rows]
-    lines = [f"| {' | '.join(cell.translate(_MARKDOWN) for cell in row)} |" for row in rows]
-    return "\n".join([f"**{grid.title}**\n", *lines] if grid.title else lines)
+    lines = [f"| {' | '.join(map(_format_markdown_cell, row))} |" for row in rows]
+    return "\n".join([f"**{escape_markdown(grid.title)}**\n", *lines] if grid.title else lines)

@@ -18,15 +18,9 @@ from spn.core import resources
 from spn.core.arrays import Floats
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Exact
+from spn.core.files import track
 from spn.core.source import Source
-from spn.io.sources import (
-    find,
-    normalise_path,
-    read_bundled_import,
-    read_source,
-    suggest_file,
-    track,
-)
+from spn.io.sources import find, normalise_path, read_bundled_import, read_source, suggest_file
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from spn.core.errors import DataError, ModelError, make_error
-from spn.core.files import decode_text
+from spn.core.files import decode_text, read_input
 from spn.core.model import RECORDED_STEPS
 from spn.core.removed import TRACE_ADVICE
 from spn.core.source import Source
@@ -18,7 +18,7 @@ from spn.lang.syntax.parse import parse
 def read_settings(path: str | Path) -> dict[str, str]:
     """Read a parameter file as overrides for :func:`spn.load`, or raise SpnError."""
     try:
-        file = parse(Source(str(path), decode_text(Path(path).read_bytes())))
+        file = parse(Source(str(path), decode_text(read_input(path))))
     except (OSError, UnicodeDecodeError) as error:
         raise make_error(DataError, "E0801", f"{path} cannot be read: {error}") from None
     except ModelError as error:

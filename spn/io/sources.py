@@ -9,16 +9,14 @@ import os
 import stat
 import sys
 import unicodedata
-from collections.abc import Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
+from contextlib import AbstractContextManager
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import TextIO
 
 from spn.core import resources
 from spn.core.errors import DataError, ModelError, SpnError, closest_match, make_error
-from spn.core.files import FileVersion, StrPath, decode_text, read_version
+from spn.core.files import FileVersion, StrPath, decode_text, open_input, record_reads, track
 from spn.core.source import Source
 from spn.io.formats import format_of
 
@@ -29,30 +27,12 @@ REPLACED = {
     "stale_sync": "ssp",
     "sync_server": "sync_ps sharing=tcp",
 }
-_tracked_files: ContextVar[dict[Path, FileVersion] | None] = ContextVar("files", default=None)
 
 
-@contextmanager
-def track_files() -> Iterator[dict[Path, FileVersion]]:
-    """Collect the files that models read in this block, each with its version before it was read.
-
-    Files that were looked for in vain are included, because creating one would change the model.
-    """
+def track_files() -> AbstractContextManager[dict[Path, FileVersion]]:
+    """Record the files that models read in a block, including the bundled ones."""
     read_bundled_import.cache_clear()  # In a checkout, the bundled models can be edited too.
-    versions: dict[Path, FileVersion] = {}
-    token = _tracked_files.set(versions)
-    try:
-        yield versions
-    finally:
-        _tracked_files.reset(token)
-
-
-def track(*paths: Path) -> None:
-    """Report some files to an enclosing :func:`track_files`, if there is one."""
-    versions = _tracked_files.get()
-    for path in paths:
-        if versions is not None and path not in versions:
-            versions[path] = read_version(path)
+    return record_reads()
 
 
 def find(path: StrPath) -> Path:
@@ -109,9 +89,9 @@ def read_bundled_import(folder: Path, file: str) -> Source | None:
 
 def read_bytes(path: Path) -> bytes:
     """Read a model file or standard input, or raise DataError."""
+    track(path)
     if path == STDIN:
         return _read_stdin(sys.stdin)
-    track(path)
     try:
         status = path.stat()
         if stat.S_ISDIR(status.st_mode):
@@ -123,7 +103,7 @@ def read_bytes(path: Path) -> bytes:
             )
         if stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode):
             raise make_error(DataError, "E0801", f"{path} is a device, not a model file")
-        with path.open("rb") as stream:
+        with open_input(path) as stream:
             data = stream.read(MAX_FILE + 1)
     except FileNotFoundError:
         raise make_error(

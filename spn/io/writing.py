@@ -65,7 +65,9 @@ def serialize_model(
         warnings = omission_warnings(
             omitted_parts, "the text", measures=True, properties=True, order=True
         )
-        return ExportedModel(files={"": model_text(model)}, warnings=tuple(warnings))
+        return ExportedModel(
+            files={"": model_text(model)}, warnings=tuple(warnings), comment="// {}"
+        )
     target = target_of(to, path)
     if target is None:
         formats = [LANGUAGE, *(t.key for t in TARGETS)]

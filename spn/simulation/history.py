@@ -17,11 +17,13 @@ import numpy as np
 
 from spn.core.arrays import Floats, Ints
 from spn.core.errors import AnalysisError, DataError, SpnError, make_error
+from spn.core.escapes import escape_cell
 from spn.core.files import StrPath, create_output, import_pyarrow
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net
+from spn.core.output_kinds import OutputKind
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -261,10 +263,10 @@ class _Csv:
     """Writes time, transition and token counts. The first row is the initial marking."""
 
     def __init__(self, file: Path, net: Net, initial: Marking) -> None:
-        self.names = [t.name for t in net.transitions]
+        self.names = [escape_cell(t.name) for t in net.transitions]
         self.stream = file.open("w", newline="", encoding="utf-8")
         self.rows = csv.writer(self.stream, lineterminator="\n")
-        self.rows.writerow(["time", "transition", *(p.name for p in net.places)])
+        self.rows.writerow(["time", "transition", *(escape_cell(p.name) for p in net.places)])
         self.rows.writerow([0.0, "", *initial])
 
     def put(self, chunk: _Chunk) -> None:
@@ -368,7 +370,7 @@ def write_path(
     firings = 0
     stopped = ""
     failure = None
-    with create_output(target) as draft:
+    with create_output(target, OutputKind.TRAJECTORY) as draft:
         sink = kind(draft, model.net, follower.initial)
         try:
             for chunk in follower.chunks(max_firings):

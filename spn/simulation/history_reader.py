@@ -11,7 +11,8 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
-from spn.core.files import StrPath, import_pyarrow
+from spn.core.escapes import unescape_cell
+from spn.core.files import StrPath, import_pyarrow, track
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import transition_index
@@ -48,6 +49,7 @@ def read_path(model: Model, file: StrPath, *, most: int | None = None) -> Histor
     net = validate_model(model).net
     if not path.is_file():
         raise make_error(DataError, "E0901", f"there is no file {path}")
+    track(path)
     rows = _read_parquet(path) if path.suffix.lower() == ".parquet" else _read_csv(path)
     _check_header(model, path, next(rows, ()))
     index = transition_index(net)
@@ -111,7 +113,8 @@ def _mismatch_error(model: Model, path: Path, what: str) -> SpnError:
 def _read_csv(path: Path) -> Iterator[Sequence[Any]]:
     try:
         with path.open(newline="", encoding="utf-8-sig") as stream:
-            yield from csv.reader(stream)
+            for row in csv.reader(stream):
+                yield [unescape_cell(cell) if cell[:1] == "'" else cell for cell in row]
     except (UnicodeDecodeError, csv.Error):
         return  # the caller validates the rows read so far
 

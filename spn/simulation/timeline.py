@@ -25,7 +25,7 @@ import orjson
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.errors import AnalysisError, DataError, SpnError, make_error, suggest_closest
+from spn.core.errors import AnalysisError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import constant, places_of
 from spn.core.files import StrPath, create_output
 from spn.core.keywords import strict_keywords
@@ -42,6 +42,7 @@ from spn.core.net.model import (
 )
 from spn.core.net.semantics import count_supplied_clocks, fire, rules, running_clocks
 from spn.core.net.token_clocks import list_renewals
+from spn.core.output_kinds import OutputKind
 from spn.simulation.common_random_numbers import synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -415,19 +416,6 @@ class _File:
         self.stream.close()
 
 
-def replaceable(path: StrPath) -> bool:
-    """Return whether a path is unused or holds a simulated timeline, not a measured trace."""
-    target = Path(path)
-    try:
-        if not target.exists() or target.stat().st_size == 0:
-            return True
-        open_ = gzip.open if target.suffix == ".gz" else open
-        with open_(target, "rb") as stream:
-            return TIMELINE.encode() in stream.read(200)
-    except (OSError, EOFError):
-        return False
-
-
 @strict_keywords
 def write_timeline(
     model: Model,
@@ -471,9 +459,6 @@ def write_timeline(
     """
     target = Path(file)
     model = validate_model(model)
-    if not replaceable(target):
-        message = f"{target} exists and is not a simulated timeline, so it is not overwritten"
-        raise make_error(DataError, "E0914", message, help="give another path, or remove it")
     seed = validate_run(horizon, seed, "auto")
     if horizon > FURTHEST:
         raise make_error(
@@ -493,7 +478,7 @@ def write_timeline(
     engine.check = control.check
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
     failure = None
-    with create_output(target) as draft:
+    with create_output(target, OutputKind.TIMELINE) as draft:
         try:
             ending, stopped = _write_events(
                 _File(draft, about), simulator, engine, horizon, max_firings

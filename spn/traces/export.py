@@ -10,7 +10,9 @@ from typing import Any, Final
 import numpy as np
 
 from spn.core.arrays import Ints
+from spn.core.escapes import escape_cell
 from spn.core.files import create_output, import_pyarrow
+from spn.core.output_kinds import OutputKind
 from spn.traces.records import NO_TIME, Collective, Kind, Layer, Trace
 
 COLUMNS: Final = (
@@ -27,6 +29,7 @@ _INTEGER_COLUMNS: Final = (
     "group",
     "entry",
 )
+_NAME_COLUMNS: Final = ("operation", "type", "node", "thread", "file")
 _BLOCK: Final = 1 << 14
 
 
@@ -53,7 +56,7 @@ def write_records(trace: Trace, path: str | Path) -> int:
         If the file cannot be written (E0914) or Parquet is requested without pyarrow (E0916).
     """
     write = _write_parquet if Path(path).suffix.lower() == ".parquet" else _write_csv
-    with create_output(path) as draft:
+    with create_output(path, OutputKind.RECORDS) as draft:
         write(trace, draft)
     return len(trace)
 
@@ -63,6 +66,9 @@ def _write_csv(trace: Trace, target: Path) -> None:
         writer = csv.writer(stream)
         writer.writerow(COLUMNS)
         for block in _blocks(trace):
+            for name in _NAME_COLUMNS:
+                escaped = {text: escape_cell(text) for text in set(block[name])}
+                block[name] = [escaped[text] for text in block[name]]
             writer.writerows(zip(*(block[name] for name in COLUMNS), strict=True))
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import codecs
 import hashlib
 import os
-import re
 import tarfile
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,7 +18,7 @@ from typing import IO
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
-from spn.core.files import TRY_CP1252, detect_encoding
+from spn.core.files import TRY_CP1252, detect_encoding, open_input
 from spn.traces.errors import make_content_error, make_damage_error
 
 Options = Mapping[str, str]  # what the user says about a file, such as its unit
@@ -28,6 +27,7 @@ GZIP = b"\x1f\x8b"
 CHUNK = 1 << 20
 HEAD = 1 << 16  # bytes used for format detection
 MAX_BUFFER_BYTES = 1 << 29  # limit for readers that load a file into memory
+MAX_LINE = 1 << 24  # characters in a line of a log or table
 MAX_MEMBERS = 10_000  # files in one archive
 SQLITE = b"SQLite format 3\0"
 PARQUET = b"PAR1"
@@ -39,11 +39,6 @@ ARCHIVES = {
     b"\x89PNG": "a picture",
     b"%PDF": "a PDF document",
 }
-# What spn record, Lightning and TensorBoard write beside a PyTorch trace.
-_COMPANION = re.compile(
-    r"rank\d+\.steps\.csv|(fit|validate|test|predict)-.*\.txt|hparams\.yaml|metrics\.csv"
-    r"|events\.out\.tfevents\..*"
-)
 
 
 @dataclass(slots=True)
@@ -104,9 +99,10 @@ class Source:
         for chunk in self.text(TRY_CP1252):
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
-            if len(rest) > MAX_BUFFER_BYTES:
+            if len(rest) > MAX_LINE:
                 raise make_content_error(
-                    f"{self.path} has a line of more than {MAX_BUFFER_BYTES >> 20} MiB",
+                    f"{self.path} has a line of more than {MAX_LINE >> 20} MiB",
+                    help="a log or a table needs one line for each step or row",
                 )
             yield from (line.rstrip("\r\n") for line in lines)
         if rest:
@@ -128,37 +124,6 @@ class Source:
     def sha256(self) -> str:
         """The hexadecimal digest of the bytes read so far."""
         return self.digest.hexdigest()
-
-
-def list_files(paths: Iterable[str | Path]) -> list[Path]:
-    """Replace folders by their files, and omit those that only accompany a trace."""
-    files = []
-    for path in map(Path, paths):
-        files += _list_folder(path) if path.is_dir() else [path]
-    if any(".pt.trace.json" in file.name for file in files):
-        files = [file for file in files if not _COMPANION.fullmatch(file.name)]
-    return [file for file in files if not file.name.endswith(".recording.json")] or files
-
-
-def _list_folder(folder: Path) -> list[Path]:
-    # JAX and TensorFlow name each run by its time, and write it in several formats.
-    folder = max(folder.glob("plugins/profile/*/"), default=folder)
-    files = sorted(folder.glob("*.xplane.pb")) or sorted(folder.glob("[!.]*"))
-    exported = {file.stem for file in files if file.suffix == ".sqlite"}
-    files = [file for file in files if file.suffix == ".sqlite" or file.stem not in exported]
-    if not any(".pt.trace.json" in file.name for file in files):
-        files += _find_nested_traces(folder)
-    return [file for file in files if file.is_file()] or [folder]
-
-
-def _find_nested_traces(folder: Path) -> list[Path]:
-    """Return the traces in a folder for each rank, or in the latest of Lightning's versions."""
-    versions = [*folder.glob("version_*/"), *folder.glob("lightning_logs/version_*/")]
-    versions = [version for version in versions if any(version.rglob("*.pt.trace.json*"))]
-    if versions:
-        latest = max(versions, key=lambda version: (len(version.name), version.name))
-        return sorted(latest.rglob("*.pt.trace.json*"))
-    return sorted(folder.glob("*/*trace.json*"))
 
 
 def open_sources(path: str | Path) -> Iterator[Source]:
@@ -200,7 +165,7 @@ def _open_file(path: Path, display_path: str) -> Source:
 
 def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterator[bytes]:
     try:
-        with path.open("rb") as file:
+        with open_input(path) as file:
             while chunk := file.read(CHUNK):
                 budget.check()
                 digest.update(chunk)

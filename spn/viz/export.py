@@ -9,7 +9,7 @@ from typing import Final
 
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.figure import NetPoints, Point
-from spn.core.files import StrPath, write
+from spn.core.files import StrPath
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, check_overrides
 from spn.io.loading import ModelSource, load_if_path
@@ -84,7 +84,7 @@ def export(
     ModelError
         If the format is unknown (E0850) or cannot express the model (E0851).
     DataError
-        If a file cannot be written.
+        If a file cannot be written, or exists and is not an earlier export (E0914).
 
     Examples
     --------
@@ -94,6 +94,5 @@ def export(
     """
     model = load_if_path(model)
     exported = serialize_model(model, to, os.fspath(path), lossy=lossy, locate=find_points)
-    for file, text in exported.placed(Path(path)).items():
-        write(text.encode(), file)
+    exported.save(Path(path))
     return (*check_overrides(model).warnings, *exported.warnings)

@@ -7,13 +7,20 @@ from pathlib import Path
 
 from spn.core.display import format_json
 from spn.core.errors import ModelError, make_error
-from spn.core.files import StrPath, writable, write
+from spn.core.files import StrPath, check_output, write
+from spn.core.output_kinds import OutputKind, seal
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.io.loading import ModelSource, load_if_path
 
 DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")
+# Texts are examined only when they are written, since one without a seal may hold just the result.
+_KINDS = {
+    **dict.fromkeys(("json", "csv", "tex"), OutputKind.RESULT),
+    **dict.fromkeys(IMAGE_FORMATS, OutputKind.PICTURE),
+    "html": OutputKind.PAGE,
+}
 
 
 def output_format(path: StrPath, *, plottable: bool = True) -> str:
@@ -23,7 +30,7 @@ def output_format(path: StrPath, *, plottable: bool = True) -> str:
     if suffix not in formats:
         message = f"cannot write this result as {path}"
         raise make_error(ModelError, "E0913", message, help=f"formats: {', '.join(formats)}")
-    writable(path)
+    check_output(path, _KINDS.get(suffix))
     return suffix
 
 
@@ -51,7 +58,8 @@ def save(
     Raises
     ------
     SpnError
-        If the format is unknown or the file cannot be written.
+        If the format is unknown or the file cannot be written. That includes an existing file
+        that is not an earlier output of the same kind.
 
     Examples
     --------
@@ -73,11 +81,11 @@ def save(
         case "csv":
             text = result.to_csv()
         case "md":
-            text = result.to_markdown() + "\n"
+            text = seal(result.to_markdown() + "\n", "<!-- {} -->")
         case "tex":
             text = result.to_latex(command, Path(path).stem) + "\n"
         case _:
-            text = f"{result}\n"
+            text = seal(f"{result}\n")
     write(text.encode(), path)
 
 

@@ -16,7 +16,7 @@ from spn.core.errors import ModelError
 @pytest.mark.parametrize(("parse", "text", "value"), [
     (parse_assignments, [" nic = 10 Gbit/s ", "größe=a=b"], {"nic": "10 Gbit/s", "größe": "a=b"}),
     (parse_assignments, ["my n=1", "`a=b` = 2", "`2 x`=3"], {"my n": "1", "a=b": "2", "2 x": "3"}),
-    (parse_names, "`x, (y`, busy[1,2]", ["`x, (y`", "busy[1,2]"]),
+    (parse_names, "`x, (y`, busy[1,2],exp(`a b`)", ["x, (y", "busy[1,2]", "exp(`a b`)"]),
     (parse_values, "-1 .. 1, 8..8, 1", [-1, 0, 1, 8]),
     (parse_values, "1 Gbit/s,uniform(1 s, 2 s)", ["1 Gbit/s", "uniform(1 s, 2 s)"]),
     (parse_duration, "10min", 600), (parse_duration, "250 ms", 0.25), (parse_duration, "1e3", 1000),

@@ -265,7 +265,7 @@ def test_record_runs_the_python_on_the_path(monkeypatch):
 def test_the_next_command_after_a_recording_quotes_its_folder():
     script = "open('my run/rank0.pt.trace.json.gz', 'w')"
     printed = run("record", "-o", "my run", "--", sys.executable, "-c", script)
-    assert '`spn predict "my run"`' in printed
+    assert f"`spn predict {shell.quote('my run')}`" in printed
 
 
 def test_no_message_puts_an_option_in_single_quotes():

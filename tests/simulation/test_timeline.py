@@ -182,7 +182,7 @@ def test_step_transition_is_selected(tmp_path: Path) -> None:
 def test_a_measured_trace_is_not_overwritten(tmp_path: Path) -> None:
     out = tmp_path / "measured.json"
     out.write_text('{"traceEvents": []}')
-    with pytest.raises(SpnError, match="not overwritten"):
+    with pytest.raises(SpnError, match="is not a simulated timeline"):
         write_timeline(parse(RING), out, 1.0)
     assert out.read_text() == '{"traceEvents": []}'
     own = tmp_path / "own.json.gz"

@@ -21,7 +21,7 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Number, Tokens, constant
 from spn.core.figure import Figure, Point
-from spn.core.files import decode_text
+from spn.core.files import decode_text, read_input
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, Transition
 from spn.core.source import Source, Span
@@ -326,7 +326,7 @@ class _Reader(Importer):
     def _entries(self) -> list[str] | None:
         """The entries of the ``.def`` file, each of which follows a ``|``, or None without it."""
         try:
-            text = decode_text(self.def_path.read_bytes(), "backslashreplace")
+            text = decode_text(read_input(self.def_path), "backslashreplace")
         except (OSError, ValueError):
             return None
         return [" ".join(entry.split()) for entry in re.split(r"(?m)^\|(?!\|)", text)]

@@ -30,6 +30,7 @@ from spn.core.measure import Measure
 from spn.core.model import Model, Parameter
 from spn.core.net.check import check
 from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, Transition
+from spn.core.shell import quote
 from spn.core.source import Source, Span
 from spn.io.formats.arithmetic import Names, number, parse
 from spn.io.formats.choice import Choice
@@ -112,7 +113,11 @@ class Importer:
         else:
             message = f"the parameter {name} has no value in the file"
             raise make_error(
-                ModelError, "E0833", message, span=span, help=f"give it one: -p {name}=1"
+                ModelError,
+                "E0833",
+                message,
+                span=span,
+                help=f"give it one: -p {quote(f'{name}=1')}",
             )
         self.names.terms[name] = node
         if not integer:

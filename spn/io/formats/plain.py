@@ -12,6 +12,7 @@ from pathlib import Path
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, make_error
 from spn.core.expr.nodes import ONE, Exact, constant, exact
+from spn.core.files import write
 from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.model import Model
@@ -25,6 +26,7 @@ from spn.core.net.model import (
     Transition,
     timed_transitions,
 )
+from spn.core.output_kinds import seal
 from spn.core.source import Span
 from spn.structural.token_identity import find_distinct_tokens
 
@@ -39,13 +41,18 @@ class ExportedModel:
     files: Mapping[str, str]
     warnings: tuple[Diagnostic, ...] = ()
     losses: tuple[Diagnostic, ...] = ()
+    comment: str = ""  # such as "// {}", in a format that people edit as text
 
-    def placed(self, path: Path) -> dict[Path, str]:
-        """Map each output path to its contents, given the path of the main file."""
-        return {
-            path.with_suffix(suffix) if suffix else path: text
-            for suffix, text in self.files.items()
-        }
+    def save(self, path: Path) -> list[Path]:
+        """Write the main file to a path and the others beside it, and return all paths."""
+        others = {path.with_suffix(suffix): text for suffix, text in self.files.items() if suffix}
+        text = self.files[""]
+        write(
+            (seal(text, self.comment, others.values()) if self.comment else text).encode(),
+            path,
+            others,
+        )
+        return [path, *others]
 
 
 @dataclass(slots=True, kw_only=True)

@@ -76,6 +76,7 @@ def write(model: Model) -> ExportedModel:
         files={"": "\n".join(lines) + "\n", ".props": properties(net)},
         warnings=net.warnings,
         losses=net.losses,
+        comment="// {}",
     )
 
 

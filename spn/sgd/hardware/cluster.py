@@ -22,7 +22,7 @@ import numpy as np
 
 from spn.core.errors import DataError, ModelError, SpnError, hide_location, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH, DATA
-from spn.core.files import StrPath, decode_text
+from spn.core.files import StrPath, decode_text, read_input
 from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.model import Parameter
@@ -225,7 +225,7 @@ def read_cluster(source: StrPath) -> Cluster:
     presets = list_presets()
     file = folder("models") / "clusters" / f"{name}.toml" if name in presets else Path(name)
     try:
-        return _convert_fields(tomllib.loads(decode_text(file.read_bytes())), name, file.parent)
+        return _convert_fields(tomllib.loads(decode_text(read_input(file))), name, file.parent)
     except OSError as error:
         message = f"cannot read the cluster {name}: {error.strerror}"
         help = f"give a TOML file or one of {', '.join(presets)}"

@@ -25,7 +25,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.errors import DataError, SpnError, make_error
-from spn.core.files import decode_text
+from spn.core.files import decode_text, read_input
 from spn.core.immutable import immutable
 
 # These limits are judgements. A larger file is taken for a trace, which saves reading it twice.
@@ -168,7 +168,7 @@ def read_benchmark(path: str | Path) -> Level | None:
     try:
         if not file.is_file() or file.stat().st_size > MAX_REPORT_BYTES:
             return None
-        text = decode_text(file.read_bytes(), errors="replace")
+        text = decode_text(read_input(file), errors="replace")
     except OSError:
         return None  # the trace reader reports it
     if text.lstrip().startswith("{"):

@@ -17,7 +17,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from spn.core.files import decode_text
+from spn.core.files import decode_text, read_input
 from spn.core.immutable import immutable
 from spn.sgd.errors import make_job_error
 from spn.traces.records import JsonObject
@@ -154,7 +154,7 @@ def read_transformer(path: Path) -> Transformer | None:
     try:
         if not path.is_file() or path.stat().st_size > MAX_CONFIG_BYTES:
             return None
-        text = decode_text(path.read_bytes())
+        text = decode_text(read_input(path))
         config = json.loads(text) if '"model_type"' in text or '"hidden_size"' in text else None
     except (OSError, ValueError):
         return None  # The reader of traces reports this.

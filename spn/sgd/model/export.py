@@ -23,9 +23,11 @@ from pathlib import Path
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Scaled
 from spn.core.distributions.phases import Phases
+from spn.core.escapes import show_on_one_line
 from spn.core.files import write
 from spn.core.formatting import quantity
 from spn.core.model import Parameter, declare_sample_size
+from spn.core.output_kinds import seal
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.io.sources import open_source
@@ -61,7 +63,7 @@ def export_model(
     if not source.is_file() or open_source(source)[0].text != mechanism.source.text:
         source = path.with_suffix(".mechanism.spn")
         files[source] = mechanism.source.text
-    lines = [f"/// {line}" for line in description]
+    lines = [f"/// {show_on_one_line(line)}" for line in description]
     lines += [_format_import(file, path) for file in (source, *mechanism.added_imports)]
     lines.append("")
     configured = set(values).union(*tables.values())
@@ -101,10 +103,9 @@ def export_model(
         file = path.with_suffix(f".{name}.csv")
         files[file] = _format_csv(table)
         lines.append(f'import "{file.name}"')
-    files[path] = format_source(Source(path.name, "\n".join(lines)))
-    for file, text in files.items():
-        write(text.encode(), file)
-    return list(files)
+    text = format_source(Source(path.name, "\n".join(lines)))
+    write(seal(text, "// {}", files.values()).encode(), path, files)
+    return [*files, path]
 
 
 def _format_scaled(distribution: Distribution, parameter: str, examples: str) -> str:

@@ -16,6 +16,7 @@ import os
 from collections.abc import Iterable
 from dataclasses import field, replace
 from functools import cached_property
+from pathlib import Path
 from typing import Any
 
 from spn.core.errors import ModelError, require
@@ -29,8 +30,9 @@ from spn.sgd.job.profile import OperationGraph, Profile, Recording
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.settings import NODES, Settings, Values, is_sequence
 from spn.sgd.model.terms import TERMS, Terms
-from spn.sgd.reading.read import list_paths, read_profile
+from spn.sgd.reading.read import read_profile
 from spn.sgd.reading.servers import attribute_pauses
+from spn.traces.readers.folders import list_files
 from spn.traces.records import Trace
 
 JobSource = StrPath | Trace | Profile
@@ -338,7 +340,8 @@ def read_inputs(
         nominal = read_cluster(cluster)
     items = list_sources(sources)
     traces: list[JobSource] = [item for item in items if isinstance(item, Trace | Profile)]
-    paths = list_paths([item for item in items if not isinstance(item, Trace | Profile)])
+    named = [Path(item) for item in items if not isinstance(item, Trace | Profile)]
+    paths = list_files(named, is_wanted=read_benchmark)
     links = {path: read_benchmark(path) for path in paths}
     benchmarks = tuple(link for link in links.values() if link)
     traces += [path for path, link in links.items() if link is None]

@@ -23,6 +23,7 @@ from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.note import Note
+from spn.core.shell import quote
 from spn.experiments.runner import Context
 from spn.lang.overrides import Params, Setting
 from spn.sgd.errors import make_job_error, make_parameter_error
@@ -167,7 +168,7 @@ def _parse_rate(rate: Any) -> float:
             raise
     raise make_parameter_error(
         f"bandwidth must be a rate such as 25Gbit/s, but {rate} is a file",
-        help=f"give the output of iperf3 or nccl-tests like a trace: spn predict TRACE {rate}",
+        help=f"give the output of iperf3 or nccl-tests like a trace: spn predict TRACE {quote(str(rate))}",
     )
 
 

@@ -18,6 +18,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.formatting import count
+from spn.core.shell import quote
 from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait
@@ -237,7 +238,7 @@ def suggest_measurement(
     inputs = calibrated.inputs
     if prior.name in inputs.derived:  # No size is named, since the model may not fit on one device.
         run = "a run within one node" if runs else "any run"
-        advice = f"time {run} and add --measured {plan.mechanism}:WORKERS=TIME"
+        advice = f"time {run} and add --measured {quote(f'{plan.mechanism}:WORKERS=TIME')}"
         return _format_suggestion(calibrated, prior, advice)
     has_server = Trait.SERVER in plan.mechanism.traits
     if prior.name in calibrated.fitted or prior.name == QUEUE or has_server:
@@ -264,7 +265,7 @@ def suggest_measurement(
     timed = {(r.plan.mechanism, r.workers) for r in runs if r.is_comparable}
     if (plan.mechanism, workers) in timed:
         return ""
-    advice = f"time {run} and add --measured {plan.mechanism}:{workers}=TIME"
+    advice = f"time {run} and add --measured {quote(f'{plan.mechanism}:{workers}=TIME')}"
     if prior.tested_workers:
         advice += ", or give the server's time for a gradient as -p update=TIME"
     elif prior.name.endswith("bandwidth"):

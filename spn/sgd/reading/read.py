@@ -72,9 +72,9 @@ from spn.sgd.reading.tables import (
 from spn.traces import read
 from spn.traces import steps as find_steps
 from spn.traces.combine import combine
-from spn.traces.files import list_files
 from spn.traces.fitting import durations
 from spn.traces.kernels import count_process_devices
+from spn.traces.readers.folders import list_files
 from spn.traces.records import (
     GRAPH_RUN_FORMATS,
     OVERLAPPING_MARKS,

@@ -24,8 +24,10 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
+from spn.core.files import decode_text, read_input
 from spn.core.formatting import count, format_seconds
 from spn.core.note import Note
+from spn.recorder import FORMAT
 from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.errors import make_steps_error
 from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording, select_typical
@@ -79,11 +81,11 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     if not file.exists():
         return Recording()
     try:
-        facts = json.loads(file.read_bytes())
+        facts = json.loads(read_input(file))
+        _check_format(facts, file)
         sizes = {key: int(facts[key]) for key in RECORDED_SIZES if key in facts}
         facts |= {key: int(facts[key]) for key in _COUNTS if key in facts}
-        with open(f"{stem}.steps.csv") as table:
-            rows = list(csv.DictReader(table))
+        rows = list(csv.DictReader(decode_text(read_input(f"{stem}.steps.csv")).splitlines()))
         times = np.array([float(row["duration_s"]) for row in rows])
         numbers = np.array([int(row.get("step", i)) for i, row in enumerate(rows)])
         counts = np.array([[int(row.get(n, 0)) for n in ("samples", "tokens")] for row in rows])
@@ -118,6 +120,15 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         notes=(*map(doubt_recording, _warn_incomplete(file.parent, facts)), *doubts),
     )
     return _add_pauses(recording, times, numbers, is_pause) if is_pause.any() else recording
+
+
+def _check_format(facts: Mapping[str, Any], file: Path) -> None:
+    if "format" in facts and facts["format"] > FORMAT:
+        message = (
+            f"the recording in {file.parent} has format {facts['format']}, which is newer than "
+            f"this version of spn can read (up to format {FORMAT})"
+        )
+        raise make_error(DataError, "E0802", message, help="upgrade spn")
 
 
 def _count_full_step(counts: Ints) -> tuple[float, float, float]:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice
 
 from spn.core.errors import DataError, make_error
+from spn.core.escapes import unescape_cell
 from spn.traces.errors import make_content_error
 from spn.traces.files import Source
 from spn.traces.labels import rank_counter
@@ -134,6 +135,8 @@ def _split_lines(source: Source, report: Report) -> Iterator[Row]:
         cells: Sequence[str] = (
             _split_quoted(line, delimiter, source.path) if '"' in line else line.split(delimiter)
         )
+        if "'" in line:
+            cells = [unescape_cell(cell) for cell in cells]
         if any(stripped := [cell.strip() for cell in cells]):
             yield number, stripped
 

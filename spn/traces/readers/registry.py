@@ -10,7 +10,7 @@ from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.errors import make_content_error, make_meaning_error
-from spn.traces.files import Options, Source, list_files, open_sources
+from spn.traces.files import Options, Source, open_sources
 from spn.traces.readers import (
     csv_durations,
     execution_graphs,
@@ -22,6 +22,7 @@ from spn.traces.readers import (
     stepstats,
     xplane,
 )
+from spn.traces.readers.folders import list_files
 from spn.traces.records import Trace
 
 

@@ -12,6 +12,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.grouping import group_pairs
+from spn.core.shell import quote
 from spn.traces.errors import make_meaning_error
 from spn.traces.files import Options
 from spn.traces.labels import UNITS, parse_label
@@ -85,7 +86,9 @@ def interpret(
     if doubt := _check_rows(cells, layout, seconds, report):
         if "column" not in options:
             message = f"a row of {path} may not be one duration: {doubt}"
-            help = f'give one duration per row, or confirm that with --column "{duration.text}"'
+            help = (
+                f"give one duration per row, or confirm that with --column {quote(duration.text)}"
+            )
             raise make_meaning_error(message, help=help)
         report("each row is read as one duration", doubt)
     if len(durations) == 1:
@@ -126,7 +129,7 @@ def _check_rows(cells: Cells, layout: Layout, seconds: Floats, report: Report) -
         ):
             report(
                 CENSORING_IGNORED,
-                f"spn fit --censored {column.text} uses it, as does the argument censored of fit(…)",
+                f"spn fit --censored {quote(column.text)} uses it, as does the argument censored of fit(…)",
             )
             del labels[column]
         counts_epochs = column.text.lower() == "epoch" and len(set(texts)) == len(texts)

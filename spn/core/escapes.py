@@ -1,0 +1,36 @@
+"""Keeping users' text from being run by a spreadsheet or a terminal."""
+
+from __future__ import annotations
+
+import re
+from typing import TypeVar
+
+T = TypeVar("T")
+
+# Leading apostrophes are part of the pattern, so that the escape can be undone without ambiguity.
+_FORMULA = re.compile(r"'*\s*[-+=@＋－＝＠]")
+_NUMBER = re.compile(r"[-+](\d+\.?\d*([eE][-+]?\d+)?|inf)")
+# C0 and C1 controls other than tabs and line feeds, and those that reverse the direction of text.
+CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+
+
+def escape_cell(value: T) -> T | str:
+    """Put an apostrophe before a text that a spreadsheet would take for a formula."""
+    if isinstance(value, str) and _FORMULA.match(value) and not _NUMBER.fullmatch(value):
+        return f"'{value}"
+    return value
+
+
+def unescape_cell(text: str) -> str:
+    """Undo :func:`escape_cell`."""
+    return text[1:] if text.startswith("'") and _FORMULA.match(text) else text
+
+
+def show_controls(text: str) -> str:
+    """Replace each control character by one visible character, such as ␛, so columns stay aligned."""
+    return CONTROLS.sub(lambda c: chr(0x2400 + ord(c[0])) if c[0] < " " else "\ufffd", text)
+
+
+def show_on_one_line(text: str) -> str:
+    """Do the same as :func:`show_controls`, but also to tabs and line feeds."""
+    return text if text.isprintable() else show_controls(text).replace("\n", "␊").replace("\t", "␉")
