@@ -26,6 +26,19 @@ def find_reachable(
     return reached.keys()
 
 
+def is_on_cycle(node: T, follow: Callable[[T], Iterable[T]]) -> bool:
+    """Return whether `follow` leads from a node back to it. A short cycle is found in few steps."""
+    reached = {node}
+    pending = [node]
+    for current in pending:  # The list grows meanwhile.
+        successors = set(follow(current))
+        if node in successors:
+            return True
+        pending += successors - reached
+        reached |= successors
+    return False
+
+
 def is_strongly_connected(successors: Mapping[T, Iterable[T]]) -> bool:
     """Return whether paths lead from the first node to every other, and back."""
     first = [next(iter(successors))]

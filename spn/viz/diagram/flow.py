@@ -17,13 +17,16 @@ Only the diagram is examined, because an overview is drawn without building the 
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection
+from functools import cache
 from itertools import pairwise
 from statistics import fmean
 from typing import Final
 
-from spn.core.graphs import find_reachable
+from spn.core.graphs import find_reachable, is_on_cycle
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.fold import assign_columns, rank_nodes
 from spn.viz.diagram.model import MOVING, Diagram
@@ -65,7 +68,8 @@ class Flow:
             if exited := frames[tail] - frames[head]:
                 self._move_past({n for n in self.column if exited <= frames[n]}, head)
         self._widen_crowded_gaps(diagram)
-        self.order = sorted(self.column, key=lambda n: (n in jobs, n not in main_path, n))
+        branches = self.column.keys() - set(main_path)
+        self.order = sorted(self.column, key=lambda n: (n in jobs, n in branches, n))
 
     def _find_main_path(self, diagram: Diagram) -> list[int]:
         """Return the path from an arrival to an exit that takes the most resources, or a longest one.
@@ -77,17 +81,20 @@ class Flow:
             x.transition for x in diagram.lines if x.kind in MOVING and x.ends[0] not in jobs
         }
         nodes = sorted(jobs, key=self.column.__getitem__, reverse=True)
-        paths = {node: [node] for node in nodes}  # the best one to each node
-
-        def score(path: list[int]) -> tuple[int, int]:
-            return len(borrowers.intersection(path)), len(path)
-
+        # The resources and the nodes of the best path to each node, and where that path comes from.
+        scores = {node: (int(node in borrowers), 1) for node in nodes}
+        previous = {}
         for tail in reversed(nodes):
             for head in jobs[tail]:
-                if self.column[tail] < self.column[head]:
-                    paths[head] = max([*paths[tail], head], paths[head], key=score)
+                score = scores[tail][0] + (head in borrowers), scores[tail][1] + 1
+                if self.column[tail] < self.column[head] and score >= scores[head]:
+                    scores[head] = score
+                    previous[head] = tail
         exits = [node for node in nodes if not jobs[node]] or nodes
-        return max((paths[node] for node in exits), key=score)
+        path = [max(exits, key=scores.__getitem__)]
+        while path[-1] in previous:
+            path.append(previous[path[-1]])
+        return path[::-1]
 
     def _move_past(self, frame: set[int], first: int) -> None:
         """Move the node `first`, and all that follow it, to the right of the nodes in a frame.
@@ -107,9 +114,9 @@ class Flow:
         for line in diagram.lines:
             left, right = sorted(self.column[end] for end in line.ends)
             arcs.update({left, right - 1})
-        crowded = [left for left, count in arcs.items() if count >= CROWDED]
+        crowded = sorted(left for left, count in arcs.items() if count >= CROWDED)
         for node, column in self.column.items():
-            self.column[node] += EXTRA_COLUMNS * sum(left < column for left in crowded)
+            self.column[node] += EXTRA_COLUMNS * bisect_left(crowded, column)
 
     def _add_other_nodes(self, diagram: Diagram) -> None:
         """Give columns to the nodes that jobs do not pass, beginning next to those that they do."""
@@ -144,15 +151,25 @@ def _follow_jobs(diagram: Diagram) -> dict[int, list[int]]:
         return find_reachable(start, successors.__getitem__, ends)
 
     marked = {n for n, node in enumerate(diagram.nodes) if node.tokens or node.marking}
+    nearness = {node: k for k, node in enumerate(reach(diagram.arrivals))}
+
+    @cache
+    def is_behind_takers(place: int) -> bool:
+        takers = successors[place]
+        if nearness.get(place, math.inf) < min(nearness.get(t, math.inf) for t in takers):
+            return False  # The shortest way to it passes no taker, which spares a search.
+        # A closed box can both take a resource and contain an arrival.
+        return place not in reach(set(diagram.arrivals).difference(takers), takers)
+
     resources = set()
     for line in diagram.lines:
         place = line.place
         partners = predecessors[line.transition] - {place}
         if line.kind is ArcKind.INPUT and partners:
-            takers = successors[place]
-            is_lent = place in marked and partners - marked and place in reach(takers)
-            # A closed box can both take a resource and contain an arrival.
-            if is_lent or place not in reach(set(diagram.arrivals).difference(takers), takers):
+            is_needed = place in marked and partners - marked
+            if (is_needed and is_on_cycle(place, successors.__getitem__)) or is_behind_takers(
+                place
+            ):
                 resources.add(place)
     for heads in successors.values():
         heads[:] = (head for head in heads if head not in resources)

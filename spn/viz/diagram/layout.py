@@ -49,6 +49,7 @@ MAX_WIDTH: Final = 680  # points that fit 17 cm at that scale
 MARGIN: Final = 8.0
 ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a node
 MIN_END_DISTANCE: Final = 4.0  # points; arcs that meet a place any closer are moved apart
+MAX_SEPARATE_ENDS: Final = math.pi * HEIGHT / MIN_END_DISTANCE  # that fit around a place
 # Places, transitions and arcs. A larger layout takes minutes and is unreadable.
 MAX_ELEMENTS: Final = 10_000
 
@@ -318,12 +319,14 @@ def _spread_arc_ends(
     diagram: Diagram, curves: Sequence[Sequence[Point]], centres: Sequence[Point]
 ) -> tuple[Points, ...]:
     """Spread the arcs at transitions and places, where Graphviz puts them close together."""
+    shapes = zip(map(measure_shape, diagram.nodes), centres, strict=True)
+    boxes = np.reshape([centre_box(*size).move(*at) for size, at in shapes], (-1, 4))
 
     def is_blocked(curve: Sequence[Point], ends: Collection[int]) -> bool:
-        others = (n for n in range(len(centres)) if n not in ends)
-        boxes = (centre_box(*measure_shape(diagram.nodes[n])).move(*centres[n]) for n in others)
-        path = sample_spline(curve)
-        return any(b.left < x < b.right and b.top < y < b.bottom for b in boxes for x, y in path)
+        path = np.array(sample_spline(curve))
+        is_near = (boxes[:, :2] < path.max(axis=0)) & (path.min(axis=0) < boxes[:, 2:])
+        near = boxes[[n for n in np.flatnonzero(is_near.all(axis=1)) if n not in ends], None]
+        return bool(((near[..., :2] < path) & (path < near[..., 2:])).all(axis=2).any())
 
     lines = diagram.lines
     steps = [1 if line.kind is ArcKind.OUTPUT else -1 for line in lines]
@@ -354,7 +357,7 @@ def _spread_arc_ends(
             shift = centres[n][1] + (k - middle) * spacing - points[0][1]
             points[:2] = [(x, y + shift) for x, y in points[:2]]
     for n, arcs in group_pairs(zip((line.place for line in lines), outwards, strict=True)).items():
-        if diagram.nodes[n].is_place:
+        if diagram.nodes[n].is_place and len(arcs) <= MAX_SEPARATE_ENDS:
             for first, second in combinations(arcs, 2):
                 _separate_ends(first, second, complex(*centres[n]))
     return tuple(tuple(points[::step]) for points, step in zip(outwards, steps, strict=True))

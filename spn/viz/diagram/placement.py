@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
@@ -37,6 +37,7 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints, number_within_groups
 from spn.core.figure import Point
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.viz.diagram.layout import Box, enclose, split_curve
 from spn.viz.diagram.metrics import WIDTH_MARGIN, text_width
@@ -55,6 +56,7 @@ Kind = Literal["text", "node", "edge", "arc"]  # of an obstacle; "edge" is the b
 # A label over text or a node is unreadable, whereas a thin line through it is only untidy.
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
 NEAR: Final = 6.0  # distance from an arc within which a text seems to be its label
+LEAD: Final = 2 * NEAR  # by which a label should be nearer to its own node than to any other
 _COST_OF_DOUBT: Final = 2.0  # for each arc that a text wrongly seems to label, or not to label
 _COST_OF_MISLEADING: Final = 10.0  # for a node's label that is nearer to another node
 _COST_OF_PUSHING: Final = 1.0  # another label aside
@@ -97,7 +99,7 @@ class _Pieces:
     radii: Floats
     owners: Ints
 
-    def select(self, selected: Ints) -> _Pieces:
+    def select(self, selected: Ints | Sequence[int]) -> _Pieces:
         """Return the pieces with the given indices, in that order."""
         arrays = self.boxes, self.chords, self.radii, self.owners
         return _Pieces(*(array[..., selected] for array in arrays))
@@ -110,7 +112,7 @@ class _SpatialIndex:
     ``pieces`` are sorted along the drawing's longer ``axis`` (0 for x, 1 for y), and extend at most
     ``longest`` along it. A binary search thus finds all that can reach a box. ``obstacles`` has the
     kind and name of each owner of pieces. ``texts`` has the current box of each block, and changes
-    as they move. ``nodes`` are the pieces that are places and transitions.
+    as they move. ``nodes`` has the indices of the pieces of each place and transition.
     """
 
     axis: int
@@ -119,7 +121,14 @@ class _SpatialIndex:
     obstacles: tuple[tuple[Kind, str], ...]
     blocks: tuple[_Block, ...]
     texts: Floats
-    nodes: _Pieces
+    nodes: Mapping[int, list[int]]
+
+    def find_pieces(self, region: Floats) -> Ints:
+        """Return the indices of the pieces whose boxes overlap a box."""
+        first, last = np.searchsorted(
+            self.pieces.boxes[self.axis], (region[self.axis] - self.longest, region[self.axis + 2])
+        )
+        return first + np.flatnonzero(_boxes_overlap(region, self.pieces.boxes[:, first:last]))
 
     def collisions(self, block: int, positions: Floats) -> tuple[Ints, Ints]:
         """Return the (position, obstacle) index pairs that collide for a label block.
@@ -127,11 +136,8 @@ class _SpatialIndex:
         `positions` has shape (4, n). Other blocks count as obstacles and are numbered after the
         fixed ones. A pair occurs once for each piece of the obstacle that is hit.
         """
-        region = np.concatenate([positions[:2].min(axis=1), positions[2:].max(axis=1)])
-        first, last = np.searchsorted(
-            self.pieces.boxes[self.axis], (region[self.axis] - self.longest, region[self.axis + 2])
-        )
-        pieces = first + np.flatnonzero(_boxes_overlap(region, self.pieces.boxes[:, first:last]))
+        region = _enclose_all(positions)
+        pieces = self.find_pieces(region)
         others = np.flatnonzero(_boxes_overlap(region, self.texts))
         others = others[others != block]
         if not len(pieces) + len(others):
@@ -201,7 +207,7 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     is_on_arc = _classify_group(block.group) == "arc"
     current = index.texts[:, [n]]
     is_doubtful = (
-        _count_doubts(index, n, current) if is_on_arc else _find_lead(index, n, current) < 0
+        _count_doubts(index, n, current) if is_on_arc else _find_lead(index, n, current)[0] < 0
     )
     if not is_doubtful[0] and not index.list_touched(n):
         return False
@@ -218,13 +224,10 @@ def _place_block(index: _SpatialIndex, n: int, costs: Floats, scene: Scene) -> b
     if is_on_arc:  # A label that has to move anyway should also leave a crossing well behind.
         cost += _COST_OF_DOUBT / 2 * _count_doubts(index, n, positions, 2 * NEAR)
     else:
-        lead = _find_lead(index, n, positions)
-        doubt = np.clip(1 - lead / (2 * NEAR), 0, 1)
-        cost += _COST_OF_MISLEADING * (lead < 0) + _COST_OF_DOUBT * doubt
-        is_own = index.nodes.owners == block.owner
-        if is_own.any():  # A label that leaves its node to avoid an arc is no clearer for that.
-            gap = _measure_gaps(index.nodes, positions[..., None])[:, is_own].min(axis=1)
-            cost += _COST_OF_DOUBT * np.maximum(0, gap / NEAR - 1)
+        lead, gap = _find_lead(index, n, positions)
+        cost += _COST_OF_MISLEADING * (lead < 0) + _COST_OF_DOUBT * np.clip(1 - lead / LEAD, 0, 1)
+        # A label that leaves its node to avoid an arc is no clearer for that.
+        cost += _COST_OF_DOUBT * np.maximum(0, gap / NEAR - 1)
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
@@ -261,19 +264,30 @@ def _count_doubts(index: _SpatialIndex, n: int, positions: Floats, near: float =
     return doubts
 
 
-def _find_lead(index: _SpatialIndex, n: int, positions: Floats) -> Floats:
-    """Return at each position how much nearer block `n` is to its own node than to any other.
+def _find_lead(index: _SpatialIndex, n: int, positions: Floats) -> tuple[Floats, Floats]:
+    """Return at each position how much nearer block `n` is to its own node than to any other, up to
+    LEAD, and its distance from its own node.
 
     A long label can touch its node with one end while most of it lies above the next node, so the
-    distances are taken both from its edge and from its middle.
+    distances for the lead are taken both from its edge and from its middle.
     """
-    is_own = index.nodes.owners == index.blocks[n].owner
-    if not is_own.any():  # the title of a frame
-        return np.full(positions.shape[1], np.inf)
+    owner = index.blocks[n].owner
+    if owner not in index.nodes:  # the title of a frame
+        return np.full(positions.shape[1], LEAD), np.zeros(positions.shape[1])
     middles = np.tile((positions[:2] + positions[2:]) / 2, (2, 1))
-    gaps = _measure_gaps(index.nodes, np.stack([positions, middles], axis=1)[..., None])
-    leads = gaps[..., ~is_own].min(axis=2, initial=np.inf) - gaps[..., is_own].min(axis=2)
-    return np.asarray(leads.min(axis=0))
+    texts = np.stack([positions, middles], axis=1)[..., None]
+
+    def measure(pieces: Sequence[int]) -> Floats:
+        return np.asarray(_measure_gaps(index.pieces.select(pieces), texts).min(axis=2))
+
+    gaps = measure(index.nodes[owner])
+    # Nodes that are further away than this cannot reduce the lead.
+    reach = gaps.max(initial=0) + LEAD
+    near = index.find_pieces(_enclose_all(positions) + reach * np.array([-1, -1, 1, 1]))
+    rivals = set(index.pieces.owners[near].tolist()) - {owner}
+    pieces = [piece for rival in rivals for piece in index.nodes.get(rival, ())]
+    leads = measure(pieces) - gaps if pieces else np.full_like(gaps, LEAD)
+    return leads.min(axis=0, initial=LEAD), gaps[0]
 
 
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
@@ -356,7 +370,8 @@ def _index_scene(scene: Scene) -> _SpatialIndex:
     pieces = pieces.select(np.argsort(pieces.boxes[axis], kind="stable"))
     longest = float((pieces.boxes[axis + 2] - pieces.boxes[axis]).max(initial=0.0))
     boxes = np.array([b.box for b in blocks]).reshape(-1, 4).T.copy()
-    nodes = pieces.select(np.flatnonzero([obstacles[k][0] == "node" for k in pieces.owners]))
+    owners = enumerate(pieces.owners.tolist())
+    nodes = group_pairs((owner, k) for k, owner in owners if obstacles[owner][0] == "node")
     return _SpatialIndex(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes, nodes)
 
 
@@ -447,6 +462,10 @@ def text_box(text: Text) -> Box:
     width = text_width(text.text, text.size) / WIDTH_MARGIN
     left = text.x if text.start else text.x - width / 2
     return Box(left, text.y - ASCENDER * text.size, left + width, text.y + DESCENDER * text.size)
+
+
+def _enclose_all(boxes: Floats) -> Floats:
+    return np.concatenate([boxes[:2].min(axis=1), boxes[2:].max(axis=1)])
 
 
 def _boxes_overlap(a: Floats, b: Floats) -> Flags:

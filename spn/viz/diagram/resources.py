@@ -81,6 +81,7 @@ class Resources:
             for vector in place_semiflows(matrix, QUICK).vectors
         ]
         self._invariants = group_pairs((p, y) for y in invariants for p in y)
+        self._totals: dict[tuple[int, int], int] = {}
         computing = {p for t in net.roles.compute for p in self._takes[t]}
         self._worker_places = {p for y in invariants if computing & y.keys() for p in y}
 
@@ -109,11 +110,14 @@ class Resources:
 
     def _count_tokens(self, invariant: Invariant, place: str) -> Fraction:
         """Return the most tokens that an invariant allows in one copy of a place."""
-        total = sum(
-            weight * self._initial[p] * max(1, self.count_copies(p) // self.count_copies(place))
-            for p, weight in invariant.items()
-        )
-        return Fraction(total, invariant[place])
+        copies = self.count_copies(place)
+        key = id(invariant), copies  # All places of a long cycle ask for the same sum.
+        if key not in self._totals:
+            self._totals[key] = sum(
+                weight * self._initial[p] * max(1, self.count_copies(p) // copies)
+                for p, weight in invariant.items()
+            )
+        return Fraction(self._totals[key], invariant[place])
 
     def _find_bound(self, place: str) -> float | Fraction:
         bounds = (self._count_tokens(y, place) for y in self._invariants.get(place, ()))

@@ -13,7 +13,10 @@ from dataclasses import replace
 from itertools import chain, pairwise
 from typing import Final
 
+import numpy as np
+
 from spn.core.figure import Point
+from spn.core.grouping import group_pairs
 from spn.viz.diagram.dot import GAP
 from spn.viz.diagram.layout import MARGIN, MAX_WIDTH, Layout, enclose, sample_spline, to_spline
 from spn.viz.diagram.model import Diagram
@@ -53,12 +56,12 @@ def _find_cuts(diagram: Diagram, layout: Layout, paths: Sequence[Path]) -> list[
     its server and a choice with its branches. A frame is only cut if it is longer than a page.
     """
     boxes = [*layout.extents, *layout.frames.values()]
-    obstacles = [box.grow(GAP) for box in boxes if box.width < MAX_WIDTH]
-    spans = [(min(path)[0], max(path)[0]) for path in paths]
+    obstacles = np.reshape([box.grow(GAP) for box in boxes if box.width < MAX_WIDTH], (-1, 4)).T
+    lefts, rights = np.reshape([(min(path)[0], max(path)[0]) for path in paths], (-1, 2)).T
     cuts = []
     for cut in sorted({box.left - 2 * GAP for box in boxes}):
-        crossing = [n for n, (left, right) in enumerate(spans) if left < cut <= right]
-        if len(crossing) > 1 or any(box.left < cut < box.right for box in obstacles):
+        crossing = np.flatnonzero((lefts < cut) & (cut <= rights))
+        if len(crossing) > 1 or np.any((obstacles[0] < cut) & (cut < obstacles[2])):
             continue
         ends = [diagram.lines[n].ends for n in crossing]
         if all(
@@ -75,32 +78,35 @@ def _list_divisions(layout: Layout, cuts: Sequence[float]) -> Iterator[list[floa
 
     A row costs the square of its length. Dynamic programming adds one row in each round.
     """
-    nodes = sorted(x for x, _ in layout.centres)
-    best: dict[float, tuple[float, list[float]]] = {0: (0, [])}  # cost and cuts, up to each cut
-    while best:
-        previous = best
-        best = {}
-        for end in [*cuts, layout.width]:
-            options = [
-                (cost + (end - start) ** 2, [*earlier, end])
-                for start, (cost, earlier) in previous.items()
-                if bisect(nodes, end) - bisect(nodes, start) >= MIN_NODES
-            ]
-            if options:
-                best[end] = min(options)
-        if layout.width in best:
-            yield best[layout.width][1][:-1]
+    ends = np.array([0, *cuts, layout.width])
+    nodes = np.searchsorted(sorted(x for x, _ in layout.centres), ends, side="right")
+    # The cost of a row, by its end and its start.
+    row_costs = np.where(nodes[:, None] - nodes >= MIN_NODES, (ends[:, None] - ends) ** 2, np.inf)
+    costs = row_costs[:, 0]  # of the best rows up to each end
+    starts = []  # of the last of these rows, in each round
+    # With more rows, one would be too short beside that which holds the longest indivisible part.
+    for _ in range(int(layout.width / (MIN_SHARE * np.diff(ends).max())) - 1):
+        totals = costs + row_costs
+        starts.append(totals.argmin(axis=1))
+        costs = totals[np.arange(len(ends)), starts[-1]]
+        if np.isinf(costs[-1]):
+            return
+        chosen = [-1]
+        for start in reversed(starts):
+            chosen.append(start[chosen[-1]])
+        yield ends[chosen[:0:-1]].tolist()
 
 
 def _wrap(layout: Layout, paths: Sequence[Path], cuts: Sequence[float]) -> Layout:
     """Begin a new row at each cut. `paths` has points along each arc."""
     layout = _split_frames(layout, cuts)
     contents = [*layout.extents, *layout.frames.values(), *chain(*paths), *layout.labels.values()]
+    by_row = group_pairs((bisect(cuts, item[0]), item) for item in contents)
     rows = []
     shifts = []
     top = MARGIN
     for k in range(len(cuts) + 1):
-        row = enclose(item for item in contents if bisect(cuts, item[0]) == k)
+        row = enclose(by_row[k])
         shifts.append((INDENT - row.left, top - row.top))
         rows.append(row.move(*shifts[k]))
         top += row.height + INDENT
