@@ -11,7 +11,16 @@ NAMES = Names(terms={"n": Number(3)})
 
 @pytest.mark.parametrize(
     ("text", "value"),
-    [("8-n-1", 4), ("1+2*n", 7), ("-2^2", -4), ("2^n^2", 512), ("Max(1,2^-1)", 1), ("1|0&&n=2", 1)],
+    [
+        ("8-n-1", 4),
+        ("1+2*n", 7),
+        ("-2^2", -4),
+        ("2^(n^2)", 512),
+        ("(2^n)^2", 64),
+        ("7%n", 1),
+        ("Max(1,2^-1)", 1),
+        ("1|0&&n=2", 1),
+    ],
 )
 def test_operator_precedence(text: str, value: int) -> None:
     assert number(text, NAMES, "the rate") == value
@@ -19,7 +28,19 @@ def test_operator_precedence(text: str, value: int) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["", "1 2", "1$", "f(1)", "abs(1,2)", "(" * 4000 + "1" + ")" * 4000, "1+" * 4000 + "1"],
+    [
+        "",
+        "1 2",
+        "1$",
+        "f(1)",
+        "abs(1,2)",
+        "2^n^2",
+        "2^-n^2",
+        "(n/2)%2",
+        "n%1.5",
+        "(" * 4000 + "1" + ")" * 4000,
+        "1+" * 4000 + "1",
+    ],
     ids=lambda text: text[:10],
 )
 def test_invalid_expressions_are_rejected(text: str) -> None:

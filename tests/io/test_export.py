@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import numpy as np
@@ -127,12 +128,53 @@ def test_pnml_round_trip() -> None:
     )
     model = parse(text)
     written = write_pnml(model)
-    assert not written.warnings
+    (warning,) = written.warnings
+    assert "weights of the inhibitor arcs of right" in warning.message
     again = parse(written.files[""])
     assert [p.name for p in again.net.places] == [p.name for p in model.net.places]
     expected, result = solve(with_default_measures(model)), solve(with_default_measures(again))
     for name in expected.measures:
         assert result[name] == pytest.approx(expected[name], rel=1e-9, abs=1e-12)
+
+
+BOUNDED = """units none
+place net = 3, page capacity 2
+timed a : net -> page ~ exp(rate = 1) servers inf
+timed b : page -> net ~ exp(rate = 2) servers 1
+"""
+
+
+def test_pnml_has_only_standard_labels_and_distinct_ids() -> None:
+    root = ET.fromstring(write_pnml(parse(BOUNDED)).files[""])
+    labels = {label.tag.partition("}")[2] for node in root.find(".//{*}page") for label in node}
+    assert labels <= {"name", "graphics", "initialMarking", "inscription", "toolspecific"}
+    ids = [e.get("id") for e in root.iter() if e.get("id")]
+    assert len(ids) == len(set(ids))
+
+
+def test_pnml_keeps_a_capacity_and_the_servers_that_fill_it() -> None:
+    text = write_pnml(parse(BOUNDED)).files[""]
+    again = with_default_measures(parse(text))
+    assert [(p.name, p.capacity) for p in again.net.places] == [("net", None), ("page", 2)]
+    # A birth-death chain with the rates 3 and 2 upwards, and 2 downwards.
+    assert solve(again)["E(#page)"] == pytest.approx((1.5 + 2 * 1.5) / (1 + 1.5 + 1.5))
+    edited = re.sub(r'<arc id="\w+" source="b" target="page_room">.*', "", text)
+    assert [p.name for p in parse(edited).net.places] == ["net", "page", "room in page"]
+
+
+@pytest.mark.parametrize("write", [write_language, write_jani])
+@pytest.mark.parametrize(("mean", "rate"), [("1000 h", 1 / 3.6e6), ("0.1 ns", 1e10)])
+def test_integers_fit_32_bits(write, mean, rate) -> None:
+    model = parse(f"place ctmdp = 1 timed t : ctmdp -> ctmdp ~ exp(mean = {mean})")
+    text = write(model).files[""]
+    assert max(map(int, re.findall(r"(?<![\w.-])\d+(?![\w.])", text))) < 2**31
+    assert pytest.approx(rate) in map(float, re.findall(r"\d+\.\d+(?:e-\d+)?", text))
+
+
+def test_a_dead_marking_gets_a_self_loop_only_for_long_run_averages() -> None:
+    text = "units none place p = 1, q timed t : p -> q ~ exp(rate = 1)\n"
+    assert "[stay]" not in write_language(parse(text)).files[""]
+    assert "[stay]" in write_language(parse(text + "measure x = E(#q)")).files[""]
 
 
 def test_pnml_without_times() -> None:

@@ -66,14 +66,20 @@ def test_negated_product_is_one_of_means() -> None:
     assert solve(1, fail, 2, "-(#up * #down)") == pytest.approx(-0.6 * 0.4)
 
 
-@pytest.mark.parametrize("kind", ["immediate", "exponential"])
-def test_a_clock_that_timenet_would_continue_is_reported(kind: str) -> None:
+def make_borrowed_token(kind: str) -> str:
     arcs = [("p", "work"), ("work", "p"), ("p", "cut"), ("cut", "q"), ("q", "back"), ("back", "p")]
-    model = spn.parse(
+    return (
         '<net netclass="eDSPN"><place id="p" initialMarking="1"/><place id="q"/>'
         f'<deterministicTransition id="work"/><exponentialTransition id="cut"/><{kind}Transition id="back"/>'
         + "".join(f'<arc fromNode="{a}" toNode="{b}"/>' for a, b in arcs)
         + "</net>"
     )
-    is_reported = any("TimeNET continues" in w.message for w in model.warnings)
-    assert is_reported == (kind == "immediate")
+
+
+def test_a_clock_that_timenet_would_continue_is_refused(tmp_path) -> None:
+    assert not spn.parse(make_borrowed_token("exponential")).warnings
+    path = tmp_path / "net.xml"
+    path.write_text(make_borrowed_token("immediate"))
+    with pytest.raises(spn.ModelError, match=r"E0832.*TimeNET then continues"):
+        spn.load(path)
+    assert [w.code for w in spn.load(path, lossy=True).warnings] == ["W0505"]

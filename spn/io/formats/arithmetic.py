@@ -153,6 +153,16 @@ def _abbreviate(text: str) -> str:
     return text if len(text) <= 40 else f"{text[:39]}…"
 
 
+def _is_bare_power(tree: Any) -> bool:
+    return bool(tree.data == "power" or (tree.data == "unary" and _is_bare_power(tree.children[1])))
+
+
+def _may_be_fractional(node: Node) -> bool:
+    if isinstance(node, Binary):
+        return node.op is BinaryOp.DIV or any(map(_may_be_fractional, (node.left, node.right)))
+    return isinstance(node, Number) and node.value % 1 != 0
+
+
 @cache
 def _parser() -> lark.Lark:
     return lark.Lark(_GRAMMAR, parser="lalr", start=["start", "multiset"])
@@ -224,6 +234,9 @@ class Expression:
             case "cases":
                 return self._call("if", operands)
             case "power":
+                # ORIS groups such a chain from the left, and mathematics from the right.
+                if _is_bare_power(tree.children[1]):
+                    raise self.error("has a chain of powers", "write (a^b)^c or a^(b^c)")
                 return Binary(BinaryOp.POW, operands[0], operands[1])
             case "unary" if words[0] != "+":
                 return Unary(UnaryOp.NEGATE if words[0] == "-" else UnaryOp.NOT, operands[0])
@@ -231,6 +244,9 @@ class Expression:
                 return operands[0]
         left = operands[0]
         for word, right in zip(words, operands[1:], strict=True):
+            # For fractions, ORIS takes the remainder of IEEE 754, which can be negative.
+            if word == "%" and any(map(_may_be_fractional, (left, right))):
+                raise self.error("takes the remainder of a fraction", "apply floor to it first")
             op = (
                 "div" if word == "/" and self._truncates(tree) else _ALIASES.get(word, word.lower())
             )

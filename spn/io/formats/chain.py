@@ -31,6 +31,7 @@ from spn.io.formats.plain import (
     reject_transfers,
     rename_warnings,
 )
+from spn.io.formats.prism import RESERVED
 from spn.statespace.explore import explore
 from spn.statespace.space import StateSpace
 from spn.structural.token_identity import find_distinct_tokens
@@ -92,7 +93,7 @@ def build_chain(model: Model, to: str) -> Chain:
             model.net.span,
             "put a timed transition first",
         )
-    names = identifiers(p.name for p in expansion.net.places)
+    names = identifiers((p.name for p in expansion.net.places), RESERVED)
     titles = identifiers(reward_terms)
     zero = np.zeros(space.rates.n)
     rewards = {

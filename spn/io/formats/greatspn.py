@@ -29,6 +29,7 @@ from spn.core.distributions.pareto import Pareto
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import ModelError, make_error, suggest_closest
+from spn.core.escapes import show_on_one_line
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
@@ -321,7 +322,8 @@ class _Reader(Importer):
                 help="set nservers to 1, or name the rate in a real constant",
             )
         if re.search(r"CN\[\w+\]\s*/\s*\d+(?![\d.])", text):
-            self.warn(f"the rate of {name} has a quotient that GreatSPN would round down", e.span)
+            problem = f"the rate of {name} has a quotient that GreatSPN would round down"
+            self.lose(problem, e.span, "does not round it")
         return exponential(rate, servers=servers, **fields)
 
     def _servers(self, e: Element, default: str) -> Servers:
@@ -473,7 +475,7 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
         for t in timed_transitions(net)
         if t.servers != 1 and (places_of(t.speed) or not isinstance(t.distribution, Exponential))
     ]
-    title = quoteattr(model.name or "net")
+    title = quoteattr(show_on_one_line(model.name or "net"))
     head = (
         f'<?xml version="1.0" encoding="UTF-8" standalone="no"?>\n<project name={title} '
         f'version="121">\n  <gspn name={title}>\n    <nodes>'

@@ -8,7 +8,10 @@ from __future__ import annotations
 import operator
 from collections.abc import Mapping
 from dataclasses import replace
+from fractions import Fraction
 from functools import reduce
+
+import numpy as np
 
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic
@@ -24,6 +27,7 @@ from spn.core.expr.nodes import (
     call,
     exact,
 )
+from spn.core.expr.symbols import disjoin
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Passage, Throughput
 from spn.core.model import Model
@@ -42,6 +46,13 @@ from spn.io.formats.plain import (
 )
 from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
+
+MAX_INTEGER = 2**31 - 1  # of PRISM
+
+
+def fits_integers(value: Fraction) -> bool:
+    """Return whether a number can be written as a quotient of two integers."""
+    return max(abs(value.numerator), value.denominator) <= MAX_INTEGER
 
 
 @immutable(kw_only=True)
@@ -121,7 +132,11 @@ def to_guarded_commands(
             )
     places = identifiers((p.name for p in net.places), reserved)
     names = identifiers((t.name for t in net.transitions), reserved | set(places.values()))
-    bounds = explore_graph(net, Limits()).markings.most().tolist()
+    graph = explore_graph(net, Limits())
+    bounds = graph.markings.most().tolist()
+    for p, most in zip(net.places, bounds, strict=True):
+        if most > MAX_INTEGER:
+            raise export_error(to, f"more than {MAX_INTEGER:,} tokens in {p.name}", p.span)
     variables = [
         Variable(place=p.name, name=places[p.name], initial=p.initial, most=max(1, k))
         for p, k in zip(net.places, bounds, strict=True)
@@ -153,6 +168,15 @@ def to_guarded_commands(
         if other
         else []
     )
+    if averages and len(np.unique(graph.source)) < len(graph.vanishing):
+        # Storm counts no reward in a deadlock, so its long-run averages would be wrong.
+        (name,) = identifiers(
+            ["stay"], [*places.values(), *names.values(), *titles.values()]
+        ).values()
+        is_dead = fold(~disjoin(c.guard for c in commands))
+        commands.append(Command(name=name, guard=is_dead, rate=ONE, updates={}))
+        message = f"{to}: dead markings get the self-loop {name}, so they do not count as deadlocks"
+        omissions.append(export_warning(message))
     changed = [r for table in (places, names, titles) for r in rename_warnings(table, to)]
     return GuardedModel(
         variables=tuple(variables),

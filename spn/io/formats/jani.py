@@ -2,7 +2,7 @@
 
 The automaton has one location and one edge per timed transition. Immediate transitions of equal
 priority share one probabilistic edge, because separate edges would be nondeterministic. Rates are
-exact fractions. Averages and throughputs become transient variables on locations and edges.
+fractions or decimals. Averages and throughputs become transient variables on locations and edges.
 
 References
 ----------
@@ -36,7 +36,7 @@ from spn.core.expr.nodes import (
     conditional,
 )
 from spn.core.model import Model
-from spn.io.formats.guarded import Command, GuardedModel, to_guarded_commands
+from spn.io.formats.guarded import Command, GuardedModel, fits_integers, to_guarded_commands
 from spn.io.formats.plain import ExportedModel, export_error
 from spn.io.formats.prism import is_condition
 
@@ -240,6 +240,8 @@ def _call(f: Function, a: list[Any]) -> Any:
 
 def _constant(v: Exact) -> Any:
     exact = Fraction(v)
+    if not fits_integers(exact):
+        return float(exact)
     return (
         exact.numerator
         if exact.denominator == 1

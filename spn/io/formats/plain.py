@@ -248,15 +248,14 @@ def omission_warnings(
 
 def identifiers(names: Iterable[str], taken: Iterable[str] = ()) -> dict[str, str]:
     """Map names to unique ASCII identifiers that start with a letter and avoid ``taken``."""
-    used = set(taken)
+    reserved = set(taken)
+    used = set(reserved)
     mapping = {}
     candidates = {n: n if re.fullmatch(r"[A-Za-z]\w*", n, re.ASCII) else "" for n in names}
     used.update(i for i in candidates.values() if i)
     for n, identifier in candidates.items():
         mapping[n] = (
-            identifier
-            if identifier and identifier not in set(taken)
-            else _unique_identifier(n, used)
+            identifier if identifier and identifier not in reserved else _unique_identifier(n, used)
         )
     return mapping
 

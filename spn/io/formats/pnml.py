@@ -3,7 +3,7 @@
 Pages, reference nodes, capacities and inhibitor, test and reset arcs are supported. PIPE's token
 classes and symmetric nets are unfolded. Other high-level features and timed arcs are rejected.
 
-Timing is read from PIPE's labels and from the ``StochasticPetriNet`` extension of ProM and PM4Py.
+Timing is read from PIPE's labels, from spn's own extension, and from the ``StochasticPetriNet`` extension of ProM and PM4Py.
 Transitions without timing become single-server exponential transitions of rate 1, with a warning.
 
 Unnamed nodes use their ID, and duplicate names get it as a suffix: ``buffer (p2)``. An ID that
@@ -16,6 +16,7 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 from spn.core.distributions.factory import distribution
@@ -23,6 +24,7 @@ from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.expr.nodes import ONE, Node, Tokens, call, constant
 from spn.core.figure import Figure
 from spn.core.formatting import count, list_first
+from spn.core.grouping import group_pairs
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
 from spn.io.formats.arithmetic import ZERO, number, parse, total
@@ -58,7 +60,7 @@ _CONTENT = (
     "|stategroup|finalmarkings|variables"
 )
 _LABELS = {
-    "place": "initialMarking|capacity|finalMarking",
+    "place": "initialMarking|capacity|finalMarking|complements",
     "transition": "orientation|rate|timed|infiniteServer|priority",
     "arc": "inscription|type|arctype|arcpath",
 }
@@ -109,14 +111,19 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
             help="is it a net in PNML?",
         )
     net = _select_net(root, choice.net)
-    # TAPAAL declares its symmetric nets as place/transition nets.
     members = list(_members(net))
+    for e in members:  # The extension of an export holds labels that the standard does not allow.
+        e.children = [
+            y for x in e.children for y in (x.children if x.get("tool") == "spn" else [x])
+        ]
+    # TAPAAL declares its symmetric nets as place/transition nets.
     if any(word in net.get("type").lower() for word in HIGH_LEVEL) or any(
         e.first("declaration") for e in members
     ):
         net = unfold(members)
     reader = _Reader(net, choice)
     reader.read_nodes()
+    reader.restore_capacities()
     # The positions on different pages have nothing to do with each other.
     has_one_page = sum(any(x.name in NODES for x in e.children) for e in members) == 1
     reader.figures = {e.span.start: _read_figure(e, has_one_page) for e in members}
@@ -246,6 +253,26 @@ class _Reader(Importer):
                 self.net.span,
                 "W0502",
             )
+
+    def restore_capacities(self) -> None:
+        """Replace each place that an export added for a capacity, unless its arcs were edited.
+
+        As a place, it would also limit the number of servers that are busy.
+        """
+        places = {p.name: p for p in self.places}
+        marked = {i: _label(e, "complements") or "" for i, e in self.nodes.items()}
+        names = {self.labels[i]: self.labels.get(j, "") for i, j in marked.items() if j}
+        users = group_pairs((a.place, t) for t in self.transitions for a in t.arcs)
+        for room, name in names.items():
+            affected = (*users.get(room, ()), *users.get(name, ()))
+            if {room, name} <= places.keys() and all(_keeps_sum(t, room, name) for t in affected):
+                capacity = places[name].initial + places.pop(room).initial
+                places[name] = replace(places[name], capacity=capacity)
+        self.places = list(places.values())
+        self.transitions = [
+            replace(t, arcs=tuple(a for a in t.arcs if a.place in places)) if names else t
+            for t in self.transitions
+        ]
 
     def _instances(self, place: str) -> dict[str, str]:
         """Return the name of a place's instance for each token class."""
@@ -480,6 +507,16 @@ class _Reader(Importer):
                 )
             visited.add(node_id)
             node_id = node.attributes.get("ref", "").strip()
+
+
+def _keeps_sum(t: Transition, room: str, place: str) -> bool:
+    """Return whether a transition only moves the tokens of `room` as a capacity of `place` does."""
+    signs = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}
+    own = [a for a in t.arcs if a.place == room]
+    moves = own + [a for a in t.arcs if a.place == place and a.kind is not ArcKind.INHIBITOR]
+    if len(own) > 1 or any(a.kind not in signs for a in moves):
+        return False
+    return sum(signs[a.kind] * (constant(a.multiplicity) or 0) for a in moves) == 0
 
 
 def _members(net: Element) -> Iterator[Element]:

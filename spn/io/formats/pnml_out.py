@@ -1,33 +1,38 @@
-"""Export to PNML (ISO/IEC 15909-2) with PIPE's timing labels.
+"""Export to PNML (ISO/IEC 15909-2), in the grammar of 2009.
 
-Standard PNML has no timing or arc types. Immediate and constant-rate exponential transitions get
-PIPE's labels, which other tools ignore. Only a lossy export omits other timing. Inhibitor arcs
-use ``type``, as in PIPE and TAPAAL. Test arcs become self-loops and capacities inhibitor arcs.
+Standard PNML has no timing. The rates of exponential transitions and the weights of immediate ones
+are in an extension, which other tools ignore. Only a lossy export omits other timing. Test arcs
+become self-loops. A capacity becomes a complementary place, because PM4Py ignores the weight of an
+inhibitor arc. A net with inhibitor arcs has the type ``inhibitorptnet``.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from xml.sax.saxutils import escape, quoteattr
 
 from spn.core.distributions.exponential import Exponential
+from spn.core.escapes import show_on_one_line
 from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
 from spn.core.figure import NetPoints
+from spn.core.formatting import list_first
 from spn.core.model import Model
 from spn.core.net.model import (
     INFINITE,
     ArcKind,
     Immediate,
-    Net,
     Transition,
     find_capacities,
     timed_transitions,
 )
 from spn.io.formats.plain import (
+    ConstantArcs,
     ExportedModel,
     clock_losses,
     constant_arcs,
     describe_loss,
+    export_warning,
     identifiers,
     omission_warnings,
     reject_transfers,
@@ -38,6 +43,8 @@ from spn.io.formats.plain import (
 NAME = "PNML"
 NAMESPACE = "http://www.pnml.org/version-2009/grammar/pnml"
 NET_TYPE = "http://www.pnml.org/version-2009/grammar/ptnet"
+INHIBITOR_NET_TYPE = "http://www.pnml.org/version-2009/extensions/inhibitorptnet"
+ROOM_OFFSET = 40  # points by which a complementary place lies below its place
 _KINDS = (ArcKind.INPUT, ArcKind.INHIBITOR, ArcKind.OUTPUT)
 
 
@@ -49,27 +56,45 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     """
     net = model.net
     reject_transfers(net, NAME)
-    points = points or {}
-    places = identifiers(p.name for p in net.places)
-    transitions = identifiers((t.name for t in net.transitions), taken=places.values())
+    points = dict(points or {})
+    places = identifiers((p.name for p in net.places), taken=("net", "page"))
+    capacities = find_capacities(net)
+    # No name in a net has a backquote, so these keys are new.
+    rooms = {name: f"{name}`room" for name in capacities}
+    places |= identifiers(rooms.values(), taken=places.values())
+    transitions = identifiers(
+        (t.name for t in net.transitions), taken=("net", "page", *places.values())
+    )
+    arcs = {t.name: _list_arcs(t, rooms) for t in net.transitions}
+    has_inhibitors = any(own.below for own in arcs.values())
     lines = [
         '<?xml version="1.0" encoding="UTF-8"?>',
         f"<pnml xmlns={quoteattr(NAMESPACE)}>",
-        f'  <net id="net" type={quoteattr(NET_TYPE)}>',
+        f'  <net id="net" type={quoteattr(INHIBITOR_NET_TYPE if has_inhibitors else NET_TYPE)}>',
     ]
     lines += [f"    {_name_element(model.name or 'net')}", '    <page id="page">']
     for p in net.places:
-        marking = f"<initialMarking><text>{p.initial}</text></initialMarking>" if p.initial else ""
-        inside = _name_element(p.name) + _graphics(points, "place", p.name) + marking
+        inside = _name_element(p.name) + _graphics(points, "place", p.name) + _marking(p.initial)
         lines.append(f'      <place id="{places[p.name]}">{inside}</place>')
+        if room := rooms.get(p.name):
+            position = points.get(("place", p.name), ())
+            points["place", room] = [(x, y + ROOM_OFFSET) for x, y in position]
+            inside = _name_element(f"room in {p.name}") + _graphics(points, "place", room)
+            inside += _marking(capacities[p.name] - p.initial)
+            inside += _extension(complements=places[p.name])
+            lines.append(f'      <place id="{places[room]}">{inside}</place>')
     for t in net.transitions:
         inside = _name_element(t.name) + _graphics(points, "transition", t.name) + _labels(t)
         lines.append(f'      <transition id="{transitions[t.name]}">{inside}</transition>')
-    lines += _arcs(net, places, transitions, points)
+    lines += _format_arcs(arcs, places, transitions, points, is_typed=has_inhibitors)
     lines += ["    </page>", "  </net>", "</pnml>", ""]
+    warnings = omission_warnings(model, NAME)
+    if weighted := [name for name, own in arcs.items() if max(own.below.values(), default=1) > 1]:
+        message = f"PM4Py ignores the weights of the inhibitor arcs of {list_first(weighted, 3)}"
+        warnings = [*warnings, export_warning(f"{NAME}: {message}, and reads them as 1")]
     return ExportedModel(
         files={"": "\n".join(lines)},
-        warnings=tuple(omission_warnings(model, NAME)),
+        warnings=tuple(warnings),
         losses=(
             *describe_loss(
                 NAME, "timing or weight", [t for t in net.transitions if _rate(t) is None]
@@ -85,7 +110,7 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
 
 
 def _name_element(name: str) -> str:
-    return f"<name><text>{escape(name)}</text></name>"
+    return f"<name><text>{escape(show_on_one_line(name))}</text></name>"
 
 
 def _graphics(points: NetPoints, *key: str) -> str:
@@ -93,27 +118,49 @@ def _graphics(points: NetPoints, *key: str) -> str:
     return inside and f"<graphics>{inside}</graphics>"
 
 
-def _arcs(
-    net: Net, places: dict[str, str], transitions: dict[str, str], points: NetPoints
+def _marking(tokens: int) -> str:
+    return f"<initialMarking><text>{tokens}</text></initialMarking>" if tokens else ""
+
+
+def _extension(**values: str) -> str:
+    inside = "".join(f"<{key}><value>{value}</value></{key}>" for key, value in values.items())
+    return f'<toolspecific tool="spn" version="1">{inside}</toolspecific>'
+
+
+def _list_arcs(t: Transition, rooms: Mapping[str, str]) -> ConstantArcs:
+    """Return the arcs of a transition, including those of the complementary places."""
+    arcs = without_tests(constant_arcs(t, {}, NAME), t, NAME)
+    for place in [p for p in {**arcs.takes, **arcs.gives} if p in rooms]:
+        if change := arcs.gives.get(place, 0) - arcs.takes.get(place, 0):
+            (arcs.takes if change > 0 else arcs.gives)[rooms[place]] = abs(change)
+    return arcs
+
+
+def _format_arcs(
+    arcs: Mapping[str, ConstantArcs],
+    places: Mapping[str, str],
+    transitions: Mapping[str, str],
+    points: NetPoints,
+    *,
+    is_typed: bool,
 ) -> list[str]:
-    used = {*places.values(), *transitions.values(), "net", "page"}
+    used = {*places.values(), *transitions.values()}
     lines: list[str] = []
     prefix = "a"
     while any(x.startswith(prefix) and x[len(prefix) :].isdigit() for x in used):
         prefix += "_"
-    place_capacities = find_capacities(net)
-    for t in net.transitions:
-        arcs = without_tests(constant_arcs(t, place_capacities, NAME), t, NAME)
-        for kind, weights in zip(_KINDS, (arcs.takes, arcs.below, arcs.gives), strict=True):
+    for name, own in arcs.items():
+        for kind, weights in zip(_KINDS, (own.takes, own.below, own.gives), strict=True):
             for place, weight in weights.items():
-                source, target = places[place], transitions[t.name]
+                source, target = places[place], transitions[name]
                 if kind is ArcKind.OUTPUT:
                     source, target = target, source
-                inside = _graphics(points, kind, t.name, place)
+                inside = _graphics(points, kind, name, place)
                 if weight != 1:
                     inside += f"<inscription><text>{weight}</text></inscription>"
-                if kind is ArcKind.INHIBITOR:
-                    inside += '<type value="inhibitor"/>'
+                if is_typed:  # The grammar has no <text> here, but PM4Py would ignore a bare word.
+                    word = "inhibitor" if kind is ArcKind.INHIBITOR else "normal"
+                    inside += f"<arctype><text>{word}</text></arctype>"
                 lines.append(
                     f'      <arc id="{prefix}{len(lines)}" source="{source}" target="{target}">'
                     f"{inside}</arc>"
@@ -122,7 +169,7 @@ def _arcs(
 
 
 def _rate(t: Transition) -> Exact | None:
-    """Return the rate or weight, or None if PIPE's labels cannot express it."""
+    """Return the rate or weight, or None if the extension cannot express it."""
     if isinstance(t, Immediate):
         return constant(t.weight)
     if not isinstance(t.distribution, Exponential) or t.speed != ONE:
@@ -142,7 +189,7 @@ def _labels(t: Transition) -> str:
             ("timed", "true"),
             ("infiniteServer", "true" if t.servers == INFINITE else "false"),
         ]
-    return "".join(f"<{k}><value>{v}</value></{k}>" for k, v in values)
+    return _extension(**dict(values))
 
 
 def _decimal(x: Exact) -> str:

@@ -1,6 +1,6 @@
 """Export to the PRISM language, with a variable per place and a command per transition.
 
-Rates are exact fractions. Averages and throughputs become long-run rewards, ``R{"name"}=? [S]``
+Rates are fractions or, if those do not fit 32 bits, decimals. Averages and throughputs become long-run rewards, ``R{"name"}=? [S]``
 (``[LRA]`` in Storm). Mean passage times become ``R{"time"}=? [F "name"]``. See "The PRISM Language"
 in the PRISM manual.
 """
@@ -27,7 +27,7 @@ from spn.core.expr.nodes import (
     UnaryOp,
 )
 from spn.core.model import Model
-from spn.io.formats.guarded import Command, GuardedModel, to_guarded_commands
+from spn.io.formats.guarded import Command, GuardedModel, fits_integers, to_guarded_commands
 from spn.io.formats.plain import ExportedModel, export_error
 
 NAME = "PRISM"
@@ -35,6 +35,7 @@ _WORDS = """
 A bool clock const ctmc C double dtmc E endinit endinvariant endmodule endobservables endrewards endsystem false formula filter func F
 global G init invariant I int label max mdp min module X nondeterministic observable observables of Pmax Pmin P pomdp popta probabilistic
 prob pta rate rewards Rmax Rmin R S stochastic system true U W floor ceil round pow mod log time deadlock net ma smg
+ctmdp player endplayer atLeastOneOf atMostOneOf exactlyOneOf
 """
 RESERVED = frozenset(_WORDS.split())
 _SIGNS = {
@@ -166,11 +167,12 @@ _E = "2.718281828459045"
 
 def _constant(v: Exact) -> str:
     exact = Fraction(v)
-    text = (
-        str(exact.numerator)
-        if exact.denominator == 1
-        else f"({exact.numerator}/{exact.denominator})"
-    )
+    if not fits_integers(exact):
+        text = repr(float(exact))
+    elif exact.denominator == 1:
+        text = str(exact.numerator)
+    else:
+        text = f"({exact.numerator}/{exact.denominator})"
     return f"({text})" if exact < 0 else text
 
 

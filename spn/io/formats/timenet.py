@@ -102,12 +102,11 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
         reader.add_measure(label, text, e.span, convert=None if "{" in text else _average_terms)
     net = Net(places=tuple(reader.places), transitions=tuple(reader.transitions))
     for t in find_restarted_clocks(net, {}):
-        reader.warn(
-            f"{t.name} starts a new delay if its token is taken and replaced in one instant, whereas "
-            "TimeNET continues the old one, so the results may differ",
+        reader.lose(
+            f"the token of {t.name} can be taken and replaced in one instant, and TimeNET then "
+            "continues the delay, which spn does only if one transition takes and returns the token",
             t.span,
-            help="to continue the delay, export the net to a .spn file, and let the transition that "
-            "takes the token put it back itself",
+            "starts a new delay",
         )
     return reader.build(title, root.span.source, root.span)
 
