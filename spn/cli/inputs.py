@@ -164,8 +164,9 @@ def parse_values(text: str) -> list[int | str]:
             raise make_error(ModelError, "E0904", f"cannot read {part!r} in {text!r}", help=help)
         else:
             values.append(part)
-    if len(values) > MAX_POINTS:
-        raise make_error(ModelError, "E0904", f"{text!r} has more than {MAX_POINTS:,} values")
+        if len(values) > MAX_POINTS:
+            message = f"with {part}, there are more than {MAX_POINTS:,} values"
+            raise make_error(ModelError, "E0904", message, help="list fewer, as in 1,10,100")
     return list(dict.fromkeys(values))
 
 

@@ -73,7 +73,11 @@ class _Includes:
         except SpnError as error:
             raise ModelError(*(replace(d, span=include.span) for d in error.diagnostics)) from None
         name = self.names.get(os.path.realpath(source.name), source.name)
-        if name in importers or len(self.names) > MAX_IMPORTS:
+        if name not in self.imports and len(self.names) > MAX_IMPORTS:
+            raise _error(
+                include, f"more than {MAX_IMPORTS} files are imported", "merge some of them"
+            )
+        if name in importers:
             cycle = " -> ".join((*importers, source.name))
             raise _error(include, f"circular import: {cycle}", "remove the circular import")
         for importer in importers:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from functools import partial
-from itertools import product, starmap
+from itertools import islice, product, starmap
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 # The default table doubles the workers up to one of these sizes. They only keep the table short.
 DEFAULT_WORKERS = 64
 DEFAULT_STAGES = 8  # if every further worker is a further stage of a pipeline
+MAX_SIZES = 10_000  # numbers of workers in one prediction
 
 
 def list_plans(
@@ -97,7 +98,11 @@ def resolve_workers(
         workers = len(inputs.settings.slowdown) * inputs.tensor
     if workers is None:
         return sorted(_choose_workers(inputs, mechanisms, replica) | {run.workers for run in runs})
-    counts = list(dict.fromkeys(workers)) if isinstance(workers, Iterable) else [workers]
+    counts = list(islice(workers, MAX_SIZES + 1)) if isinstance(workers, Iterable) else [workers]
+    if len(counts) > MAX_SIZES:
+        message = f"more than {MAX_SIZES:,} numbers of workers are asked for"
+        raise make_job_error(message, help="list fewer, as in --workers 8,64,512")
+    counts = list(dict.fromkeys(counts))
     valid = all(isinstance(n, int | float | np.number) and n > 0 and n % 1 == 0 for n in counts)
     require(valid and bool(counts), "workers", "positive integers", workers)
     partial_replicas = [n for n in counts if n % replica]

@@ -24,6 +24,7 @@ from spn.traces.fitting.select import NOT_BY_LIKELIHOOD, fit
 REPLICATES = 200
 MAX_FAILURE_FRACTION = 0.1
 MIN_REPLICATES = 20
+MAX_REPLICATES = 100_000
 
 
 @immutable(kw_only=True)
@@ -89,7 +90,7 @@ def bootstrap(
     durations : array_like, shape (n,)
         The original sample in seconds, including any zeros.
     replicates : int, optional
-        Number of replicates, at least 20.
+        Number of replicates, from 20 to 100,000.
     block : int, optional
         Block length of the circular bootstrap. The default is 1, or the optimal length for an AR(1)
         process if serial dependence was detected.
@@ -130,6 +131,9 @@ def bootstrap(
             f"{replicates!r} replicates are too few for an interval",
             help=f"at least {MIN_REPLICATES}, better 200",
         )
+    if replicates > MAX_REPLICATES:
+        message = f"{replicates:,} replicates are more than the limit of {MAX_REPLICATES:,}"
+        raise make_error(DataError, "E0813", message, help="1,000 suffice for a 95 % interval")
     if len(x) - (0 if fitted.zeros else int((x == 0).sum())) != fitted.n:
         raise make_error(
             DataError, "E0813", f"the fit is to {fitted.n} durations, not to these {len(x)}"
