@@ -243,12 +243,12 @@ def _draft_folder(parent: Path) -> Iterator[Path]:
     # On Windows, a folder from tempfile would pass its private permissions on to the draft.
     folder = parent / f".spn-{os.urandom(4).hex()}"
     owner = os.getpid()
-    previous: dict[int, Any] = {}
+    previous: dict[signal.Signals, Any] = {}
 
     def remove_and_end(number: int, _: object) -> None:
         if os.getpid() == owner:
             shutil.rmtree(folder, ignore_errors=True)
-        signal.signal(number, previous[number])
+        signal.signal(number, previous[signal.Signals(number)])
         signal.raise_signal(number)
 
     if threading.current_thread() is threading.main_thread():

@@ -114,7 +114,8 @@ def _read_csv(path: Path) -> Iterator[Sequence[Any]]:
     try:
         with path.open(newline="", encoding="utf-8-sig") as stream:
             for row in csv.reader(stream):
-                yield [unescape_cell(cell) if cell[:1] == "'" else cell for cell in row]
+                if "".join(row).strip():
+                    yield list(map(unescape_cell, row))
     except (UnicodeDecodeError, csv.Error):
         return  # the caller validates the rows read so far
 
