@@ -33,6 +33,8 @@ class FinalState:
     absorbed: bool
     size: int
     earlier_firings: int = 0  # of other trajectories that the replication averages over
+    # for a long-run average: how much the rewards' averages have changed after the warm-up
+    change: Floats | None = field(default=None, compare=False)
 
 
 @immutable(kw_only=True)

@@ -7,6 +7,8 @@ geometrically spaced points, and a summary starts at the first such point after 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 from numpy.typing import NDArray
 
@@ -42,6 +44,9 @@ class Activity:
         Maxima of the negated and the plain token counts, in the first quarter and in the whole run.
     marking : ndarray, shape (places,)
         The last marking.
+    rows, token_changes : sequence of ndarray
+        For each batch, including those of the warm-up: its weight and reward totals, and the
+        difference between its last marking and the initial one.
     """
 
     duration: float
@@ -51,6 +56,8 @@ class Activity:
     tokens: Floats
     extremes: Floats
     marking: Floats
+    rows: Sequence[Floats]
+    token_changes: Sequence[NDArray[np.float32]]
 
 
 class ActivityLog:
@@ -98,8 +105,8 @@ class ActivityLog:
         self._times = self._times[1::2]
         self._token_changes = self._token_changes[1::2]
 
-    def summarise(self, warm_up: int, groups: int) -> Activity:
-        """Return the activity after `warm_up` batches, with markings averaged in `groups` parts."""
+    def summarise(self, rows: Sequence[Floats], warm_up: int, groups: int) -> Activity:
+        """Return the activity after `warm_up` of the batches `rows`, in `groups` parts."""
         earliest = self.time_after(warm_up)
         start, before = next(
             (stored for stored in self._stored if stored[0] >= earliest), self._stored[-1]
@@ -120,4 +127,6 @@ class ActivityLog:
                 ]
             ),
             marking=self._marking,
+            rows=tuple(rows),
+            token_changes=tuple(self._token_changes),
         )

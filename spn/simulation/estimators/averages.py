@@ -10,7 +10,8 @@ It requires that all runs have the same limit. The first case that applies decid
 4. Otherwise, batch means are used.
 
 If case 3 or 4 fails because runs turn out to be absorbed or to have different limits, the
-estimation starts again as in case 2, which is the replication-deletion method.
+estimation starts again as in case 2, which is the replication-deletion method. Its replications
+grow until much longer runs agree with them.
 """
 
 from __future__ import annotations
@@ -53,9 +54,10 @@ from spn.simulation.estimators.batch_means import (
 )
 from spn.simulation.estimators.convergence.facts import Problem, Severity, family_labels
 from spn.simulation.estimators.convergence.influence import find_thresholds
+from spn.simulation.estimators.convergence.settling import SettlingCheck
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoClassReachedError
-from spn.simulation.estimators.stopping import DOUBLE, STOP
+from spn.simulation.estimators.stopping import DOUBLE, MIN_PLANNED_GROWTH, STOP
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
 
@@ -64,6 +66,9 @@ MAX_THRESHOLDS = 8  # that a run observes; each slows it down a little
 # the point at which a check last failed. The margin is a judgement. It keeps the bias of each
 # replication's ratio estimate small, which averaging many replications would not reduce.
 LENGTH_MARGIN = 4
+# The runs that check them then continue, for this share of the firings of all replications. With
+# the 900 replications of an irreversible choice, they become about 15 times as long as one.
+CHECK_SHARE = 0.05
 # Two means of staleness disagree if their intervals at this level are further apart than the
 # tolerance, which allows for the gradients that are under way at the ends of a run.
 CHECK_CONFIDENCE = 1 - 1e-6
@@ -119,15 +124,17 @@ class AverageEstimation(Estimation):
             return self._sample_horizon(self.options.horizon)
         may_be_ergodic = self.graph is None or self.graph.one_long_run
         reason = "long-run averages, by independent replications"
+        absorbed_after = 0
         if self.options.replications is None:
             try:
                 return self._long_runs()
             except NotErgodicError as error:
                 reason += f", since {error.why}"
+                absorbed_after = error.firings
         elif not may_be_ergodic:
             reason += f", since {self._describe_endings()}"
         self.reason = reason
-        sample = self._replicate_long_runs()
+        sample = self._replicate_long_runs(absorbed_after)
         if sample is None or sample.random:
             return sample
         if may_be_ergodic and not all(group.absorbed for group in sample.groups()):
@@ -143,26 +150,40 @@ class AverageEstimation(Estimation):
             return replace(sample, warm_up=start)
         return sample
 
-    def _replicate_long_runs(self) -> Outcome | None:
+    def _replicate_long_runs(self, absorbed_after: int) -> Outcome | None:
         """Run replications, and start again with longer ones until they reach their steady state.
 
-        A replication keeps no batches, so it cannot show whether it was long enough. The first few
-        that are not absorbed are therefore repeated as long runs, with the same random numbers.
+        A replication keeps no batches, so it says little about whether it was long enough. The first
+        few that are not absorbed are therefore repeated as long runs, with the same random numbers.
+        An earlier run may have been absorbed after `absorbed_after` firings, which they must exceed.
         """
         classes = (
             self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
         )
         length = required = settling_length(classes)
-        verified: list[int] = []
+        if absorbed_after > length:
+            length = required = LENGTH_MARGIN * absorbed_after
+        long_runs: Batches | None = None
+        message = "the replications end before they reach a steady state"
+        # What is reported if a limit ends the simulation before the checks do.
+        doubts = [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
 
         def judge(sample: Outcome) -> Sequence[float]:
-            nonlocal required, verified
+            nonlocal required, long_runs
             assert isinstance(sample, Sample)
             self.settling_problems = []
             survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
-            if survivors != verified:
-                verified = survivors
-                required = self._required_length(survivors, length)
+            if not survivors:
+                return self._review(sample)
+            try:
+                if long_runs is None or survivors != [s.number for s in long_runs.streams]:
+                    streams = [Stream(self.simulator, k, FIRST_BATCH) for k in survivors]
+                    long_runs = Batches(self.simulator, self.options.warmup, streams, self._watched)
+                    required = self._required_length(long_runs, length, doubts)
+                if sample.random and not self.settling_problems:
+                    required = self._compare_with_longer(sample, long_runs, length, doubts)
+            except NotErgodicError as error:  # A run was absorbed after its replication had ended.
+                required = LENGTH_MARGIN * max(length, error.firings)
             return STOP if self.settling_problems else self._review(sample)
 
         sample = None
@@ -175,25 +196,19 @@ class AverageEstimation(Estimation):
             if required <= length or self.control.exhausted():
                 return sample
             length = required
-            verified = []
+            long_runs = None
+            doubts = self.settling_problems
 
-    def _required_length(self, numbers: Sequence[int], length: int) -> int:
-        """Return the firings that replications need to pass the convergence checks.
+    def _required_length(self, long_runs: Batches, length: int, doubts: list[Problem]) -> int:
+        """Return the firings that replications need to pass the convergence rules.
 
-        The replications with these `numbers` are followed as long runs. If a sender starts with a
-        large credit, for example, they continue until it is used up.
-
-        Sets ``settling_problems`` unless `length` is enough. Returns `length` if the checks never
-        pass, since longer replications would not help.
+        If a sender starts with a large credit, for example, the `long_runs` continue until it is
+        used up. Sets ``settling_problems`` unless `length` is enough. Returns `length` if the rules
+        never hold, since longer replications would not help.
         """
         assessment = self.assessment
-        streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
-        too_short = Problem(
-            Severity.UNSAMPLED,
-            "the replications end before they reach a steady state",
-            frozenset(self.functions),
-        )
-        self.settling_problems = [too_short]
+        first = long_runs.streams[0]
+        self.settling_problems = doubts
         required = length
 
         def judge(sample: Outcome) -> Sequence[float]:
@@ -202,22 +217,46 @@ class AverageEstimation(Estimation):
             assessment.problems = list(self._diagnose_long_runs(sample, must_forget_start=True))
             if assessment.blocked(Severity.UNSAMPLED):
                 self.settling_problems = assessment.problems
-                required = max(length, LENGTH_MARGIN * streams[0].firings)
+                required = max(length, LENGTH_MARGIN * first.firings)
                 return STOP if assessment.blocked(Severity.UNRESOLVABLE) else DOUBLE
-            if streams[0].firings < LENGTH_MARGIN * length and required == length:
+            if required > length:
+                return STOP
+            if first.firings < LENGTH_MARGIN * length:
                 return [LENGTH_MARGIN]  # Look beyond the end of the replications.
-            self.settling_problems = [too_short] if required > length else []
+            self.settling_problems = []
             return STOP
 
-        try:
-            collect(
-                Batches(self.simulator, self.options.warmup, streams, self._watched),
-                judge,
-                self.control,
-            )
-        except NotErgodicError:  # A run was absorbed after its replication had ended.
-            return LENGTH_MARGIN * max(length, *(s.firings for s in streams if s.absorbed))
+        collect(long_runs, judge, self.control)
         return length if assessment.blocked(Severity.UNSAMPLED) else required
+
+    def _compare_with_longer(
+        self, sample: Sample, long_runs: Batches, length: int, doubts: list[Problem]
+    ) -> int:
+        """Return `length` if no measure changes during or after the replications, or else more.
+
+        Extends the `long_runs` in step with the `sample`, and sets ``settling_problems``.
+        """
+        watched = self._watched_by_measure()
+        check = SettlingCheck(self.functions, watched, self.facts.precision)
+        streams = long_runs.streams
+        survivors = sum(not end.absorbed for end in sample.ends)
+        goal = length * (LENGTH_MARGIN + CHECK_SHARE * 2 * survivors / len(streams))
+        found = list(check.compare_halves(sample.averages(), sample.ends))
+
+        def judge(longer: Outcome) -> Sequence[float]:
+            one_way = self._one_way.find_problems(longer.activity[0], self.functions)
+            found.extend(p for p in one_way if not p.measures.isdisjoint(watched))
+            found.extend(check.compare_longer(streams, length))
+            growth = goal / streams[0].firings
+            if found or growth < MIN_PLANNED_GROWTH:
+                self.settling_problems = found
+                return STOP
+            return [growth]
+
+        self.settling_problems = found or doubts
+        if not found:
+            collect(long_runs, judge, self.control)
+        return LENGTH_MARGIN * length if found else length
 
     def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
         """Estimate a deterministic net from one long run.
@@ -281,7 +320,11 @@ class AverageEstimation(Estimation):
             )
 
     def _watched(self) -> list[list[int]]:
-        """Return the groups of rewards whose sums must be stationary.
+        """Return the groups of rewards whose sums must be stationary."""
+        return [group for groups in self._watched_by_measure().values() for group in groups]
+
+    def _watched_by_measure(self) -> dict[str, list[list[int]]]:
+        """Return the groups of rewards of each measure that must be stationary.
 
         Measures without a target do not count. If only the steps of SSP must be precise, the run
         need not wait for its rarely blocked workers to look stationary. Nor do the measures of
@@ -290,12 +333,11 @@ class AverageEstimation(Estimation):
         """
         growing = self.assessment.list_growing()
         diverging = self.facts.measuring(*(("place", p) for p in growing)) if growing else ()
-        names = [
-            name
+        return {
+            name: self._reward_groups.get(name, [])
             for name in self.options.precise_for or self.functions
             if not (self.assessment.is_negligible(name) or name in diverging)
-        ]
-        return [group for name in names for group in self._reward_groups.get(name, ())]
+        }
 
     @cached_property
     def _reward_groups(self) -> dict[str, list[list[int]]]:

@@ -74,6 +74,7 @@ from spn.simulation.estimators.batch_means import (
     sum_activity,
 )
 from spn.simulation.estimators.convergence.facts import RULE_OF_THREE, NetFacts, Problem, Severity
+from spn.simulation.estimators.convergence.one_way import OneWayCheck
 from spn.simulation.estimators.convergence.rules import check_long_runs, check_replications
 from spn.simulation.estimators.convergence.tails import UnseenWaiting
 from spn.simulation.estimators.intervals import Interval, measure_function, unobserved_rate_bound
@@ -253,6 +254,10 @@ class Estimation:
         """What the convergence rules need to know about the net."""
         precision = self.options.precision or PRECISION
         return NetFacts(self.model.net, self.model.measures, precision)
+
+    @cached_property
+    def _one_way(self) -> OneWayCheck:
+        return OneWayCheck(self.facts)
 
     def result(self) -> Result:
         """Simulate until the stopping rule or a limit applies, and return the estimates."""
@@ -570,6 +575,7 @@ class Estimation:
         """Apply the convergence rules to the long runs of each recurrent class."""
         for runs in sample.activity:
             yield from check_long_runs(self.facts, runs)
+            yield from self._one_way.find_problems(runs, self.functions)
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         """Report recurrent classes, events and long delays that replications may have missed."""

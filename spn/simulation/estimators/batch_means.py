@@ -282,11 +282,15 @@ class Collector(Protocol):
 
 
 class NotErgodicError(ControlFlowError):
-    """Batch means do not apply, because runs are absorbed or have different long-run averages."""
+    """Batch means do not apply, because runs are absorbed or have different long-run averages.
 
-    def __init__(self, why: str) -> None:
+    ``firings`` is the length of the longest run that was absorbed, if any.
+    """
+
+    def __init__(self, why: str, firings: int = 0) -> None:
         super().__init__(why)
         self.why = why
+        self.firings = firings
 
 
 class Batches:
@@ -423,8 +427,8 @@ class Batches:
     def extend(self) -> None:
         """Simulate the planned batches."""
         extend(self.simulator, self.streams, self.count)
-        if any(s.absorbed for s in self.streams):
-            raise NotErgodicError("a run reached an absorbing marking")
+        if lengths := [s.firings for s in self.streams if s.absorbed]:
+            raise NotErgodicError("a run reached an absorbing marking", max(lengths))
 
     def sample(self) -> Sample | None:
         """Return the current sample, or None if there are too few batches."""
@@ -495,7 +499,7 @@ class Batches:
 
     def summarise(self, warm_up: int) -> tuple[Activity, ...]:
         """Return the activity of each run after its first ``warm_up`` batches."""
-        return tuple(s.log.summarise(warm_up, GROUPS) for s in self.streams)
+        return tuple(s.log.summarise(s.rows, warm_up, GROUPS) for s in self.streams)
 
 
 def _few_rounds_suffice(net: Net, barrier: int) -> bool:
@@ -625,20 +629,29 @@ def until_settled(
                 break
         return False
 
+    def measure(engine: Engine, firings: int) -> Floats | None:
+        """Return the seconds and the reward totals of some firings; None if the net is absorbed."""
+        time = engine.time
+        before = engine.totals()
+        while engine.time == time:  # until time passes or the engine reports a zero-time loop
+            if simulator.run(engine, firings, np.inf) is StopReason.STILL:
+                return None
+        return np.array([engine.time - time, *engine.totals() - before])
+
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        if not settle(engine):
-            time = engine.time
-            before = engine.totals()
-            ending = simulator.run(engine, length, np.inf)
-            while ending is not StopReason.STILL and engine.time == time:
-                # Continue until time passes or the engine reports a zero-time loop.
-                ending = simulator.run(engine, length, np.inf)
-            if ending is not StopReason.STILL:
-                row = np.array([1.0, *(engine.totals() - before) / (engine.time - time)])
-                return row, _final_state(classes, engine.marking, absorbed=False)
-        return np.array([1.0, *engine.rates()]), _final_state(
-            classes, engine.marking, absorbed=True
-        )
+        if settle(engine):
+            late = early = engine.rates()
+        elif (first := measure(engine, length // 2)) is None or (
+            second := measure(engine, length - length // 2)
+        ) is None:
+            late = engine.rates()
+            early = engine.totals() / engine.time if engine.time else late
+        else:
+            end = _final_state(classes, engine.marking, absorbed=False)
+            change = second[1:] / second[0] - first[1:] / first[0]
+            return (first + second) / (first + second)[0], replace(end, change=change)
+        end = _final_state(classes, engine.marking, absorbed=True)
+        return np.array([1.0, *late]), replace(end, change=late - early)
 
     return replicate
 

@@ -209,6 +209,9 @@ class SteadyStateQuantiles(AverageEstimation):
     def _watched(self) -> list[list[int]]:
         return [[k] for k in range(len(self.rewards))]
 
+    def _watched_by_measure(self) -> dict[str, list[list[int]]]:
+        return dict.fromkeys(self.functions, self._watched())
+
     def _decide(self, sample: Outcome) -> Decision:
         """End a run whose cuts are too coarse, once it is twice as long as the previous one."""
         decision = super()._decide(sample)

@@ -1,0 +1,180 @@
+"""Rule 5: no change that is never undone is still under way.
+
+A pool opens a connection at each new record of demand, and closes none. Records become ever rarer,
+so a run looks stationary between two of them, and the pool hides in token counts that fluctuate.
+The firings show it nevertheless: in a steady state, the effects of the transitions cancel, so each
+belongs to a T-semiflow of those that fire. A transition that belongs to none is *one-way*. It moves
+a weighted sum of token counts, its *level*, that the others leave alone: here ``#idle + #busy``.
+
+A one-way transition is a problem for a measure if it has fired since the first batch, if the measure
+varies with its level, and if it can fire again. The first condition asks for runs that are at least
+64 times as long as the change. The second spares the pool's throughput, and the third a full pool.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence, Set
+from contextlib import suppress
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core.arrays import Floats
+from spn.core.distributions.exponential import Exponential
+from spn.core.errors import SpnError
+from spn.core.expr.nodes import Binary, BinaryOp, as_node
+from spn.core.grouping import group_pairs
+from spn.core.net.model import Net, Timed, with_marking
+from spn.simulation.control import Control
+from spn.simulation.engines.protocol import Counter
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import (
+    MIN_RARE_EVENTS,
+    RUN_LONGER,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.simulation.estimators.intervals import Function
+from spn.simulation.streams import Simulator
+from spn.statespace.properties import untimed_net
+from spn.structural.algebra import StepBudget, StepLimitError, kernel, product
+from spn.structural.incidence import incidence
+from spn.structural.semiflows import Limits, extreme_rays
+
+# All these values are judgements.
+FADING = 0.5  # of its mean rate; a transition that is slower after the warm-up may be one-way
+ALGEBRA_SECONDS = 0.1  # nominal; enough for some thousands of transitions
+# Standard errors of the slope of a measure against a level. A false alarm only doubles the run.
+MIN_SLOPE_SCORE = 3.0
+TRIALS = 8  # untimed runs that try to fire a transition again
+TRIAL_FIRINGS = 5000
+MAX_RATE_RATIO = 30.0  # between the transitions of a trial
+
+
+class OneWayCheck:
+    """Applies the rule to the successive samples of one simulation."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._weights: dict[tuple[bytes, bytes], dict[tuple[int, ...], Floats]] = {}
+        self._may_continue: dict[tuple[tuple[int, ...], tuple[float, ...]], bool] = {}
+
+    def find_problems(
+        self, runs: Sequence[Activity], functions: Mapping[str, Function]
+    ) -> Iterator[Problem]:
+        """Yield a problem for each measure that a one-way transition is still moving."""
+        facts = self.facts
+        total = facts.pool(np.sum([run.firings for run in runs], axis=0))
+        late = facts.pool(np.sum([run.counters[Counter.FIRINGS] for run in runs], axis=0))
+        late_share = sum(run.duration for run in runs) / sum(run.end for run in runs)
+        has_fired = total > 0
+        is_rare = has_fired & (late < np.maximum(MIN_RARE_EVENTS, FADING * late_share * total))
+        if not is_rare.any():
+            return
+        fired, rare = (set(np.flatnonzero(x).tolist()) for x in (has_fired, is_rare))
+        key = has_fired.tobytes(), is_rare.tobytes()
+        if key not in self._weights:
+            self._weights[key] = _find_levels(facts, fired, rare)
+
+        for members, weights in self._weights[key].items():
+            levels = [np.array([weights @ x for x in run.token_changes]) for run in runs]
+            if all(level[0] == level[-1] for level in levels):
+                continue
+            affected = sorted(facts.affected(*facts.graph.elements(members)))
+            effects = {name: self._find_effect(functions[name], runs, levels) for name in affected}
+            if not any(effects.values()):
+                continue
+            state = members, tuple(level[-1] for level in levels)
+            if state not in self._may_continue:
+                self._may_continue[state] = _can_fire_again(facts, members, fired, runs)
+            for name, effect in effects.items():
+                if effect and self._may_continue[state]:
+                    message = (
+                        f"{name} is still {'rising' if effect > 0 else 'falling'}, because "
+                        f"{facts.family_name(members[0])} fires now and then, and nothing undoes "
+                        f"it; {RUN_LONGER}"
+                    )
+                    yield Problem(Severity.UNSAMPLED, message, frozenset([name]), math.inf)
+
+    def _find_effect(
+        self, function: Function, runs: Sequence[Activity], levels: Sequence[Floats]
+    ) -> float:
+        """Regress a measure on the levels of the batches; return 0 if the slope does not matter."""
+        # The first batch also holds every other effect of the initial marking.
+        values = np.array([function(row[1:] / row[0]) for run in runs for row in run.rows[1:]])
+        is_defined = np.isfinite(values)
+        values = values[is_defined]
+        level = np.concatenate([level[1:] for level in levels])[is_defined]
+        if len(level) <= 2 or not np.ptp(level):
+            return 0.0
+        level -= level.mean()
+        slope = float(level @ values / (level @ level))
+        error = np.std(values - slope * level, ddof=2) / math.sqrt(level @ level)
+        is_large = abs(slope) * np.ptp(level) > self.facts.negligible * abs(values.mean())
+        return slope if is_large and abs(slope) > MIN_SLOPE_SCORE * error else 0.0
+
+
+def _find_levels(facts: NetFacts, fired: Set[int], rare: Set[int]) -> dict[tuple[int, ...], Floats]:
+    """Return each family of one-way transitions among the `rare`, with the weights of its level."""
+    columns = [c for c in incidence(facts.net).columns if c.transition in fired]
+    places = range(len(facts.net.places))
+    steady = [c.changes for c in columns if c.transition not in rare]
+    columns = [c for c in columns if c.transition in rare]
+    try:
+        # Frequent transitions undo each other, so only the effects on their invariants count.
+        clock = StepBudget(ALGEBRA_SECONDS)
+        invariants = kernel(steady, places, clock)
+        clock.spend(len(invariants) * len(columns))
+        effects = [{k: product(y, c.changes) for k, c in enumerate(columns)} for y in invariants]
+        cycles = extreme_rays(effects, range(len(columns)), Limits(seconds=ALGEBRA_SECONDS))
+        undone = {k for cycle in cycles.vectors for k in cycle}
+        if cycles.stopped or len(undone) == len(columns):
+            return {}
+        invariants = kernel([*steady, *(columns[k].changes for k in undone)], places, clock)
+    except StepLimitError:
+        return {}
+    one_way = (c for k, c in enumerate(columns) if k not in undone)
+    levels = {}
+    for family in group_pairs((facts.families[c.transition], c) for c in one_way).values():
+        weights = np.zeros(len(places))
+        for y in invariants:
+            direction = np.sign(sum(product(y, c.changes) for c in family))
+            weights[list(y)] += direction * np.array(list(y.values()), dtype=np.float64)
+        levels[tuple(c.transition for c in family)] = weights
+    return levels
+
+
+def _can_fire_again(
+    facts: NetFacts, members: Sequence[int], fired: Set[int], runs: Sequence[Activity]
+) -> bool:
+    """Return whether one of `members` fires in a run with other delays, from where `runs` ended.
+
+    Each trial favours other transitions, so one of them soon sets a record that is rare in the net.
+    """
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
+    rng = np.random.default_rng(0)
+    for trial in range(TRIALS):
+        marking = tuple(map(int, runs[trial % len(runs)].marking))
+        if facts.graph.potentially_firable(marking).isdisjoint(members):
+            continue
+        rates = MAX_RATE_RATIO ** rng.random(facts.families.max() + 1)
+        net = with_marking(_with_rates(facts.net, rates[facts.families], fired), marking)
+        with suppress(SpnError):  # The delays may be what keeps the net from an invalid marking.
+            run = Simulator(net, [], trial, control).trajectory(0)
+            run.run(TRIAL_FIRINGS, math.inf)
+            if run.counters()[Counter.FIRINGS, list(members)].any():
+                return True
+    return False
+
+
+def _with_rates(net: Net, rates: Floats, fired: Set[int]) -> Net:
+    """Give the timed transitions that have `fired` these constant rates, and stop the others."""
+    transitions = list(untimed_net(net).transitions)
+    for i, t in enumerate(transitions):
+        if isinstance(t, Timed):
+            speed = Binary(BinaryOp.GT, t.speed, as_node(0)) if i in fired else as_node(0)
+            delay = Exponential(rate=float(rates[i]))
+            transitions[i] = replace(t, distribution=delay, speed=speed, servers=1, transfer=None)
+    return replace(net, transitions=tuple(transitions))
