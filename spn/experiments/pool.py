@@ -14,7 +14,6 @@ from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from typing import Any
 
-from spn.core.errors import LimitExceededError, make_error
 from spn.core.processes import WorkerProcess, can_fork, is_spawn_requested
 from spn.simulation.executors import ExecutionBackend
 
@@ -33,8 +32,8 @@ def can_start_workers() -> bool:
 class LocalPool(ThreadPoolExecutor):
     """Worker processes for `size` cores, each driven by a thread.
 
-    Unlike with ``ProcessPoolExecutor``, a worker that is killed fails only its own task, and busy
-    workers end with the ``with`` block or with their parent.
+    Unlike with ``ProcessPoolExecutor``, a worker that is killed is replaced, and only its own task
+    is lost. Busy workers end with the ``with`` block or with their parent.
 
     Spawning a worker takes longer than many a whole sweep. The caller therefore keeps one of the
     cores, and runs tasks itself (see ``ExecutionBackend.caller_helps``). Workers are added one by
@@ -110,12 +109,7 @@ class LocalPool(ThreadPoolExecutor):
         except (EOFError, OSError):
             connection = self._start_worker()
             message = "the worker process ended abruptly, possibly for lack of memory"
-            raise make_error(
-                LimitExceededError,
-                "E0726",
-                message,
-                help="use fewer cores (n_jobs), or smaller parameter values",
-            ) from None
+            raise ConnectionError(message) from None
         finally:
             self._idle.put(connection)
         if isinstance(reply, Exception):

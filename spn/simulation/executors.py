@@ -16,15 +16,17 @@ from importlib import import_module
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
 from spn.core.shell import advise_extra
+from spn.core.version import __version__
 
 POLL_INTERVAL = 0.25  # seconds
 TRIES = 4  # submissions of a unit whose workers are lost
 ALONE = 30.0  # seconds to wait while the cluster has no worker
 REACH = 10.0  # connection timeout in seconds
 UNKNOWN_SIZE = 8  # assumed number of workers if the executor does not report it
+SAME_VERSION = "install the same version of spn and its dependencies on all workers"
 
 Function = Callable[..., Any]
 
@@ -177,7 +179,9 @@ def run_units(
             job.future = _run_locally(job.unit)
         else:
             try:
-                job.future = backend.executor.submit(job.unit.function, *job.unit.arguments)
+                job.future = backend.executor.submit(
+                    _run_on_worker, __version__, job.unit.function, *job.unit.arguments
+                )
             # Each kind of executor raises a different error once it accepts no more work.
             except Exception as error:
                 _mark_broken(backend, error)
@@ -191,8 +195,9 @@ def run_units(
                 keep(job.number, future.result())
         completed.put(job)
 
-    # Cancelling succeeds if no worker has taken a job, and puts the job into `completed`.
-    reclaimed = (job for job in jobs if job.future and job.future.cancel())
+    # Cancelling succeeds if no worker has taken a job, and puts the job into `completed`. A job
+    # that has lost a worker could end this process too.
+    reclaimed = (job for job in jobs if job.tries == 1 and job.future and job.future.cancel())
     last_worker_seen = time.monotonic()
     try:
         for job in jobs:
@@ -223,6 +228,14 @@ def run_units(
                     job.future.cancel()
 
 
+def _run_on_worker(version: str, function: Function, *arguments: Any) -> Any:
+    """Run a unit for a client with this `version`. Its name and signature must never change."""
+    if version != __version__:
+        message = f"a worker has version {__version__} of spn, but this process has {version}"
+        raise make_error(AnalysisError, "E0727", f"{message}; {SAME_VERSION}")
+    return function(*arguments)
+
+
 def _handle_result(
     backend: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUnit | None]
 ) -> _Job | None:
@@ -240,12 +253,7 @@ def _handle_result(
             message = (
                 f"a unit of work failed on a worker: {type(error).__name__}: {_first_line(error)}"
             )
-            raise make_error(
-                AnalysisError,
-                "E0727",
-                message,
-                help="install the same version of spn and its dependencies on all workers",
-            ) from error
+            raise make_error(AnalysisError, "E0727", message, help=SAME_VERSION) from error
         return _retry(job, error)
     except CancelledError as error:  # no Exception in the standard library's sense
         return _retry(job, error)
@@ -261,10 +269,10 @@ def _retry(job: _Job, error: BaseException) -> _Job:
     if job.tries == TRIES:
         message = f"a unit of work was lost with its worker {TRIES} times: {_first_line(error)}"
         raise make_error(
-            AnalysisError,
+            LimitExceededError,
             "E0726",
             message,
-            help="check the worker logs for lack of memory",
+            help="if memory is short, use fewer cores (n_jobs) or smaller parameter values",
         ) from None
     job.tries += 1
     return job

@@ -94,9 +94,9 @@ def test_results_do_not_depend_on_the_workers(monkeypatch):
     assert spawned == simulate(1) == simulate(2)
 
 
-def test_a_dead_worker_fails_only_its_point():
+def test_the_point_of_a_dead_worker_is_solved_again():
     table = run(list_points(partial(load_in_both_processes, True)), context=Context(n_jobs=2))
-    assert [row.error.diagnostics[0].code for row in table.rows if row.error] == ["E0726"]
+    assert table.converged and len(table) == 8
 
 
 def load_or_interrupt(**params):

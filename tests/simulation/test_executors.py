@@ -19,6 +19,7 @@ from concurrent.futures import (
     ProcessPoolExecutor,
     ThreadPoolExecutor,
 )
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -388,3 +389,18 @@ def test_without_dask(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
     with pytest.raises(AnalysisError, match=r"(?s)E0724.*pip install -e .\.\[cluster\]"):
         executors.cluster("tcp://127.0.0.1:8786")
+
+
+class OtherVersion(Executor):
+    """Runs units as a worker with another version of spn would."""
+
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(1) as pool:
+            patch.setattr("spn.simulation.executors.__version__", "0.0.1")
+            return pool.submit(fn, *args, **kwargs)
+
+
+@pytest.mark.parametrize("analyse", [spn.simulate, partial(spn.sweep, grid={})])
+def test_workers_must_have_the_same_version(analyse: Callable[..., object]) -> None:
+    with pytest.raises(AnalysisError, match=r"E0727.*worker has version 0\.0\.1"):
+        analyse("basics/mm1k.spn", seed=1, executor=OtherVersion())
