@@ -13,6 +13,9 @@ from operator import attrgetter
 from typing import Any, TypeVar, cast, dataclass_transform
 
 T = TypeVar("T")
+# Checkpoints recognise a model and its options by digests of their fields. A new field of such a
+# class is declared as ``field(default=..., metadata=ADDED)``. It then counts only if it is set.
+ADDED = {"added": True}
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
@@ -50,6 +53,11 @@ def immutable(
         return cast("type[T]", result)
 
     return decorate
+
+
+def is_unset(f: Field[Any], value: object) -> bool:
+    """Return whether a field was added after the first stored digests, and has its default."""
+    return f.metadata == ADDED and value == f.default
 
 
 def _represent(self: Any) -> str:

@@ -1,7 +1,8 @@
 """Provenance of results: model digest, parameters, options and software versions.
 
 The digest covers the net, measures and unit mode. It excludes documentation and source locations,
-so reformatting, renaming or moving a file does not change it.
+so reformatting, renaming or moving a file does not change it. Nor must a new release, because
+checkpoints store digests: see ``ADDED`` in :mod:`spn.core.immutable`.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import platform
 from collections.abc import Mapping
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import Field, fields, is_dataclass, replace
 from enum import Enum
 from fractions import Fraction
 from functools import cache
@@ -23,6 +24,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.distributions.joint import ColumnValues
+from spn.core.immutable import is_unset
 from spn.core.model import Model, get_folded
 from spn.core.net.model import Net, cached_by_net, immediate_transitions, timed_transitions
 from spn.core.result import Provenance
@@ -79,11 +81,13 @@ def _net_text(net: Net) -> str:
     immediate = immediate_transitions(net)
     arcs = [arc for t in net.transitions for arc in t.arcs]
     columns = [
-        list(map(attrgetter(name), records))
+        (f.name, values) if f.metadata else values
         for records in (net.places, timed, immediate, arcs)
         if records
-        for name in _equality_fields(type(records[0])) or ()
-        if name != "arcs"
+        for f in _equality_fields(type(records[0])) or ()
+        if f.name != "arcs"
+        for values in [list(map(attrgetter(f.name), records))]
+        if not all(is_unset(f, value) for value in values)
     ]
     order = [t.name for t in net.transitions], [len(t.arcs) for t in net.transitions]
     classes = net.folding.classes if net.folding else ()
@@ -101,8 +105,12 @@ def _serialise(value: object, known: dict[int, tuple[object, str]]) -> str:
         return repr(value)
     if id(value) in known:
         return known[id(value)][1]
-    if (names := _equality_fields(type(value))) is not None:
-        parts = [f"({name!r},{_serialise(getattr(value, name), known)},)," for name in names]
+    if (compared := _equality_fields(type(value))) is not None:
+        parts = [
+            f"({f.name!r},{_serialise(getattr(value, f.name), known)},),"
+            for f in compared
+            if not (f.metadata and is_unset(f, getattr(value, f.name)))
+        ]
         text = f"{type(value).__name__}({''.join(parts)})"
     elif isinstance(value, ColumnValues):
         return value.digest
@@ -128,14 +136,14 @@ def _serialise(value: object, known: dict[int, tuple[object, str]]) -> str:
     return text
 
 
-_COMPARED: dict[type, tuple[str, ...] | None] = {}
+_COMPARED: dict[type, tuple[Field[Any], ...] | None] = {}
 
 
-def _equality_fields(kind: type) -> tuple[str, ...] | None:
+def _equality_fields(kind: type) -> tuple[Field[Any], ...] | None:
     """Return the dataclass fields used for equality, or None for other types."""
     if kind not in _COMPARED:
         plain = is_dataclass(kind) and not issubclass(kind, Enum)
-        _COMPARED[kind] = tuple(f.name for f in fields(kind) if f.compare) if plain else None
+        _COMPARED[kind] = tuple(f for f in fields(kind) if f.compare) if plain else None
     return _COMPARED[kind]
 
 

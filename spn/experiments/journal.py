@@ -1,8 +1,15 @@
-"""The checkpoint of an experiment: a header, then one line of JSON per finished point."""
+"""The checkpoint of an experiment: a header, then one line of JSON per finished point.
+
+A line holds the point's key, the fingerprint of its inputs, its result and, after 0.7.0, its writer.
+Lines are only ever appended. Later releases must read them all, so a field that is added to a result
+needs a default, and one that is renamed needs a translation here.
+"""
 
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -10,40 +17,74 @@ from typing import Any
 
 from spn.core.errors import DataError, Diagnostic, make_error
 from spn.core.files import StrPath, write
+from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
+from spn.simulation.checkpoint import access_error
+from spn.simulation.corrections import Writer, newer_file_error
 
-HEADER = "spn experiment 1, seed "
+FORMAT = 1
+MAX_HEADER = 1000  # characters
+
+
+@immutable()
+class Entry:
+    """A finished point. Its `result` is None if this release cannot read it."""
+
+    fingerprint: str
+    result: Result | None
+    writer: Writer
 
 
 class Journal:
     """An append-only file of results. A line that was cut off by a crash is skipped.
 
-    ``entries`` maps a point to the fingerprint of its inputs and its result. ``seed`` is that of
-    the run that created the file.
+    ``entries`` has the last entry for each key. ``seed`` is that of the run that created the file.
+    ``failed`` is the last write error, or "".
     """
 
     def __init__(self, path: StrPath, seed: int) -> None:
         self.path = Path(path)
+        self.entries: dict[str, Entry] = {}
+        self.failed = ""
         if not self.path.is_file() or not self.path.stat().st_size:
-            write(f"{HEADER}{seed}".encode(), path)
-        header, *lines = self.path.read_text(encoding="ascii", errors="replace").split("\n")
-        if not (header.startswith(HEADER) and header.removeprefix(HEADER).isdecimal()):
-            message = f"{path} is not the checkpoint of an experiment"
-            raise make_error(DataError, "E0720", message, help="choose another file name")
-        self.seed = int(header.removeprefix(HEADER))
-        self.entries: dict[str, tuple[str, Result]] = {}
-        for line in lines:
-            with suppress(ValueError, TypeError, KeyError):
-                point, fingerprint, data = json.loads(line)
-                self.entries[point] = fingerprint, _restore_result(data)
+            write(f"spn experiment {FORMAT}, seed {seed}".encode(), path)
+        try:
+            with self.path.open(encoding="ascii", errors="replace") as file:
+                self.seed = self._read_header(file.readline(MAX_HEADER).rstrip())
+                for line in file:
+                    with suppress(ValueError, TypeError, KeyError):
+                        key, *values = json.loads(line)
+                        self.entries[key] = _restore_entry(*values)
+        except OSError as error:
+            raise access_error(self.path, "read", error.strerror or str(error)) from None
 
-    def append(self, point: str, fingerprint: str, result: Result) -> None:
-        """Record a finished point."""
-        with self.path.open("a", encoding="ascii") as file:
-            file.write(
-                "\n" + json.dumps([point, fingerprint, asdict(result)], default=value_to_json)
-            )
+    def _read_header(self, header: str) -> int:
+        if (match := re.match(r"spn experiment (\d+)", header)) and int(match[1]) > FORMAT:
+            raise newer_file_error(self.path, f"in format {match[1]}")
+        if not (match := re.fullmatch(rf"spn experiment {FORMAT}, seed (\d+)", header)):
+            message = f"{self.path} is not the checkpoint of an experiment"
+            raise make_error(DataError, "E0720", message, help="choose another file name")
+        return int(match[1])
+
+    def append(self, key: str, fingerprint: str, result: Result) -> None:
+        """Record a finished point. On failure, note the error, so that the result is not lost."""
+        values = [key, fingerprint, asdict(result), asdict(Writer.current())]
+        try:
+            with self.path.open("a", encoding="ascii") as file:
+                file.write("\n" + json.dumps(values, default=value_to_json))
+        except OSError as error:
+            self.failed = error.strerror or str(error)
+
+
+def _restore_entry(
+    fingerprint: str, data: dict[str, Any], writer: Mapping[str, Any] | None = None
+) -> Entry:
+    writer = writer or data["provenance"]
+    result = None
+    with suppress(ValueError, TypeError, KeyError):
+        result = _restore_result(data)
+    return Entry(fingerprint, result, Writer.read(writer["version"], writer.get("revision")))
 
 
 def _restore_result(data: dict[str, Any]) -> Result:

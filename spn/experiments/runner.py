@@ -27,7 +27,8 @@ from spn.core.errors import (
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.units import read_literal_unit
 from spn.core.files import StrPath
-from spn.core.formatting import common_unit
+from spn.core.formatting import common_unit, join_names
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99
 from spn.core.model import Model, Override, Parameter, describe_overrides, with_default_measures
@@ -35,8 +36,7 @@ from spn.core.note import Note, NoteKind
 from spn.core.provenance import canonical, digest, digest_net
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
-from spn.core.version import __version__
-from spn.experiments.journal import Journal
+from spn.experiments.journal import Entry, Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_start_workers
 from spn.io.loading import ModelSource, load
@@ -44,6 +44,7 @@ from spn.lang.dependencies import list_effective
 from spn.lang.overrides import Params
 from spn.routes.gradients.flow import find_obstacle
 from spn.simulation.control import available_cores
+from spn.simulation.corrections import Writer
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types
 from spn.simulation.streams import fresh_seed
@@ -52,6 +53,7 @@ from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.selection import resolve_method
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
+KEY_LENGTH = 64  # characters of a point's key in a checkpoint, before its variant
 OPERATORS = frozenset("(+-*/")  # Any of these makes the name of a measure an expression.
 STALENESS_COLUMNS = {STALENESS_P99: "quantile(0.99, staleness)", DISCARDED: "P(discarded)"}
 
@@ -188,11 +190,13 @@ class Context:
         Called with the number of finished points and their total.
     checkpoint : path, optional
         File that records each finished point. A later run reuses those whose model, options and
-        seed are unchanged. With `max_seconds`, points that did not converge are repeated.
+        seed are unchanged, also after an upgrade. With `max_seconds`, points that did not converge are repeated.
     options : mapping
         Solver options, as for :func:`spn.solve`.
     solved : dict
         Results that an analysis keeps for the rest of a :meth:`session`, under keys of its choice.
+    notes : list of Note
+        The problems with the checkpoint so far, for an analysis that does not show its tables.
     """
 
     seed: int | None = None
@@ -204,11 +208,12 @@ class Context:
     checkpoint: StrPath | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
     solved: dict[Hashable, Result | None] = field(default_factory=dict, repr=False, compare=False)
+    notes: list[Note] = field(default_factory=list, repr=False, compare=False)
 
     @classmethod
     def list_keywords(cls) -> list[str]:
         """Return the fields that the caller of a public function can set."""
-        return [f.name for f in fields(cls) if f.name not in ("options", "solved")]
+        return [f.name for f in fields(cls) if f.name not in ("options", "solved", "notes")]
 
     @classmethod
     def from_options(cls, solver: str | Solver, options: Mapping[str, Any]) -> Context:
@@ -279,6 +284,7 @@ def run(
             interrupted = True
     with batch.store_lock:  # After Ctrl-C, workers may still deliver results.
         rows, units = _build_rows(points, batch.outcomes)
+    context.notes.extend(note for note in batch.explain_checkpoint() if note not in context.notes)
     if not any(row.result for row in rows):
         if not interrupted and rows[0].error:
             raise rows[0].error
@@ -373,16 +379,7 @@ def _solve_task(task: _Task) -> _Outcome:
             if MODEL in task.point.coordinates:
                 outcome.settings = tuple(_list_settings(model))
             if task.saved_fingerprint is not None:
-                options = {**task.options, "n_jobs": None}
-                outcome.fingerprint = _hash(
-                    digest(model),
-                    model.parameters,
-                    model.properties,
-                    task.solver,
-                    task.point.solve,
-                    options,
-                    __version__,
-                )
+                outcome.fingerprint = _fingerprint(task, model, Writer.current())
             if outcome.fingerprint != task.saved_fingerprint:
                 with budget.share(task.share):
                     # An override may matter only at other points; see describe_unused.
@@ -398,6 +395,17 @@ def _solve_task(task: _Task) -> _Outcome:
     except MemoryError:
         outcome.error = make_error(LimitExceededError, "E0602", "out of memory")
     return outcome
+
+
+def _fingerprint(task: _Task, model: Model, writer: Writer) -> str:
+    """Return the digest of a point's inputs, as the release `writer` computes it."""
+    method = (
+        (task.solver, task.point.solve) if writer.revision or task.point.solve else (task.solver,)
+    )
+    options = {**task.options, "n_jobs": None}
+    return _hash(
+        digest(model), model.parameters, model.properties, *method, options, writer.version
+    )
 
 
 def _assign_seed(task: _Task, model: Model) -> dict[str, Any]:
@@ -428,17 +436,59 @@ class _Batch:
         self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
+        self.inherited: set[str] = set()  # the other versions whose entries are used
+        self.outdated: dict[tuple[str, str], None] = {}  # the version and fault of other entries
         self.store_lock = threading.Lock()
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS
 
     def execute(self) -> None:
         """Solve all points, then give any unused time to those that exceeded their share."""
+        if self.journal:
+            with budget.suspended():
+                self._inherit(self.journal)
         self._dispatch(range(len(self.points))[::-1])
         late = [
             i for i, o in self.outcomes.copy().items() if isinstance(o.error, budget.TimeLimitError)
         ]
         if late and budget.remaining():
             self._dispatch(sorted(late), share=1.0)
+
+    def _inherit(self, journal: Journal) -> None:
+        """Adopt the valid entries of other releases. This comes before anything is appended."""
+        current = Writer.current()
+        others = group_pairs(
+            (key[:KEY_LENGTH], entry)
+            for key, entry in journal.entries.items()
+            if entry.writer != current
+        )
+        for i, key in enumerate(self.keys):
+            own = journal.entries.get(key)
+            if key[:KEY_LENGTH] not in others or (own and own.writer == current):
+                continue
+            task = self._task(i, 1.0, 1)
+            try:
+                model = task.point.load()
+            except SpnError:  # The table reports it.
+                continue
+            # A variant that does not select the stream is only a label, which a release may change.
+            candidates = others[key[:KEY_LENGTH]] if task.point.stream else [own] if own else []
+            matches = (
+                e for e in candidates if e.fingerprint == _fingerprint(task, model, e.writer)
+            )
+            if entry := next(matches, None):
+                entry.writer.check_meaning(model, journal.path)
+                doubt = "this version cannot read the result"
+                if entry.result is not None:
+                    doubt = entry.writer.find_doubt(model, entry.result)
+                if doubt:
+                    self.outdated[entry.writer.version, doubt] = None
+                    journal.entries.pop(key, None)
+                else:
+                    self.inherited.add(entry.writer.version)
+                    fingerprint = _fingerprint(task, model, current)
+                    journal.entries[key] = Entry(fingerprint, entry.result, current)
+            elif own:
+                self.outdated[own.writer.version, "the model or the options differ"] = None
 
     def _dispatch(self, indices: Sequence[int], share: float | None = None) -> None:
         if self.backend is None:
@@ -489,7 +539,11 @@ class _Batch:
         saved = None
         if self.journal:
             entry = self.journal.entries.get(self.keys[i])
-            saved = entry[0] if entry and self._is_final(entry[1]) else ""
+            saved = (
+                entry.fingerprint
+                if entry and entry.result is not None and self._is_final(entry.result)
+                else ""
+            )
         deadline = time.time() + budget.remaining()
         granted = budget.granted() / len(self.points)
         return _Task(self.points[i], self.solver, options, deadline, share, granted, saved)
@@ -515,15 +569,31 @@ class _Batch:
             if self.journal and result and self._is_final(result):
                 self.journal.append(self.keys[i], outcome.fingerprint, result)
             elif self.journal and not result and not outcome.error:
-                outcome.result = self.journal.entries[self.keys[i]][1]
+                outcome.result = self.journal.entries[self.keys[i]].result
                 self.resumed += 1
             self.outcomes[i] = outcome
 
+    def explain_checkpoint(self) -> Iterator[Note]:
+        """Say why the work of another release was not used, or new work was not saved."""
+        if self.journal is None:
+            return
+        path = self.context.checkpoint
+        for version, doubt in self.outdated:
+            yield Note(f"points of spn {version} in {path} had to be solved again: {doubt}")
+        if not (self.resumed or self.outdated):
+            writers = {entry.writer for entry in self.journal.entries.values()} - {Writer.current()}
+            for version in sorted({writer.version for writer in writers}):
+                yield Note(f"some points were not among those that spn {version} left in {path}")
+        if self.journal.failed:
+            yield Note(f"the checkpoint {path} could not be written ({self.journal.failed})")
+
     def notes(self) -> Iterator[Note]:
         if self.resumed:
-            yield Note(
-                f"resumed {self.resumed} of {len(self.points)} points from {self.context.checkpoint}"
-            )
+            message = f"resumed {self.resumed} of {len(self.points)} points from {self.context.checkpoint}"
+            if self.inherited:
+                message += f", with results of spn {join_names(sorted(self.inherited))}"
+            yield Note(message)
+        yield from self.explain_checkpoint()
         if self.backend:
             yield from map(Note, self.backend.notes)
 

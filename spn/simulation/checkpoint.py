@@ -2,12 +2,18 @@
 
 A file has a format line, a line with the SHA-256 of the remainder, and a NumPy ``npz`` archive
 that includes a JSON header. It contains no pickles. Files are replaced atomically.
+
+Every later release must open these files, and use their work as :mod:`spn.simulation.record`
+describes. Add optional keys and arrays, and keep the format's number. The order of logs and the
+columns of their observations are part of the format: an estimator that wants further columns must do
+without them for inherited work. tests/simulation/test_upgrade.py has a file of each kind.
 """
 
 from __future__ import annotations
 
 import io
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from hashlib import sha256
@@ -23,32 +29,37 @@ from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.provenance import digest
-from spn.core.version import __version__
+from spn.simulation.corrections import Writer, newer_file_error
 from spn.simulation.engines.snapshot import Snapshot
-from spn.simulation.record import BatchBoundary, FinalState, Record, Replication, RunLog
+from spn.simulation.record import BatchBoundary, FinalState, Handover, Record, Replication, RunLog
 
-MAGIC = b"spn checkpoint "
-FORMAT = MAGIC + b"10\n"
+NUMBER = 10  # of the format, which 0.4.0 was the first release to write
+FORMAT = b"spn checkpoint %d\n" % NUMBER
 
 Arrays = Mapping[str, NDArray[Any]]
 
 
 @immutable(kw_only=True)
 class Identity:
-    """Everything that must match for a simulation to resume from a checkpoint."""
+    """The simulation that a checkpoint belongs to, and the software that ran it."""
 
     version: str
+    revision: int | None = None  # see spn.simulation.corrections
     numpy: str
     model: str
     digest: str
     seed: int
     options: Mapping[str, Any]
 
+    @property
+    def writer(self) -> Writer:
+        """The release of spn."""
+        return Writer.read(self.version, self.revision)
 
-def identity(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
-    """Collect the versions, model digest, seed and options that a resumed run must match."""
+
+def _identify(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
     return Identity(
-        version=__version__,
+        **asdict(Writer.current()),
         numpy=np.__version__,
         model=model.name or model.net.name,
         digest=digest(model),
@@ -59,11 +70,15 @@ def identity(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
 
 @dataclass(slots=True)
 class Checkpoint:
-    """The checkpoint file of one simulation. ``failed`` is the last write error, or ""."""
+    """The checkpoint file of one simulation. ``failed`` is the last write error, or "".
+
+    ``upgraded_from`` names the other software whose work the file held, if any.
+    """
 
     path: Path
     of: Identity
     failed: str = ""
+    upgraded_from: str = ""
     record: Record = field(default_factory=Record)
 
     def save(self, record: Record) -> None:
@@ -76,34 +91,49 @@ class Checkpoint:
             self.failed = error.strerror or str(error)
 
     def notes(self, *, done: bool) -> list[str]:
-        """Return the notes for the result: a write error, or how to resume."""
+        """Return the notes for the result: an upgrade, and a write error or how to resume."""
+        notes = []
+        if self.upgraded_from:
+            notes.append(
+                f"resumed from {self.path}, which was written with {self.upgraded_from}; any "
+                "further runs are new and independent"
+            )
         if self.failed:
-            return [
+            notes.append(
                 f"the checkpoint {self.path} could not be written ({self.failed}); the previous "
                 "file is unchanged"
-            ]
-        return [] if done else [f"repeat the command to resume from {self.path}"]
+            )
+        elif not done:
+            notes.append(f"repeat the command to resume from {self.path}")
+        return notes
 
 
-def open_checkpoint(path: StrPath, of: Identity) -> Checkpoint:
+def open_checkpoint(
+    path: StrPath, model: Model, seed: int, options: Mapping[str, Any]
+) -> Checkpoint:
     """Read the checkpoint at ``path``, or create it if there is none.
 
     Raises
     ------
     DataError
-        If the file belongs to another simulation (E0720), is damaged (E0721) or is inaccessible
-        (E0722).
+        If the file belongs to another simulation (E0720), is damaged or too new (E0721), is
+        inaccessible (E0722), or if the meaning of the model has changed since (E0723).
     """
+    of = _identify(model, seed, options)
     checkpoint = Checkpoint(Path(path), of)
     content = _read(checkpoint.path)
     if content is None:
-        checkpoint.record = Record()
         checkpoint.save(checkpoint.record)
         if checkpoint.failed:
-            raise _access_error(checkpoint.path, "written", checkpoint.failed)
+            raise access_error(checkpoint.path, "written", checkpoint.failed)
     else:
         stored, checkpoint.record = _decode(checkpoint.path, content)
         _check_identity(checkpoint.path, stored, of)
+        stored.writer.check_meaning(model, path)
+        if (stored.writer, stored.numpy) != (of.writer, of.numpy):
+            checkpoint.upgraded_from = f"spn {stored.version} and NumPy {stored.numpy}"
+            for track in checkpoint.record.tracks.values():
+                track.inherit()
     checkpoint.record.save = checkpoint.save
     return checkpoint
 
@@ -123,10 +153,11 @@ def _read(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise _access_error(path, "read", error.strerror or str(error)) from None
+        raise access_error(path, "read", error.strerror or str(error)) from None
 
 
-def _access_error(path: Path, done: str, why: str) -> SpnError:
+def access_error(path: Path, done: str, why: str) -> SpnError:
+    """Create the error for a checkpoint that cannot be `done`, such as "read"."""
     help = "choose a file in a writable folder"
     return make_error(
         DataError, "E0722", f"the checkpoint {path} cannot be {done}: {why}", help=help
@@ -136,8 +167,6 @@ def _access_error(path: Path, done: str, why: str) -> SpnError:
 def _check_identity(path: Path, stored: Identity, current: Identity) -> None:
     """Raise DataError, listing the differences, if the checkpoint is of another simulation."""
     pairs = [
-        ("version of spn", stored.version, current.version),
-        ("version of NumPy, whose random numbers are used,", stored.numpy, current.numpy),
         ("seed", stored.seed, current.seed),
         *(
             (name, stored.options.get(name), current.options.get(name))
@@ -149,6 +178,8 @@ def _check_identity(path: Path, stored: Identity, current: Identity) -> None:
         other = stored.model if stored.model != current.model else f"another {current.model}"
         differences.insert(0, f"its model is {other}: the net, parameters or measures have changed")
     if differences:
+        if stored.version != current.version:
+            differences.append(f"it was written by spn {stored.version}")
         help = "use the original options, choose another file, or delete this one to start again"
         raise make_error(
             DataError,
@@ -161,15 +192,12 @@ def _check_identity(path: Path, stored: Identity, current: Identity) -> None:
 def _decode(path: Path, content: bytes) -> tuple[Identity, Record]:
     """Decode a checkpoint, raising DataError if it is damaged."""
     if not content.startswith(FORMAT):
-        other = content.startswith(MAGIC)
-        message = (
-            f"{path} is a checkpoint in the format of another version of spn"
-            if other
-            else f"{path} is not a checkpoint"
-        )
-        raise make_error(
-            DataError, "E0721", message, help="name another file, or delete this one to start again"
-        )
+        message = f"{path} is not the checkpoint of a simulation"
+        if other := re.match(rb"spn checkpoint (\d{1,9})\n", content):
+            if int(other[1]) > NUMBER:
+                raise newer_file_error(path, f"in format {int(other[1])}")
+            message = f"{path} is a checkpoint of spn 0.3.0 or earlier, which cannot be read"
+        raise make_error(DataError, "E0721", message, help="name another file")
     checksum, _, payload = content[len(FORMAT) :].partition(b"\n")
     if sha256(payload).hexdigest().encode() != checksum:
         help = "use a copy of it, or delete it to start again"
@@ -182,12 +210,14 @@ def _decode(path: Path, content: bytes) -> tuple[Identity, Record]:
     with np.load(io.BytesIO(payload), allow_pickle=False) as arrays:
         data = {name: arrays[name] for name in arrays.files}
     head = json.loads(data.pop("head").tobytes())
-    return Identity(**head["of"]), _decode_record(head, data)
+    return Identity(**head["of"], revision=head.get("revision")), _decode_record(head, data)
 
 
 def _encode(of: Identity, record: Record) -> bytes:
     head, arrays = _encode_record(record)
-    text = json.dumps({"of": asdict(of), **head}).encode()
+    identity = asdict(of)
+    head["revision"] = identity.pop("revision")  # 0.7.0 would crash on a further key in "of".
+    text = json.dumps({"of": identity, **head}).encode()
     out = io.BytesIO()
     named: dict[str, Any] = {"head": np.frombuffer(text, dtype=np.uint8), **arrays}
     np.savez(out, **named)
@@ -224,6 +254,7 @@ def _encode_log(
     label: str, number: int, t: RunLog, arrays: dict[str, NDArray[Any]]
 ) -> dict[str, Any]:
     """Add the arrays of a log, which another thread may be extending, and return its metadata."""
+    handover = t.handover
     snapshot = t.snapshot
     drew = t.drew
     points = dict(t.points)
@@ -233,6 +264,10 @@ def _encode_log(
     arrays[f"{label}.points"] = np.array([p.now for p in boundaries], dtype=np.float64)
     arrays[f"{label}.still"] = np.array([p.absorbed for p in boundaries], dtype=np.bool_)
     metadata: dict[str, Any] = {"label": label, "number": number, "drew": drew, "snapshot": None}
+    metadata["inherited"] = t.inherited
+    if handover is not None:
+        metadata["handover"] = handover.firings
+        arrays[f"{label}.handover"] = handover.observation
     if snapshot is not None:
         names = list(snapshot.arrays)
         rest = snapshot.rest
@@ -257,7 +292,9 @@ def _decode_log(metadata: Mapping[str, Any], arrays: Arrays) -> tuple[int, RunLo
         int(target): BatchBoundary(int(firings), now, bool(still))
         for target, firings, now, still in columns
     }
-    track = RunLog(points=points, drew=metadata["drew"])
+    track = RunLog(points=points, drew=metadata["drew"], inherited=metadata.get("inherited", 0))
+    if "handover" in metadata:
+        track.handover = Handover(metadata["handover"], arrays[f"{label}.handover"])
     if saved is not None:
         state = {name: arrays[f"{label}.state.{name}"] for name in saved["arrays"]}
         track.snapshot = Snapshot(saved["engine"], saved["firings"], state, saved["rest"])
@@ -283,6 +320,9 @@ def _encode_section(
         "markings": np.array([f.end.marking for f in replications], dtype=np.int64),
         "sizes": np.array([f.end.size for f in replications], dtype=np.int64),
     }
+    changes = {k: f.end.change for k, f in done.items() if f.end.change is not None}
+    columns["changed"] = np.array(list(changes), dtype=np.int64)
+    columns["changes"] = np.array(list(changes.values()), dtype=np.float64)
     arrays.update({f"{label}.{name}": a for name, a in columns.items()})
     return {"label": label, "number": number, "keys": keys}
 
@@ -296,12 +336,18 @@ def _decode_section(
         arrays[f"{label}.{name}"]
         for name in ("rows", "firings", "flags", "keys", "markings", "sizes")
     ]
+    changed, changes = (arrays.get(f"{label}.{name}", ()) for name in ("changed", "changes"))
+    change_of = dict(zip(map(int, changed), changes, strict=True))
     done = {}
     for k, row, firings, flags, key, marking, size in zip(
         arrays[f"{label}.numbers"].tolist(), *columns, strict=True
     ):
         end = FinalState(
-            key=keys[key], marking=tuple(marking.tolist()), absorbed=bool(flags & 2), size=int(size)
+            key=keys[key],
+            marking=tuple(marking.tolist()),
+            absorbed=bool(flags & 2),
+            size=int(size),
+            change=change_of.get(k),
         )
         done[k] = Replication(
             row=row,

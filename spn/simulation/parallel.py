@@ -48,6 +48,10 @@ def _extend_within_allowances(simulator: Simulator, streams: Sequence[Stream], c
     for s in streams:
         s.extend(count, simulate=False)
     waiting = [s for s in streams if s.can_extend(count)]
+    if any(s.track is not None and s.track.is_waiting_for_handover() for s in waiting):
+        assert simulator.control.record is not None
+        simulator.control.record.drop_later_work()
+        simulator.each(lambda k: waiting[k].hand_over(), range(len(waiting)))
     if _is_remote(simulator) and all(s.track is not None for s in waiting):
         _extend_remotely(simulator, waiting, count)
     elif simulator.control.n_jobs < len(waiting):
@@ -108,6 +112,7 @@ def _next_segment(s: Stream, count: int) -> Segment:
         max_firings=s.max_firings,
         last=s.last,
         snapshot=s.track.snapshot if s.track is not None else None,
+        handover=s.track.handover if s.track is not None else None,
     )
 
 
@@ -125,6 +130,11 @@ class ReplicationRunner:
         self._finished: dict[int, Replication | None] = {}  # those that wait for a lower number
         self._is_cut = False  # by the limit on firings
         self._lock = Lock()
+
+    def require_length(self, firings: int) -> None:
+        """Forget the stored replications if one of them ended too early without being absorbed."""
+        if any(r.firings < firings and not r.end.absorbed for r in self._saved.values()):
+            self._saved.clear()
 
     def run(self, numbers: Sequence[int]) -> None:
         """Run those of the replications that are neither done nor in the checkpoint.
@@ -152,6 +162,8 @@ class ReplicationRunner:
         for k in [k for k in self._pending if k in self._saved]:
             self._store(k, self._saved[k])
             control.count(self._saved[k].firings)
+        if missing and control.record is not None:
+            control.record.drop_later_work()
         if _is_remote(self.simulator) and len(missing) > 1:
             self._run_remotely(list(missing))
             return

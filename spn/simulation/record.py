@@ -3,6 +3,11 @@
 A work unit is a replication or a segment of a long run. It depends only on the net, the seed and
 its number, and the stopping rule depends only on the results of units. A simulation that reads its
 first units from a record therefore continues exactly like the one that wrote them.
+
+Work that another release wrote is *inherited*. That release may have had another kernel, so its
+snapshots and random numbers mean nothing here, but its observations remain valid. Replications are
+simply joined by new ones. A long run replays its batches, and then *hands over* to a new,
+independent run, whose batches follow after a warm-up of their own.
 """
 
 from __future__ import annotations
@@ -58,19 +63,48 @@ class BatchBoundary:
     absorbed: bool = False
 
 
+@immutable()
+class Handover:
+    """What to add to the firings and observations of a new run to continue an inherited one."""
+
+    firings: int
+    observation: Floats
+
+
 @dataclass(slots=True)
 class RunLog:
     """The log of one long run.
 
     ``points`` maps a target number of firings to the boundary reached for it. ``drew`` is the
     number of firings at the first boundary after a random draw. ``snapshot`` is the latest saved
-    state.
+    state. The boundaries up to ``inherited`` firings are those of another release.
     """
 
     points: dict[int, BatchBoundary] = field(default_factory=dict)
     drew: int | None = None
     snapshot: Snapshot | None = None
     taken: float = field(default_factory=time.monotonic)  # time of the snapshot
+    inherited: int = 0
+    handover: Handover | None = None
+
+    def inherit(self) -> None:
+        """Keep the boundaries, but forget the run that made them."""
+        self.inherited = max((point.firings for point in self.points.values()), default=0)
+        self.snapshot = self.handover = None
+
+    def is_waiting_for_handover(self) -> bool:
+        """Return whether no new run has yet taken over from an inherited one."""
+        return self.inherited > 0 and self.handover is None
+
+    def find(self, target: int) -> BatchBoundary | None:
+        """Return the boundary for a target, if any.
+
+        An inherited run cannot be repeated with other targets, so its next boundary serves instead.
+        """
+        if target in self.points or not self.inherited:
+            return self.points.get(target)
+        later = (point for point in self.points.values() if point.firings >= target)
+        return min(later, key=lambda point: point.firings, default=None)
 
     def add(self, target: int, point: BatchBoundary, *, drew: bool) -> None:
         """Store a batch boundary, and note when the run first used a random number."""
@@ -133,6 +167,21 @@ class Record:
         """Return the next set of replications, by number, for the caller to extend."""
         self._sections += 1
         return self.sections.setdefault(self._sections - 1, {})
+
+    def find_group_size(self) -> int:
+        """Return the rows of each stored replication in the next set, if it has several; else 0."""
+        first = next(iter(self.sections.get(self._sections, {}).values()), None)
+        return len(first.row) if first is not None and first.row.ndim > 1 else 0
+
+    def drop_later_work(self) -> None:
+        """Forget the work of this estimator that it has not yet asked for.
+
+        This is for an estimator that adds new work to a log or a set. Whatever was stored after
+        that belongs to another course of the simulation, such as other cuts for a quantile.
+        """
+        for work, first in ((self.tracks, self._runs), (self.sections, self._sections)):
+            for number in [n for n in work if n >= first and n >> 32 == first >> 32]:
+                del work[number]
 
     def due(self) -> bool:
         """Return whether the interval between checkpoints has elapsed."""

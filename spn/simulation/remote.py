@@ -21,7 +21,7 @@ from spn.core.immutable import immutable
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine
 from spn.simulation.engines.snapshot import Snapshot
-from spn.simulation.record import FinalState, Replication, RunLog
+from spn.simulation.record import FinalState, Handover, Replication, RunLog
 from spn.simulation.streams import Simulator, Stream
 
 OBSERVED = 64  # replications whose activity is kept for the convergence checks
@@ -55,6 +55,7 @@ class Segment:
     max_firings: float
     last: Floats
     snapshot: Snapshot | None
+    handover: Handover | None
 
 
 def remaining_budget(control: Control) -> RemainingBudget:
@@ -94,7 +95,7 @@ def run_segment(payload: bytes, segment: Segment, remaining: RemainingBudget) ->
     simulator = restore_simulator(
         payload, RemainingBudget(min(LONGEST, remaining.seconds), remaining.firings)
     )
-    track = RunLog(snapshot=segment.snapshot)
+    track = RunLog(snapshot=segment.snapshot, handover=segment.handover)
     stream = segment.maker(simulator, segment.number, simulator.trajectory(segment.number), track)
     stream.batch = segment.batch
     stream.firings = segment.firings

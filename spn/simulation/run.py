@@ -11,7 +11,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import fields, replace
 from functools import partial
 from os import PathLike
 from typing import Any
@@ -20,7 +20,7 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, SpnError, make_error, require, suggest_closest
 from spn.core.failures import attribute_errors, drop_measures, find_unsupported, with_failures
 from spn.core.formatting import join_names
-from spn.core.immutable import immutable
+from spn.core.immutable import immutable, is_unset
 from spn.core.keywords import strict_keywords
 from spn.core.measure import (
     Delay,
@@ -38,7 +38,7 @@ from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.routes.jobs.delays import expand_mean_delays
-from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
+from spn.simulation.checkpoint import open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.averages import AverageEstimation
@@ -141,7 +141,7 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
         Runs the work instead of local threads.
     checkpoint : path, optional
         File to which the state is saved every few seconds. If it exists, the simulation resumes and
-        gives the same result as an uninterrupted one.
+        gives the same result as an uninterrupted one. After an upgrade, new runs add to its work.
 
     Returns
     -------
@@ -158,7 +158,8 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
         If an option is invalid, no measure is supported, a limit is reached before any measure
         has an estimate, or a cluster loses all its workers.
     DataError
-        If the checkpoint is damaged or belongs to another simulation.
+        If the checkpoint is damaged, belongs to another simulation, or predates a correction that
+        changes the meaning of the model.
 
     Examples
     --------
@@ -242,7 +243,9 @@ def _run(
         model = lint_built_model(check_overrides(model))
     store = None
     if checkpoint is not None:
-        store = open_checkpoint(checkpoint, _identity(model, options, execution.engine))
+        store = open_checkpoint(
+            checkpoint, model, int(options.seed), _list_options(options, execution.engine)
+        )
     backend = None if executor is None else make_backend(executor)
     make_control = partial(
         Control,
@@ -434,10 +437,10 @@ def resolve_seed(requested: int | None, checkpoint: str | PathLike[str] | None) 
     return fresh_seed() if seed is None else seed
 
 
-def _identity(model: Model, options: SimulationOptions, engine: EngineChoice) -> Identity:
-    """Identify a simulation for its checkpoint. Limits are omitted so that they can be raised."""
-    fields = asdict(options)
-    return identity(model, int(fields.pop("seed")), {**fields, "engine": engine})
+def _list_options(options: SimulationOptions, engine: EngineChoice) -> dict[str, Any]:
+    """Return the options that a checkpoint records. Limits are omitted so that they can be raised."""
+    values = ((f, getattr(options, f.name)) for f in fields(options) if f.name != "seed")
+    return {f.name: value for f, value in values if not is_unset(f, value)} | {"engine": engine}
 
 
 def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None:

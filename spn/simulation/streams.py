@@ -23,12 +23,14 @@ from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.stamps import StampRewards
 from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
-from spn.simulation.record import BatchBoundary, RunLog, observe
+from spn.simulation.record import BatchBoundary, Handover, RunLog, observe
 
 T = TypeVar("T")
 EngineChoice = Literal["auto", "python", "compiled"]
 MAX_ITEMS_PER_TASK = 64  # most items that a thread takes at a time
 CHUNK = 500_000  # firings between checks of the limits
+FRESH = 1 << 32  # Adding a multiple of this to the number of a run gives an unused random stream.
+MIN_HANDOVER_WARM_UP = 1 / 16  # of the inherited run; about the resolution of MSER-5
 
 
 def generator(seed: int, stream: int) -> np.random.Generator:
@@ -174,6 +176,9 @@ class Stream:
     time 0, or continues from a given ``engine``. Batches already in ``track`` are not simulated
     again. Subclasses that keep more state than a track can store set ``TRACED`` to False and always
     run locally from the start. No batch starts once the run has made ``max_firings`` firings.
+
+    If the track is inherited, ``start`` creates the run that takes over, from the number of a random
+    stream. That run discards at least the ``warm_up`` firings that the estimator last discarded.
     """
 
     TRACED: ClassVar[bool] = True
@@ -198,6 +203,13 @@ class Stream:
         self.max_firings = math.inf
         self.last = observe(self.engine)
         self._drew = False
+        self.start = simulator.trajectory
+        self.warm_up = 0
+        if self.track is not None and self.track.inherited:
+            # That run did not begin where `engine` is, so its first batch counts from time 0.
+            self.firings = max(0, min(self.track.points) - batch) if self.firings else 0
+            self.engine = simulator.trajectory(number)  # only to receive a snapshot
+            self.last = observe(self.engine)
 
     @property
     def maker(self) -> Callable[[Simulator, int, Engine, RunLog], Stream]:
@@ -242,7 +254,7 @@ class Stream:
 
         Returns None if the point is not logged and ``simulate`` is False.
         """
-        point = self.track.points.get(target) if self.track is not None else None
+        point = self.track.find(target) if self.track is not None else None
         if point is not None:
             self.simulator.control.count(point.firings - self.firings)
         elif simulate:
@@ -257,14 +269,50 @@ class Stream:
         """Advance to a valid batch boundary, here any point; return False if absorbed."""
         return True
 
+    def hand_over(self) -> None:
+        """Start and warm up the run that continues an inherited one, unless that has been done."""
+        track = self.track
+        if track is None or not track.is_waiting_for_handover():
+            return
+        end = track.find(track.inherited)
+        assert end is not None
+        if track.snapshot is None:
+            self.engine = self.start(self.number + FRESH * track.inherited)
+        else:  # An earlier attempt was stopped.
+            self.engine.restore(track.snapshot)
+        warm_up = max(self.warm_up, math.ceil(MIN_HANDOVER_WARM_UP * end.firings))
+        self._run_engine(self.engine, warm_up)
+        shift = end.now - observe(self.engine)
+        shift[len(shift) - len(self.simulator.net.places) :] = 0  # A marking is no total.
+        track.take(self.engine)
+        track.handover = Handover(end.firings - self.engine.firings, shift)
+
+    @property
+    def _lag(self) -> int:
+        """The firings by which the engine is behind this run."""
+        return self.track.handover.firings if self.track and self.track.handover else 0
+
     def _simulate_batch(self, target: int) -> BatchBoundary:
         """Simulate to the end of a batch."""
         engine = self._position_engine(target)
+        absorbed = self._run_engine(engine, target - self._lag) or not self.complete(engine)
+        now = observe(engine)
+        if self.track is None:
+            return BatchBoundary(engine.firings, now, absorbed)
+        if self.track.handover is not None:
+            now = now + self.track.handover.observation
+        point = BatchBoundary(engine.firings + self._lag, now, absorbed)
+        drew = self.track.drew is not None or self.simulator.drew(engine, self.number)
+        self.track.add(target, point, drew=drew)
+        return point
+
+    def _run_engine(self, engine: Engine, firings: int) -> bool:
+        """Run an engine until it has made this many firings; return True if it is absorbed."""
         absorbed = False
         try:
-            while engine.firings < target and not absorbed:
+            while engine.firings < firings and not absorbed:
                 absorbed = (
-                    self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf)
+                    self.simulator.run(engine, min(CHUNK, firings - engine.firings), np.inf)
                     is StopReason.STILL
                 )
                 self._save_snapshot(engine)
@@ -272,15 +320,7 @@ class Stream:
             if self.track is not None:
                 self.track.take(engine)
             raise
-        absorbed = absorbed or not self.complete(engine)
-        point = BatchBoundary(engine.firings, observe(engine), absorbed)
-        if self.track is not None:
-            self.track.add(
-                target,
-                point,
-                drew=self.track.drew is not None or self.simulator.drew(engine, self.number),
-            )
-        return point
+        return absorbed
 
     def _save_snapshot(self, engine: Engine) -> None:
         """Take a snapshot for the checkpoint if one is due."""
@@ -297,15 +337,19 @@ class Stream:
 
     def _position_engine(self, target: int) -> Engine:
         """Return the engine, positioned between the end of the last batch and ``target``."""
+        firings = self.firings - self._lag
+        target -= self._lag
+        if self.track is not None and self.track.handover and self.track.snapshot:
+            target = max(target, self.track.snapshot.firings)  # Only the snapshot recreates it.
         if self.track is not None and self.track.usable(self.engine, target):
             assert self.track.snapshot is not None
             self.engine.restore(self.track.snapshot)
             self.engine.run(0, np.inf)  # it may have been stopped in a vanishing marking
-            self.simulator.control.count(max(0, self.engine.firings - self.firings))
+            self.simulator.control.count(max(0, self.engine.firings - firings))
         if self.engine.firings > target:
             self.engine = self.simulator.trajectory(self.number)
-        if self.engine.firings < self.firings:
-            self.engine.run(self.firings - self.engine.firings, np.inf)
+        if self.engine.firings < firings:
+            self.engine.run(firings - self.engine.firings, np.inf)
         return self.engine
 
     def merge(self) -> None:

@@ -286,13 +286,6 @@ def test_checkpoint_of_another_run_is_rejected(saved_checkpoint: Path) -> None:
     ).converged
 
 
-def test_checkpoint_of_another_version_is_rejected(
-    saved_checkpoint: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("spn.simulation.checkpoint.__version__", "99")
-    assert "version of spn is" in expect_error(MODEL, saved_checkpoint, seed=1, precision=0.2)
-
-
 @pytest.mark.parametrize("at", [0, 10, 16, 18, 30, 85, 300, -1])
 def test_damaged_checkpoint_is_rejected(at: int, saved_checkpoint: Path) -> None:
     content = bytearray(saved_checkpoint.read_bytes())

@@ -52,7 +52,7 @@ from spn.simulation.estimators.batch_means import (
     settling_length,
     until_settled,
 )
-from spn.simulation.estimators.convergence.facts import Problem, Severity, family_labels
+from spn.simulation.estimators.convergence.facts import RUN_LONGER, Problem, Severity, family_labels
 from spn.simulation.estimators.convergence.influence import find_thresholds
 from spn.simulation.estimators.convergence.settling import SettlingCheck
 from spn.simulation.estimators.intervals import measure_function
@@ -164,26 +164,37 @@ class AverageEstimation(Estimation):
         if absorbed_after > length:
             length = required = LENGTH_MARGIN * absorbed_after
         long_runs: Batches | None = None
-        message = "the replications end before they reach a steady state"
+        unrepeatable: set[int] = set()  # inherited replications, whose random numbers were others
+
+        def too_short(why: str) -> Problem:
+            message = f"the replications are too short: {why}; {RUN_LONGER}"
+            return Problem(Severity.UNSAMPLED, message, frozenset(self.functions))
+
         # What is reported if a limit ends the simulation before the checks do.
-        doubts = [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
+        doubts = [too_short("longer runs have not yet confirmed them")]
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required, long_runs
             assert isinstance(sample, Sample)
             self.settling_problems = []
-            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
+            alive = (k for k, end in enumerate(sample.ends) if not end.absorbed)
+            survivors = list(islice((k for k in alive if k not in unrepeatable), STREAMS))
             if not survivors:
                 return self._review(sample)
             try:
                 if long_runs is None or survivors != [s.number for s in long_runs.streams]:
-                    streams = [Stream(self.simulator, k, FIRST_BATCH) for k in survivors]
+                    streams = [self._repeat_as_long_run(k) for k in survivors]
                     long_runs = Batches(self.simulator, self.options.warmup, streams, self._watched)
                     required = self._required_length(long_runs, length, doubts)
                 if sample.random and not self.settling_problems:
                     required = self._compare_with_longer(sample, long_runs, length, doubts)
-            except NotErgodicError as error:  # A run was absorbed after its replication had ended.
-                required = LENGTH_MARGIN * max(length, error.firings)
+            except NotErgodicError as error:
+                assert long_runs is not None
+                if error.firings < length:
+                    unrepeatable.update(s.number for s in long_runs.streams if s.absorbed)
+                    return judge(sample)
+                required = LENGTH_MARGIN * error.firings
+                self.settling_problems = [too_short("runs are still absorbed after they end")]
             return STOP if self.settling_problems else self._review(sample)
 
         sample = None
@@ -192,12 +203,21 @@ class AverageEstimation(Estimation):
                 until_settled, classes=classes, warmup=self.options.warmup, length=length
             )
             replications = Replications(self.simulator, task, self.options.replications)
+            replications.runs.require_length(2 * length)
             sample = collect(replications, judge, self.control) or sample
             if required <= length or self.control.exhausted():
                 return sample
             length = required
             long_runs = None
             doubts = self.settling_problems
+
+    def _repeat_as_long_run(self, number: int) -> Stream:
+        """Start a replication again. It cannot hand over to a run that may end in another class."""
+        track = self.simulator.track()
+        if track is not None and track.inherited:
+            track.points.clear()
+            track.inherit()
+        return Stream(self.simulator, number, FIRST_BATCH, track=track)
 
     def _required_length(self, long_runs: Batches, length: int, doubts: list[Problem]) -> int:
         """Return the firings that replications need to pass the convergence rules.

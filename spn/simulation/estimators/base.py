@@ -329,6 +329,8 @@ class Estimation:
         averages over `span` seconds, which is 0 if that does not apply.
         """
         self.terminating = True
+        if self.control.record is not None:  # Another release may have chosen another number.
+            repeats = self.control.record.find_group_size() or repeats
         groups = None
         if (total := self.options.replications) is not None:
             # Groups have equal sizes, so 1,000 replications make 500 groups of 2.

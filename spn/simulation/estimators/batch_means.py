@@ -437,6 +437,8 @@ class Batches:
             return None
         runs = [np.array(s.rows[:n_batches]) for s in self.streams]
         cut = self._cut([self._select_watched(run) for run in runs])
+        for s in self.streams:
+            s.warm_up = cut * s.batch
         groups = [regroup(run[cut:], GROUPS) for run in runs if n_batches - cut >= GROUPS]
         if not groups:
             return None

@@ -48,7 +48,7 @@ from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.parallel import ReplicationRunner
 from spn.simulation.record import FinalState
 from spn.simulation.remote import Replicator
-from spn.simulation.streams import Simulator, Stream
+from spn.simulation.streams import FRESH, Simulator, Stream
 
 # Each live class needs its own long runs, so a net with more of them uses replications instead.
 # This limit and the next are judgements.
@@ -281,13 +281,26 @@ class MixtureCollector:
             streams = [
                 Stream(self.simulator, k, FIRST_BATCH, self._replay_arrival(k)) for k in first
             ]
+            for stream in streams:
+                stream.start = partial(self._enter_class, c)
             self.live[c] = Batches(self.simulator, self.warmup, streams)
 
     def _replay_arrival(self, k: int) -> Engine:
-        """Replay run ``k`` up to its arrival in a class."""
+        """Replay run ``k`` up to its arrival in a class, or replace it if it is inherited."""
         engine = self.simulator.trajectory(k)
         engine.run(self.arrivals.done[k].firings, math.inf)
-        return engine
+        if self.class_of.get(engine.marking) == self.ends[k]:
+            return engine
+        return self._enter_class(self.ends[k], k + FRESH)
+
+    def _enter_class(self, c: int, number: int) -> Engine:
+        """Return the first run that reaches a class, trying unused streams from `number` on."""
+        replicate = self.arrivals.task(self.simulator)
+        while True:
+            engine = self.simulator.trajectory(number)
+            if replicate(engine)[1].key == c:
+                return engine
+            number += FRESH**3  # Handovers use the multiples of FRESH below this.
 
 
 def run_to_class(

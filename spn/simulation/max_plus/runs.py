@@ -68,6 +68,9 @@ class Runner:
         the time, the total of each reward, and the latest and the mean end of each operation.
         """
         done = control.record.section() if control.record is not None else {}
+        firings = OBSERVED_AT[-1] * warm_up * self.firings_per_cycle
+        if any(run.firings != firings for run in done.values()):  # Another release planned them.
+            done.clear()
         control.count(sum(run.firings for run in done.values()))
         missing = [number for number in range(count) if number not in done]
         if control.backend is None:

@@ -25,9 +25,9 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, as_node
 from spn.core.grouping import group_pairs
-from spn.core.net.model import Net, Timed, with_marking
+from spn.core.net.model import Marking, Net, Timed, count_nodes, with_marking
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Counter
+from spn.simulation.engines.protocol import Counter, Engine
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,
@@ -51,6 +51,8 @@ MIN_SLOPE_SCORE = 3.0
 TRIALS = 8  # untimed runs that try to fire a transition again
 TRIAL_FIRINGS = 5000
 MAX_RATE_RATIO = 30.0  # between the transitions of a trial
+PILOT_FIRINGS = 50_000  # in each half of the run of `has_one_way_change`
+MAX_PILOT_TRANSITIONS = 500  # In a larger net, most transitions would look rare in that run.
 
 
 class OneWayCheck:
@@ -58,7 +60,7 @@ class OneWayCheck:
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
-        self._weights: dict[tuple[bytes, bytes], dict[tuple[int, ...], Floats]] = {}
+        self._weights: dict[tuple[Set[int], Set[int]], dict[tuple[int, ...], Floats]] = {}
         self._may_continue: dict[tuple[tuple[int, ...], tuple[float, ...]], bool] = {}
 
     def find_problems(
@@ -66,18 +68,14 @@ class OneWayCheck:
     ) -> Iterator[Problem]:
         """Yield a problem for each measure that a one-way transition is still moving."""
         facts = self.facts
-        total = facts.pool(np.sum([run.firings for run in runs], axis=0))
-        late = facts.pool(np.sum([run.counters[Counter.FIRINGS] for run in runs], axis=0))
+        total = np.sum([run.firings for run in runs], axis=0)
+        late = np.sum([run.counters[Counter.FIRINGS] for run in runs], axis=0)
         late_share = sum(run.duration for run in runs) / sum(run.end for run in runs)
-        has_fired = total > 0
-        is_rare = has_fired & (late < np.maximum(MIN_RARE_EVENTS, FADING * late_share * total))
-        if not is_rare.any():
-            return
-        fired, rare = (set(np.flatnonzero(x).tolist()) for x in (has_fired, is_rare))
-        key = has_fired.tobytes(), is_rare.tobytes()
+        key = fired, rare = _classify(facts, total, late, late_share)
         if key not in self._weights:
-            self._weights[key] = _find_levels(facts, fired, rare)
+            self._weights[key] = _find_levels(facts, fired, rare) if rare else {}
 
+        ends = [tuple(map(int, run.marking)) for run in runs] if self._weights[key] else []
         for members, weights in self._weights[key].items():
             levels = [np.array([weights @ x for x in run.token_changes]) for run in runs]
             if all(level[0] == level[-1] for level in levels):
@@ -88,7 +86,7 @@ class OneWayCheck:
                 continue
             state = members, tuple(level[-1] for level in levels)
             if state not in self._may_continue:
-                self._may_continue[state] = _can_fire_again(facts, members, fired, runs)
+                self._may_continue[state] = _can_fire_again(facts, members, fired, ends)
             for name, effect in effects.items():
                 if effect and self._may_continue[state]:
                     message = (
@@ -114,6 +112,34 @@ class OneWayCheck:
         error = np.std(values - slope * level, ddof=2) / math.sqrt(level @ level)
         is_large = abs(slope) * np.ptp(level) > self.facts.negligible * abs(values.mean())
         return slope if is_large and abs(slope) > MIN_SLOPE_SCORE * error else 0.0
+
+
+def has_one_way_change(net: Net) -> bool:
+    """Return whether a short run of a small net ends with a one-way transition that can still fire."""
+    if count_nodes(net)[1] > MAX_PILOT_TRANSITIONS:
+        return False
+    facts = NetFacts(net.unfold(), (), precision=0.0)
+    run = _start_run(facts.net, 0)
+    run.run(PILOT_FIRINGS, math.inf)
+    early = run.counters()[Counter.FIRINGS].copy()
+    run.run(PILOT_FIRINGS, math.inf)
+    total = run.counters()[Counter.FIRINGS]
+    fired, rare = _classify(facts, total, total - early, 0.5)
+    one_way = _find_levels(facts, fired, rare)
+    return any(_can_fire_again(facts, members, fired, [run.marking]) for members in one_way)
+
+
+def _classify(
+    facts: NetFacts, total: Floats, late: Floats, late_share: float
+) -> tuple[Set[int], Set[int]]:
+    """Return the transitions that have fired, and those of them that are rare or fading.
+
+    Of the `total` firings, the `late` ones occurred in the last `late_share` of the runs.
+    """
+    total = facts.pool(total)
+    is_rare = facts.pool(late) < np.maximum(MIN_RARE_EVENTS, FADING * late_share * total)
+    fired = frozenset(np.flatnonzero(total).tolist())
+    return fired, fired.intersection(np.flatnonzero(is_rare).tolist())
 
 
 def _find_levels(facts: NetFacts, fired: Set[int], rare: Set[int]) -> dict[tuple[int, ...], Floats]:
@@ -147,26 +173,30 @@ def _find_levels(facts: NetFacts, fired: Set[int], rare: Set[int]) -> dict[tuple
 
 
 def _can_fire_again(
-    facts: NetFacts, members: Sequence[int], fired: Set[int], runs: Sequence[Activity]
+    facts: NetFacts, members: Sequence[int], fired: Set[int], ends: Sequence[Marking]
 ) -> bool:
-    """Return whether one of `members` fires in a run with other delays, from where `runs` ended.
+    """Return whether one of `members` fires in a run with other delays, from one of the `ends`.
 
     Each trial favours other transitions, so one of them soon sets a record that is rare in the net.
     """
-    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
     rng = np.random.default_rng(0)
     for trial in range(TRIALS):
-        marking = tuple(map(int, runs[trial % len(runs)].marking))
+        marking = ends[trial % len(ends)]
         if facts.graph.potentially_firable(marking).isdisjoint(members):
             continue
         rates = MAX_RATE_RATIO ** rng.random(facts.families.max() + 1)
         net = with_marking(_with_rates(facts.net, rates[facts.families], fired), marking)
         with suppress(SpnError):  # The delays may be what keeps the net from an invalid marking.
-            run = Simulator(net, [], trial, control).trajectory(0)
+            run = _start_run(net, trial)
             run.run(TRIAL_FIRINGS, math.inf)
             if run.counters()[Counter.FIRINGS, list(members)].any():
                 return True
     return False
+
+
+def _start_run(net: Net, seed: int) -> Engine:
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
+    return Simulator(net, [], seed, control).trajectory(0)
 
 
 def _with_rates(net: Net, rates: Floats, fired: Set[int]) -> Net:

@@ -68,18 +68,19 @@ class SettlingCheck:
         """
         size = math.ceil(length / streams[0].batch)
         count = min(len(s.rows) for s in streams) // size - 1
-        if count < 3:
+        if count < 3 or len(streams) < 2:
             return
         runs = [np.array(s.rows[size : size * (count + 1)]) for s in streams]
         totals = np.array([regroup(run, count) for run in runs])
         windows = totals[:, :, 1:] / totals[:, :, :1]
         early = windows[:, 0].mean(axis=0)
         late = windows[:, count // 2 :].mean(axis=(0, 1))
-        # A trend or a single jump hardly inflates the differences between successive windows. They
-        # overlap, so each is worth about two thirds of a degree of freedom.
-        steps = np.concatenate(np.diff(windows, axis=1))
+        # The noise is estimated from the steps between windows, less what all runs have in common.
+        # A step has twice the variance of a window. Successive steps overlap, so each is worth about
+        # two thirds of a degree of freedom.
+        steps = np.concatenate(np.diff(windows - windows.mean(axis=0), axis=1))
+        freedom = 2 / 3 * (len(runs) - 1) * (count - 1)
         variance_share = (1 + 1 / (count - count // 2)) / len(runs)
-        freedom = 2 * len(steps) / 3
         deviations = steps * math.sqrt(variance_share / 3)
         yield from self._report(early, late - early, deviations, freedom, self.precision)
 

@@ -1,0 +1,137 @@
+"""The corrections that make results of earlier releases wrong, for checkpoints and journals.
+
+Stored work records its *revision*: the number of corrections that were known when it was written.
+To register a correction, append it to ``CORRECTIONS``, with a test of which models it affects. The
+test may err on the side of caution. Never remove or reorder an entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from spn.core.errors import DataError, SpnError, make_error
+from spn.core.files import StrPath
+from spn.core.immutable import immutable
+from spn.core.measure import (
+    Delay,
+    Horizon,
+    Passage,
+    find_self_loop_measures,
+    follows_gradients,
+    list_atoms,
+)
+from spn.core.model import Model
+from spn.core.net.interruptions import find_interruptible
+from spn.core.net.model import INPUT, find_arc_places
+from spn.core.result import Result
+from spn.core.version import __version__
+from spn.simulation.estimators.convergence.one_way import has_one_way_change
+
+
+@immutable()
+class NewMeaning:
+    """A rule that gives some models another meaning. Their stored work is refused."""
+
+    description: str
+    affects: Callable[[Model], object]
+
+
+@immutable()
+class NewCheck:
+    """A repair after which some results cannot be trusted. A journal's points are solved again.
+
+    The checkpoint of a simulation holds only observations, which the current rules judge anyway.
+    """
+
+    description: str
+    affects: Callable[[Model, Result], object]
+
+
+def _follows_tokens_or_queues(model: Model, result: Result) -> bool:
+    is_open = not all(find_arc_places(t, INPUT) for t in model.net.compact.transitions)
+    return (
+        (is_open and result.seed is not None)
+        or any(isinstance(atom, Delay) for atom in list_atoms(model.measures))
+        or any(map(follows_gradients, model.measures))
+        or bool(model.properties)
+    )
+
+
+def _may_have_drifted(model: Model, result: Result) -> bool:
+    if result.seed is None or (result.provenance and result.provenance.options.get("horizon")):
+        return False
+    if all(isinstance(atom, Horizon | Passage) for atom in list_atoms(model.measures)):
+        return False
+    return result.details.get("batches") == 0 or has_one_way_change(model.net)
+
+
+CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
+    # 0.7.0
+    NewMeaning(
+        "a clock now stops as soon as its token is taken, even if another arrives at once",
+        lambda model: find_interruptible(model.net.compact),
+    ),
+    NewCheck(
+        "delays, staleness, properties and the intervals of open queues have been corrected",
+        _follows_tokens_or_queues,
+    ),
+    # 0.8.0
+    NewMeaning(
+        "`sojourn` no longer counts a self-loop as a new entry",
+        lambda model: find_self_loop_measures(model.measures, model.net.unfold()),
+    ),
+    NewCheck("a slow drift could pass for the long run", _may_have_drifted),
+    NewCheck(
+        "more measures can now be computed, such as the delay of a quorum",
+        lambda _, result: result.failures,
+    ),
+)
+
+
+@immutable()
+class Writer:
+    """The release that stored some work, and the number of corrections that it knew."""
+
+    version: str
+    revision: int
+
+    @classmethod
+    def current(cls) -> Writer:
+        """Return this release."""
+        return cls(__version__, len(CORRECTIONS))
+
+    @classmethod
+    def read(cls, version: str, revision: int | None) -> Writer:
+        """Interpret stored values. Up to 0.7.0, files had no revision."""
+        return cls(version, (2 if version == "0.7.0" else 0) if revision is None else revision)
+
+    def check_meaning(self, model: Model, path: StrPath) -> None:
+        """Raise DataError if the model meant something else to this writer of a file."""
+        if self.revision > len(CORRECTIONS):
+            raise newer_file_error(path, f"by spn {self.version}")
+        for correction in CORRECTIONS[self.revision :]:
+            if isinstance(correction, NewMeaning) and correction.affects(model):
+                raise make_error(
+                    DataError,
+                    "E0723",
+                    f"the checkpoint {path} was written by spn {self.version}, and the meaning of "
+                    f"{model.name or 'this model'} has changed since: {correction.description}",
+                    help="the file is left as it is; name another one to start again",
+                )
+
+    def find_doubt(self, model: Model, result: Result) -> str:
+        """Return why a result of this writer must be computed again, or "" if it still holds."""
+        for correction in CORRECTIONS[self.revision :]:
+            if isinstance(correction, NewCheck) and correction.affects(model, result):
+                return correction.description
+        return ""
+
+
+def newer_file_error(path: StrPath, how: str) -> SpnError:
+    """Create the error for a file that was written `how`, such as "in format 11"."""
+    return make_error(
+        DataError,
+        "E0721",
+        f"the checkpoint {path} was written {how}, which is newer than spn {__version__} can read",
+        help="upgrade spn, or name another file; this one is left as it is",
+    )
