@@ -2,7 +2,7 @@
 
 :mod:`spn.viz.diagram.quantities` chooses the measures for each node and arc, and
 :mod:`spn.viz.diagram.readings` computes and formats them. Here they become labels and colours: the
-colour of a queue shows its mean tokens, a halo shows utilisation, and arc width shows throughput.
+colour of a queue shows the tokens that wait, a halo shows utilisation, and arc width shows throughput.
 """
 
 from __future__ import annotations
@@ -156,7 +156,7 @@ class _Overlay:
         heat = max(heats)
         if heats[1:] and not node.is_closed:
             node = replace(node, hottest=self.quantities.name_copy(k, heats.index(heat)))
-        return replace(node, heat=min(1.0, heat))
+        return replace(node, heat=min(1.0, max(0.0, heat)))
 
     def _is_conserved(self, entering: Copies, leaving: Copies) -> bool:
         """Return whether a node has one throughput. A box may also lose or assemble tokens."""
@@ -204,9 +204,13 @@ class _Overlay:
             return _add_label(_add_label(node, self._name_growing(node)), "without bound")
         if any(map(math.isnan, means)):
             return _add_label(node, "mean unknown")
-        if k in self.quantities.queues:
-            node = self._colour(k, node, [mean / self.longest_queue for mean in means])
-        return _add_label(node, f"mean {self._format(copies)}")
+        node = _add_label(node, f"mean {self._format(copies)}")
+        waiting = self.quantities.queues.get(k)
+        if not waiting:
+            return node
+        if waiting != copies:
+            node = self._add_tooltip(_add_label(node, self._format(waiting)), waiting)
+        return self._colour(k, node, [e.value / self.longest_queue for e in self._read(waiting)])
 
     def _name_growing(self, node: Node) -> str:
         """Say which copies of an overloaded place grow, as in ``queue[4] grows``."""

@@ -11,7 +11,7 @@ All expressions here therefore name the nodes of the folded net, if there is one
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from itertools import chain, takewhile
@@ -42,9 +42,10 @@ Copies = tuple[Expression, ...]  # one quantity, for each copy of a node
 
 
 class Unit(StrEnum):
-    """The three kinds of quantities, by the unit of their measures."""
+    """The kinds of quantities, by the unit of their measures."""
 
     TOKENS = ""
+    WAITING = "waiting"  # those of the tokens in a place that are not being served
     RATE = "1/s"
     SHARE = "%"
 
@@ -82,7 +83,7 @@ class Quantities:
     arcs : list
         The throughput of each line; empty if no tokens move along it.
     queues : dict
-        The mean tokens of those places in which tokens wait.
+        The mean number of tokens that wait in each queue. It equals `tokens` if none are served there.
     """
 
     def __init__(self, diagram: Diagram, model: Model) -> None:
@@ -224,18 +225,24 @@ class Quantities:
             fillers = {t for p in places for t in self._givers[p]}
             self.inflows[k] = self._request(Unit.RATE, map(Throughput, sorted(fillers)))
             return
-        means = []
-        for copy in self._parts[k]:
-            terms: list[Expression] = [Tokens(p) for p in copy]
-            if self._adds_colours:
-                terms = [resources.count_copies(p) * Tokens(p) for p in copy]
-            means.append(Average(add_all(terms)))
+        weights = {p: resources.count_copies(p) if self._adds_colours else 1 for p in places}
+
+        def add_up(copy: Sequence[str], express: Callable[[str], Expression]) -> Expression:
+            return add_all(express(p) if weights[p] == 1 else weights[p] * express(p) for p in copy)
+
+        means = [Average(add_up(copy, Tokens)) for copy in self._parts[k]]
         # The tokens in a box of several places are of different kinds, and have no common mean.
         self.tokens[k] = () if node.is_closed else self._request(Unit.TOKENS, means)
         if len(places) == len(means) and all(p in resources.pools for p in places):
             self.loads[k][WHOLE_POOL] = self._request_load(resources.pools[p] for p in places)
         elif not resources.queues.isdisjoint(places):
             self.queues[k] = self.tokens[k]
+            waiting = {p: resources.express_waiting(p) for p in places}
+            if self.tokens[k] and any(x is not None for x in waiting.values()):
+                # A copy without a server still needs a measure of its own, which has another unit.
+                terms = {p: Average(Tokens(p)) - 0 if x is None else x for p, x in waiting.items()}
+                sums = (add_up(copy, terms.__getitem__) for copy in self._parts[k])
+                self.queues[k] = self._request(Unit.WAITING, sums)
 
     def _add_transition(self, k: int, node: Node) -> None:
         copies = [copy for copy in self._parts[k] if not self._transitions.keys().isdisjoint(copy)]

@@ -1,9 +1,12 @@
 """The values in the labels of a diagram: how accurately they are computed, and how they are printed.
 
-A digit is *known* if the half-width of the interval is at most half a unit in its place. A label
-needs two known digits, but none below the *resolution* of its kind: 0.01 tokens, one percentage
-point, or about a hundredth of the highest throughput. A queue of 0.0003 ± 0.0002 is thus complete,
-and is printed as "< 0.01". A simulation ends when all labels are complete.
+A label needs two digits, but none below the *resolution* of its kind: 0.01 tokens, one percentage
+point, or about a hundredth of the highest throughput. It is *complete* if the half-width of its
+interval is at most half a unit in the last of these places. A queue of 0.0003 ± 0.0002 is thus
+complete, and is printed as "< 0.01". A simulation ends when all labels are complete.
+
+A digit is *known* if the whole interval rounds to it. That of 1.66 ± 0.03 does not, so this label is
+complete but marked, as "≈ 1.7". No run would be long enough to know the second digit of 1.65.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from spn.core.model import Model
 from spn.core.net.model import count_nodes
 from spn.core.result import Estimate, Result
 from spn.core.training import is_training
+from spn.simulation.estimators.base import PatientRule
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.options import check_targets
 from spn.solvers.auto.selection import solve
@@ -38,6 +42,7 @@ PRECISION: Final = 0.05  # relative half-width that two known digits imply
 # and a large net gets more for each transition.
 MAX_FIRINGS: Final = 20_000_000
 FIRINGS_PER_TRANSITION: Final = 10_000
+MIN_FIRINGS: Final = 200_000  # A shorter run saves little time, and leaves many labels marked.
 # Copies differ if they are this many half-widths apart. Noise spreads 64 equal ones over about 2.4.
 SEPARATION: Final = 3.0
 ROUNDING: Final = 1e-9  # error of an exact value, relative to the highest one or to 1
@@ -66,8 +71,8 @@ def compute_labels(model: Model, solver: Solver) -> Result:
 
         firings = max(MAX_FIRINGS, FIRINGS_PER_TRANSITION * count_nodes(model.net)[1])
         effort = max(1, (PRECISION / precision) ** 2)
-        options.setdefault("until", is_complete)
-        options.setdefault("max_firings", effort * firings)
+        limit = options.setdefault("max_firings", effort * firings) or math.inf
+        options.setdefault("until", PatientRule(is_complete, MIN_FIRINGS * (limit >= firings)))
         solver = partial(solve, **options)
     return solver(model).require_all_measures()
 
@@ -114,10 +119,16 @@ class Formatter:
         rates = (e.value for e in self.estimates if e.unit == Unit.RATE)
         self.highest_rate = max(filter(math.isfinite, rates), default=0.0)
         rate, seconds = _choose_rate_unit(model, self.highest_rate)
-        self._suffixes = {Unit.TOKENS: "", Unit.RATE: rate, Unit.SHARE: " %"}
-        self._factors = {Unit.TOKENS: 1.0, Unit.RATE: seconds, Unit.SHARE: 100.0}
+        self._suffixes = {
+            Unit.TOKENS: "",
+            Unit.WAITING: " waiting",
+            Unit.RATE: rate,
+            Unit.SHARE: " %",
+        }
+        self._factors = {Unit.TOKENS: 1, Unit.WAITING: 1, Unit.RATE: seconds, Unit.SHARE: 100}
         self._resolutions = {
             Unit.TOKENS: 0.01,
+            Unit.WAITING: 0.1,  # A finer one would take longer than the mean of the same place.
             Unit.RATE: _find_step(self.highest_rate * seconds or 1.0, DIGITS),
             Unit.SHARE: 1.0,
         }
@@ -181,8 +192,12 @@ class Formatter:
         step = max(finest, 10.0 ** math.ceil(math.log10(2 * error)))
         if value + error < resolution and step > _find_step(value, 1):
             return f"< {number(resolution)}", ""
+        while step < 2 * min(1.0, needed):  # Both are powers of ten, up to rounding.
+            if round((value - error) / step) == round((value + error) / step):
+                return _format_multiple(value, step), ""
+            step *= 10
         # In 230 ± 4, the zero only holds a place.
-        return _format_multiple(value, step), ROUGH if step > 1 else ""
+        return _format_multiple(value, needed if error > 0.5 else min(1.0, needed)), ROUGH
 
 
 def _find_step(value: float, digits: int) -> float:

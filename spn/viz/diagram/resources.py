@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from fractions import Fraction
 
-from spn.core.expr.nodes import Node, Tokens, constant, equal, places_of
+from spn.core.expr.nodes import Call, Function, Node, Tokens, call, constant, equal, places_of, walk
 from spn.core.expr.symbols import add_all, disjoin
 from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
@@ -59,7 +59,7 @@ class Resources:
     downtimes : dict of expression to expression
         For the utilisation of a server or pool that can fail or pause, the share that is down.
     queues : set of str
-        The places in which tokens wait.
+        The places in which tokens wait. Some may also be in service; see :meth:`express_waiting`.
     """
 
     def __init__(self, net: Net) -> None:
@@ -344,6 +344,35 @@ class Resources:
 
     # --- queues
 
+    def express_waiting(self, place: str) -> Node | None:
+        """Return the mean number of tokens in a queue that are not being served; None if that is all.
+
+        A job stays in its queue while a timed transition serves it, but leaves it when it takes a
+        server from a pool. Only the jobs that wait are comparable between these two forms.
+        """
+        tokens = Tokens(place)
+        means = []
+        counts = []
+        for name in self._takers[place]:
+            t = self._timed.get(name)
+            batch = self._arcs[name].inputs.get(place)
+            if not t or t.transfer or batch is None:
+                continue
+            if self.count_copies(name) > self.count_copies(place):
+                continue  # The clocks of all replicas would run for the same token.
+            if place in places_of(t.speed):
+                served = _find_served(t.speed, place)
+                counts += served
+                means += map(Average, served)
+            elif name in self.utilisations:
+                counts.append(batch * clock_count_expression(t, self.net))
+                factor = (constant(batch) or 0) * int(self._count_servers(t))
+                busy = self.utilisations[name] if factor == 1 else factor * self.utilisations[name]
+                means.append(busy if factor else Average(counts[-1]))
+        if counts[1:]:  # Transitions that compete for a token all run their clocks for it.
+            return Average(call("max", tokens - add_all(counts), 0))
+        return Average(tokens) - means[0] if means else None
+
     def _is_queue(self, place: str) -> bool:
         takers = self._takers[place]
         if any(map(self._is_automatic, takers)):
@@ -365,3 +394,9 @@ class Resources:
             return True
         has_own_rate = place in places_of(t.speed)  # such as min(#queue, 3) * rate
         return has_own_rate and not self.is_switch(transition)
+
+
+def _find_served(rate: Node, place: str) -> list[Node]:
+    """Return the term of a rate such as ``min(#queue, 3) * mu`` that counts the jobs in service."""
+    minima = (x for x in walk(rate) if isinstance(x, Call) and x.function is Function.MIN)
+    return [x for x in minima if Tokens(place) in x.arguments][:1]

@@ -18,7 +18,9 @@ import pytest
 import spn
 from spn.core.expr.units import TIME_UNITS
 from spn.core.net.model import ArcKind
+from spn.core.result import Estimate
 from spn.viz.diagram import overlay
+from spn.viz.diagram.readings import Formatter
 from tests.rewriting import reorder_statements
 
 ROOT = Path(__file__).parents[3]
@@ -63,6 +65,8 @@ def list_claims(node, label):
         unit = match[5] or ""
         if label[match.end() :].startswith(" down"):
             measures = [m for m, _ in downtimes]
+        elif label[match.end() :].startswith(" waiting"):
+            measures = [m for m, value in tooltip if "waiting" in value]
         elif node.is_closed or "in use" in label or label[: match.start()].endswith("link "):
             measures = [m for m, value in tooltip if ("%" in value) == (unit == " %")]
         elif node.is_place:
@@ -146,12 +150,66 @@ def test_a_machine_with_breakdowns_shows_its_work(rewrite):
     assert opened == {"a", "b", "lathe.process", "mill.process"}
 
 
+STATIONS = {  # M/M/2 at load 3/4: 27/14 jobs wait, and 3/2 are served.
+    "servers": "timed serve : queue -> ~ exp(mean = 1 s) servers 2",
+    "self-loop": "place cores = 2 timed serve : queue, cores -> cores ~ exp(mean = 1 s) servers inf",
+    "rate": "timed serve : queue -> ~ exp(rate = min(#queue, 2) * 1/s) servers 1",
+    "pool": """place idle = 2, busy
+        immediate start : queue, idle -> busy
+        timed serve : busy -> idle ~ exp(mean = 1 s) servers inf""",
+}
+
+
+@pytest.mark.parametrize("form", STATIONS)
+def test_a_queue_has_one_colour_however_its_servers_are_written(form):
+    """The scale ends at the second queue, an M/M/1 at load 0.8 in which 3.2 jobs wait."""
+    model = spn.parse(f"""place queue, other
+    timed arrive : -> queue ~ exp(rate = 1.5/s)
+    timed enter : -> other ~ exp(rate = 0.8/s)
+    timed leave : other -> ~ exp(rate = 1/s) servers 1
+    {STATIONS[form]}""")
+    ((node, label),) = (x for x in draw(model) if x[0].full == "queue")
+    is_simulated = form == "self-loop"
+    assert re.fullmatch(r"mean 1.93" if form == "pool" else r"mean 3.43? 1.93? waiting", label)
+    assert node.heat == pytest.approx(27 / 14 / 3.2, rel=0.05 if is_simulated else 1e-4)
+
+
+def test_a_timeout_serves_nobody_and_a_batch_is_served_as_a_whole():
+    """The numbers of jobs 0, 1 and 2 have the weights 6 : 3 : 1, and then 2 : 2 : 1."""
+    start = "place queue capacity 2 timed arrive : -> queue ~ exp(rate = 1/s)\n"
+    impatient = """timed serve : queue -> ~ exp(rate = 1/s) servers 1
+    timed give_up : queue -> ~ exp(rate = 1/s) servers inf"""
+    assert read_labels(spn.parse(start + impatient))["queue"] == "mean 0.5 0.1 waiting"
+    batch = "timed serve : 2 * queue -> ~ exp(rate = 2/s) servers 1"
+    assert read_labels(spn.parse(start + batch))["queue"] == "mean 0.8 0.4 waiting"
+
+
+@pytest.mark.parametrize(
+    ("value", "error", "text"),
+    [
+        (1.66, 0.03, "≈ 1.7"),
+        (1.69, 0.03, "1.7"),
+        (1.647, 0.001, "1.65"),
+        (1.646, 0.002, "1.6"),
+        (1.649, 0.005, "≈ 1.6"),
+        (0.998, 0.02, "1.0"),
+        (12.4, 0.2, "≈ 12"),
+        (231.0, 4, "≈ 230"),
+        (0.0003, 0.0002, "< 0.01"),
+    ],
+)
+def test_an_unmarked_label_holds_for_its_whole_interval(value, error, text):
+    estimate = Estimate(value=value, error=error, confidence=0.95)
+    formatter = Formatter(spn.load("basics/mm1k.spn"), {"tokens": estimate})
+    assert formatter.format_span([estimate]) == text
+
+
 def test_unequal_copies_show_their_range():
     """M/M/1/30 at load 0.9 has the mean 7.77 and the utilisation 0.896; at load 0.1, 1/9 and 0.1."""
     nodes = {
         node.full: (label, node.heat) for node, label in draw(spn.load(PICTURES / "shards.spn"))
     }
-    assert nodes["queue"] == ("mean 0.11 to 7.8", 1)
+    assert nodes["queue"] == ("mean 0.11 to 7.8 0.011 to 6.9 waiting", 1)
     assert nodes["serve"] == ("1 to 9/s, 10 to 90 % busy", pytest.approx(0.896, abs=1e-3))
 
 
@@ -186,7 +244,9 @@ def test_closed_forms(path, expected):
     labels = read_labels(spn.load(path))
     assert not any("?" in label for label in labels.values())
     for name, value in expected.items():
-        *_, last = VALUE.finditer(labels[name].partition(" in use")[0])
+        *_, last = VALUE.finditer(
+            re.sub(" in use.*|(?<=\\d) [≈< ]*[\\d.]+ waiting", "", labels[name])
+        )
         assert float(last[3]) == pytest.approx(value, abs=10.0 ** -len(last[3].partition(".")[2]))
 
 
@@ -199,7 +259,7 @@ def test_a_queue_near_zero_does_not_prolong_the_run(options, monkeypatch):
         overlay, "compute_labels", lambda *x: results.append(compute(*x)) or results[0]
     )
     diagram = spn.draw(PICTURES / "web.spn", results=partial(SOLVE, **options)).diagram
-    assert diagram.nodes[0].notes == ("mean < 0.01",) and not diagram.legend.marks
+    assert diagram.nodes[0].notes == ("mean < 0.01",) and "?" not in diagram.legend.marks
     assert results[0].details["firings"] <= 20_000_000
 
 
@@ -310,7 +370,7 @@ def test_a_counter_is_no_queue_and_does_not_prevent_an_exact_solution():
     timed arrive : -> queue ~ exp(rate = 1/s)
     timed serve : queue -> served ~ exp(rate = 2/s) servers 1""")
     labels = read_labels(model)
-    assert (labels["queue"], labels["served"]) == ("mean 0.571", "keeps counting")
+    assert (labels["queue"], labels["served"]) == ("mean 0.571 0.143 waiting", "keeps counting")
 
 
 @pytest.mark.parametrize(

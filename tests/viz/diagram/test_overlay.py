@@ -21,8 +21,9 @@ timed serve  : queue -> free ~ exp(rate = 2)
 def test_a_queue_with_its_averages() -> None:
     d = spn.draw(spn.parse(QUEUE), results=spn.solve).diagram
     places = {n.name: n for n in d.nodes}
-    assert places["queue"].notes == ("mean 0.571",) and places["free"].notes == ("28.6 % in use",)
-    assert (places["queue"].heat, places["free"].heat) == pytest.approx((4 / 7, 2 / 7))
+    assert places["queue"].notes == ("mean 0.571", "0.143 waiting")
+    assert places["free"].notes == ("28.6 % in use",)
+    assert (places["queue"].heat, places["free"].heat) == pytest.approx((1 / 7, 2 / 7))
     assert places["serve"].notes[-1] == "0.857, 42.9 % busy"
     assert places["serve"].heat == pytest.approx(3 / 7)
     assert (places["arrive"].notes[-1], places["arrive"].heat) == ("0.857", None)
@@ -123,5 +124,5 @@ def test_estimates_have_few_digits() -> None:
     assert (
         notes["back"] == "0.333, 100 % busy"
         and notes["none"] == "0, 0 % busy"
-        and notes["never"] == "mean 0"
+        and notes["never"] == "0 waiting"
     )
