@@ -61,6 +61,7 @@ interface Plot {
 interface GameData {
   name: string;
   seed: number;
+  unitless: boolean;
   places: { name: string; doc: string; initial: number }[];
   transitions: { name: string; timed: boolean; text: string }[];
   measures: { name: string; unit: string; doc: string }[];

@@ -57,9 +57,9 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
         patch.set_linewidth(scene.scale * patch.get_linewidth())
     buffer = io.BytesIO()
     metadata = (
-        {"CreationDate": None, "Producer": None, "Creator": None, "Title": scene.title}
+        {"CreationDate": None, "Producer": None, "Creator": "spn", "Title": scene.title}
         if form == "pdf"
-        else {"Software": None}
+        else {"Software": "spn"}
     )
     # Publishers reject the Type 3 fonts that matplotlib embeds by default.
     with warnings.catch_warnings(), rc_context({"pdf.fonttype": 42}):

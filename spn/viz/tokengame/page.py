@@ -29,6 +29,7 @@ def describe_game(view: View, seed: int, recording: Recording | None) -> dict[st
     return {
         "name": model.name,
         "seed": seed,
+        "unitless": model.unitless,
         "places": [{"name": p.name, "doc": p.doc, "initial": p.initial} for p in view.net.places],
         "transitions": [
             {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from spn.core.errors import require
 from spn.viz.html import render_page
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.page import describe_game, draw_board
@@ -9,6 +10,7 @@ from spn.viz.tokengame.recordings import Recording, record_run
 from spn.viz.tokengame.table import table
 
 FIRINGS = 500  # default length of a recording
+MAX_RECORDED = 100_000  # firings; the page holds the marking after each
 
 
 def standalone(
@@ -19,6 +21,7 @@ def standalone(
     Nets with at most :data:`spn.viz.tokengame.table.MAX_MARKINGS` markings can also be played
     interactively.
     """
+    require((firings or 0) <= MAX_RECORDED, "firings", f"at most {MAX_RECORDED:,}", firings)
     # Draw first, so that oversized nets fail before they are simulated.
     svg = draw_board(view.model)
     run = recording or record_run(view, seed, firings or FIRINGS)

@@ -84,8 +84,9 @@ function formatNumber(x, digits = 4) {
 }
 
 /** Formats seconds in a suitable unit. */
-function duration(seconds) {
+function duration(seconds, unitless) {
   if (seconds === null) return "frozen";
+  if (unitless) return formatNumber(seconds, 3);
   const [unit, factor] = Object.entries(TIME_UNITS).find(([, size]) => seconds >= size) ?? ["ns", 1e-9];
   return `${formatNumber(seconds / factor, 3)} ${unit}`;
 }
@@ -402,7 +403,7 @@ function play(root, data, send, board = null) {
   const history = element("ol", { class: "history" });
   const measures = rows(["measure", "so far"], data.measures.map((m) => ({ name: m.name, hint: m.doc })));
   const places = rows(["place", "tokens", "mean"], data.places.map((p) => ({ name: p.name, hint: p.doc })));
-  const transitions = rows(["transition", "fired", "per s"], data.transitions.map((t) => ({ name: t.name, hint: t.text })));
+  const transitions = rows(["transition", "fired", data.unitless ? "rate" : "per s"], data.transitions.map((t) => ({ name: t.name, hint: t.text })));
   const zooms = element("div", { class: "zooms", role: "group", "aria-label": "zoom" },
     button("+", "zoom in (+)", () => viewport.zoom(1.3)), button("−", "zoom out (−)", () => viewport.zoom(1 / 1.3)),
     button("Fit", "the whole net (0)", () => viewport.fit()));
@@ -426,12 +427,13 @@ function play(root, data, send, board = null) {
   // rendering
 
   const frame = () => frames[at];
+  const formatTime = (time) => formatNumber(time, 6) + (data.unitless ? "" : " s");
 
   function show() {
     const f = frame();
     picture.show(f);
     const chosen = frames.slice(0, at + 1).filter((x) => x.chosen).length;
-    put(clock, `${f.time === null ? "times left out" : `${formatNumber(f.time, 6)} s`} · firing ${(dropped + at).toLocaleString("en")}`);
+    put(clock, `${f.time === null ? "times left out" : `${data.unitless ? "time " : ""}${formatTime(f.time)}`} · firing ${(dropped + at).toLocaleString("en")}`);
     slider.max = frames.length - 1;
     slider.value = at;
     slider.disabled = frames.length < 2;
@@ -468,7 +470,7 @@ function play(root, data, send, board = null) {
     const sorted = sortByClock(f);
     const items = sorted.slice(0, MAX_LISTED).map((t, k) => {
       const own = clocks.get(t);
-      const left = own ? own.some.map(([seconds]) => duration(seconds)).join(", ") + (own.n > own.some.length ? `, … (${own.n} clocks)` : "") : "";
+      const left = own ? own.some.map(([seconds]) => duration(seconds, data.unitless)).join(", ") + (own.n > own.some.length ? `, … (${own.n} clocks)` : "") : "";
       const fires = element("button", { type: "button", disabled: !canChoose(t), title: k < 9 ? `fire it now (${k + 1})` : "fire it now", onclick: () => choose(t) },
         element("b", {}, data.transitions[t].name), element("span", {}, data.transitions[t].timed ? left && `in ${left}` : "immediate"));
       if (own) fires.append(element("div", {}, ...own.some.map(([, rest]) => element("i", { style: `width: ${(100 * rest).toFixed(1)}%` }))));
@@ -483,7 +485,7 @@ function play(root, data, send, board = null) {
     const items = frames.slice(first + 1, at + 1).map((f, k) => element("li", {}, element("button", {
       type: "button", title: "go back there", onclick: () => { halt(); jump(first + 1 + k); },
     }, element("span", {}, (dropped + first + 1 + k).toLocaleString("en")), element("b", {}, data.transitions[f.fired].name),
-    element("span", {}, f.time === null ? "" : `${formatNumber(f.time, 6)} s`), f.chosen ? " by hand" : "")));
+    element("span", {}, f.time === null ? "" : formatTime(f.time)), f.chosen ? " by hand" : "")));
     history.replaceChildren(...items.reverse());
   }
 
