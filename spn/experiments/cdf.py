@@ -20,7 +20,7 @@ from spn.core.note import GROWTH_KINDS
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, split_result
 from spn.experiments.histogram import assert_sums_to_one
-from spn.experiments.transient import choose_time_unit, merge_point_notes, round_up
+from spn.experiments.transient import check_points, choose_time_unit, merge_point_notes, round_up
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
 from spn.solvers import Simulation, solve
@@ -83,7 +83,7 @@ def cdf(
     if not isinstance(query, Delay | Passage):
         help = "for example 'time from push to update' or 'time until #queue == 0'"
         raise make_error(AnalysisError, "E0705", f"expected a time, got {of}", help=help)
-    require(isinstance(points, int) and points >= 2, "points", "an integer of at least 2", points)
+    check_points(points)
     is_valid = until is None or (isinstance(until, Real) and 0 < until < math.inf)
     require(is_valid, "until", "a positive, finite number of seconds", until)
 

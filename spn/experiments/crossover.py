@@ -11,7 +11,7 @@ points are missed, unless they enclose the point at which a requirement is neare
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -196,7 +196,8 @@ def add_thresholds(
                 }
             )
         if brackets:
-            sentences.append(f"{subject} meets {goal} {_describe_range(table, brackets, over)}.")
+            where = _describe_range(table, brackets, solved, over)
+            sentences.append(f"{subject} meets {goal} {where}.")
             sentences += _describe_edges(table, brackets, over)
             if not any(row.meets for row in rows):
                 sentences.append("That range lies between two rows of the table.")
@@ -251,26 +252,29 @@ def _describe_scan(table: ResultTable, rows: Sequence[Row], over: str) -> str:
     low, high = (table.format_coordinate(over, row[over]) for row in (decided[0], decided[-1]))
     span = with_unit(f"{over} = {low} to {high}", table.unit(over)[0])
     verb = "meets" if decided[0].meets else "does not meet"
-    advice = "To find the edge, widen the range"
+    advice = "An edge may lie between these values, or beyond them"
     if len(decided) < len(rows):
-        advice = "The other values are undecided, so the edge may lie among them"
+        advice = "The other values are undecided, so an edge may lie among them"
     if len(decided) == 1:
         return f"{verb} {goal} at {with_unit(f'{over} = {low}', table.unit(over)[0])}. {advice}"
     return f"{verb} {goal} at {len(decided)} values of {span}. {advice}"
 
 
-def _describe_range(table: ResultTable, brackets: Sequence[_Bracket], over: str) -> str:
-    """Return a text such as "for timeout from 270 ms up to 556 ms", with values known to hold."""
-    parts: list[str] = []
-    for bracket in brackets:
-        low, high = _format_ends(table, bracket, over)
-        if bracket.rising:
-            parts.append(f"and from {high}" if parts else f"from {high}")
-        else:
-            parts.append(f"up to {low}")
+def _describe_range(
+    table: ResultTable, brackets: Sequence[_Bracket], solved: Mapping[float, Row], over: str
+) -> str:
+    """Return a text such as "at every value of timeout tried from 270 ms up to 556 ms"."""
+    meeting = [x for x, row in solved.items() if row.meets]
+    ends = [_format_ends(table, bracket, over)[bracket.rising] for bracket in brackets]
+    if not brackets[0].rising:
+        ends.insert(0, f"{_format_value(table, min(meeting), over)} (the lowest)")
     if brackets[-1].rising:
-        parts.append("upwards")
-    return f"for {over} {' '.join(parts)}"
+        ends.append(f"{_format_value(table, max(meeting), over)} (the highest)")
+    spans = (f"from {low} up to {high}" for low, high in zip(ends[::2], ends[1::2], strict=True))
+    undecided = (x for x, row in solved.items() if row.meets is None)
+    is_decided = all(any(b.low < x < b.high for b in brackets) for x in undecided)
+    verb = "tried" if is_decided else "tried and decided"
+    return f"at every value of {over} {verb} {' and '.join(spans)}"
 
 
 def _describe_edges(table: ResultTable, brackets: Sequence[_Bracket], over: str) -> Iterator[str]:
@@ -287,11 +291,15 @@ def _describe_edges(table: ResultTable, brackets: Sequence[_Bracket], over: str)
 
 
 def _format_ends(table: ResultTable, bracket: _Bracket, over: str) -> list[str]:
-    unit, factor = table.unit(over)
     ends = [bracket.low, bracket.high]
     if bracket.root and bracket.high - bracket.low <= EDGE_ROUNDING * abs(bracket.root):
         ends = [bracket.root] * 2
-    return [with_unit(number(x / factor, EDGE_DIGITS), unit) for x in ends]
+    return [_format_value(table, x, over) for x in ends]
+
+
+def _format_value(table: ResultTable, value: float, over: str) -> str:
+    unit, factor = table.unit(over)
+    return with_unit(number(value / factor, EDGE_DIGITS), unit)
 
 
 def _run_at(

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
+from itertools import accumulate
 from numbers import Real
 
 from spn.core.errors import ModelError, make_error, require, suggest
@@ -156,8 +158,22 @@ def _ratio(result: Result, base: Result, measure: str, comparisons: int = 1) -> 
     return replace(linear, value=ratio, error=error, unit="", unit_factor=1.0, digits=3, note="")
 
 
+def _is_below(first: Estimate, second: Estimate) -> bool:
+    """Return whether one value is lower than another by more than their errors and rounding."""
+    return first.high < second.low and not math.isclose(first.value, second.value, rel_tol=1e-9)
+
+
+def _name_trend(curve: Sequence[Estimate]) -> str:
+    """Return "rises" or "falls" if no two points of a curve contradict that, and else "goes"."""
+    for verb, ordered in (("rises", curve), ("falls", curve[::-1])):
+        highest = accumulate(ordered, partial(max, key=lambda e: e.low))
+        if _is_below(ordered[0], ordered[-1]) and not any(map(_is_below, ordered, highest)):
+            return verb
+    return "goes"
+
+
 def describe_curves(table: ResultTable, over: str) -> ResultTable:
-    """Add a sentence on each curve, and the point from which it stays near its maximum."""
+    """Describe each curve by its ends, any extreme between them, and where it saturates."""
     sentences = []
     saturation = {}
     scaling = is_scaling(table, over)
@@ -168,24 +184,17 @@ def describe_curves(table: ResultTable, over: str) -> ResultTable:
         if len(xs) < 2:
             continue
         peak = max(xs, key=lambda x: points[x].value)
-        first, top, last = (
-            f"{replace(points[x], digits=4)} at {table.label({over: x})}"
-            for x in (xs[0], peak, xs[-1])
-        )
+        named = {x: f"{replace(points[x], digits=4)} at {table.label({over: x})}" for x in xs}
         floor = points[peak].value - PLATEAU * abs(points[peak].value)
         knee = next(
             (x for k, x in enumerate(xs[:-1]) if all(points[z].low >= floor for z in xs[k:])), None
         )
         # Neighbours on a fine grid are close even if the curve is still rising.
         saturated = scaling and knee is not None and xs[-1] >= (1 + 4 * PLATEAU) * knee
-        verb = "goes"
-        if points[xs[-1]].low > points[xs[0]].high:
-            verb = "rises"
-        elif points[xs[-1]].high < points[xs[0]].low:
-            verb = "falls"
+        verb = _name_trend([points[x] for x in xs])
         curve = table.label({name: x for name, x in others.items() if name in table.varying})
         subject = f"For {curve}, the measure" if curve else "The measure"
-        sentence = f"{subject} `{table.measure}` {verb} from {first} to {last}"
+        sentence = f"{subject} `{table.measure}` {verb} from {named[xs[0]]} to {named[xs[-1]]}"
         printed = {str(replace(points[x], digits=4)) for x in xs}
         if verb == "goes" and len(printed) == 1:
             scope = "all these" if xs == numeric else len(xs)
@@ -193,9 +202,20 @@ def describe_curves(table: ResultTable, over: str) -> ResultTable:
                 f"{subject} `{table.measure}` is {printed.pop()} for {scope} values of {over}"
             )
         elif saturated:
-            sentence += f", and is within {percent(PLATEAU)} of its maximum from {table.label({over: knee})} on"
-        elif max(points[xs[0]].high, points[xs[-1]].high) < floor:
-            sentence += f", with a peak of {top}"
+            sentence += (
+                f", and is within {percent(PLATEAU)} of its maximum at the values tried from "
+                f"{table.label({over: knee})} on"
+            )
+        ends = points[xs[0]], points[xs[-1]]
+        trough = min(xs, key=lambda x: points[x].value)
+        extremes = []
+        if all(_is_below(points[trough], end) for end in ends):
+            extremes.append(f"the lowest is {named[trough]}")
+        if all(_is_below(end, points[peak]) for end in ends) and not saturated:
+            extremes.append(f"the highest is {named[peak]}")
+        if extremes:
+            scope = "points tried" if xs == numeric else "finite points"
+            sentence += f". Of the {len(xs)} {scope}, {', and '.join(extremes)}"
         if infinite := [x for x in numeric if points[x].value == math.inf]:
             sentence += f". It is infinite at {table.label({over: infinite[0]})}"
             if len(infinite) > 1:

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, make_error, require
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Operators, exact
 from spn.core.expr.text import to_text
 from spn.core.formatting import number
@@ -35,6 +35,7 @@ from spn.solvers.auto.methods import AUTO
 from spn.statespace.growth import find_limit, note_growth
 
 DEFAULT_BINS = 40
+MAX_BINS = 2_000  # Each is a measure of its own.
 PRECISION = 0.002  # target half-width of the confidence interval of each probability
 # The order of the workers changes slowly, so successive values of staleness are strongly correlated.
 # For SSP with 16 workers, a half-width of 0.002 can take more than 100 million firings.
@@ -193,6 +194,8 @@ def assert_sums_to_one(shares: Sequence[Estimate], result: Result, rest: float =
 
 
 def _check_bins(bins: object) -> None:
+    size = len(bins) if isinstance(bins, Sequence) else bins
+    require(not isinstance(size, int) or size <= MAX_BINS, "bins", f"at most {MAX_BINS}", size)
     if bins is None or (isinstance(bins, int) and not isinstance(bins, bool) and bins >= 1):
         return
     edges = list(bins) if isinstance(bins, Sequence) and not isinstance(bins, str) else []

@@ -19,6 +19,7 @@ from spn.core.result import ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.core.training import EXAMPLES, STEPS, is_training
 from spn.experiments.paired import significant_difference
+from spn.experiments.wording import is_counted, name_span, name_tried
 
 EXTREMES = {1: "highest", -1: "lowest"}
 MIN_FACTOR = 1.5  # A smaller lead reads better as a percentage.
@@ -97,21 +98,17 @@ def add_leaders(table: ResultTable, over: str, sign: int, models: Sequence[Model
 def _describe_ranges(
     table: ResultTable, found: Sequence[Mapping[str, Any]], over: str, sign: int, *, is_speed: bool
 ) -> Iterator[str]:
-    """Say which model is best in each range of a coordinate."""
+    """Say which model is best at the values of a coordinate."""
     ranges: dict[str, list[tuple[Any, list[str]]]] = {}
     for entry in found:
         others = dict(entry["parameters"])
         x = others.pop(over, None)
         ranges.setdefault(table.label(others), []).append((x, entry["models"]))
     for fixed, points in ranges.items():
-        if numeric := all(isinstance(x, int | float) for x, _ in points):
+        if all(isinstance(x, int | float) for x, _ in points):
             points.sort()
         for names, group in groupby(points, lambda point: point[1]):
-            xs = [table.format_coordinate(over, x) for x, _ in group]
-            span = with_unit(
-                " to ".join(dict.fromkeys((xs[0], xs[-1]))) if numeric else " or ".join(xs),
-                table.unit(over)[0],
-            )
+            xs = [x for x, _ in group]
             condition = f" and {fixed}" if fixed else ""
             if not names:
                 continue
@@ -120,7 +117,10 @@ def _describe_ranges(
             else:
                 tie = ", which tie" if names[1:] else ""
                 verdict = f"{table.measure} is {EXTREMES[sign]} in {join_names(names)}{tie}"
-            yield f"For {over} = {span}{condition}, {verdict}."
+            where = f"{over} = {name_tried(table, over, xs, 'or')}"
+            if is_counted(xs):
+                where = f"the {len(xs)} values of {over} tried from {name_span(table, over, xs)}"
+            yield f"For {where}{condition}, {verdict}."
 
 
 def _describe_point(table: ResultTable, sign: int, *, is_speed: bool) -> str:

@@ -1,8 +1,8 @@
 """The answer to a set of requirements: which points of a table meet them, and which is best.
 
 :mod:`spn.experiments.requirements` decides each point. No measure is assumed to be monotone, so the
-sentences here only describe the verdicts. An undecided point may or may not meet the requirements.
-If that could change the answer, both candidates are named.
+sentences here only describe the verdicts at the values that were tried. An undecided point may or
+may not meet the requirements. If that could change the answer, both candidates are named.
 """
 
 from __future__ import annotations
@@ -12,14 +12,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import combinations, groupby
 
+from spn.core.expr.text import name as quote
 from spn.core.formatting import count, join_names, percent, with_unit
 from spn.core.grouping import group_pairs
 from spn.core.note import GROWTH_KINDS, NoteKind
 from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
+from spn.core.shell import join_command
 from spn.experiments.leaders import EXTREMES, leaders
 from spn.experiments.requirements import find_least_margin, read_margin
+from spn.experiments.wording import MAX_NAMED, is_gapless, join_words, name_span, name_tried
 
-MAX_NAMED = 5  # points in a sentence
 DIGITS = 4
 NOTABLE_SHARE = 0.01  # of unfinished jobs; fewer are only mentioned below the table
 AIMS = {1: "small", -1: "large"}
@@ -92,8 +94,7 @@ def _list_values(table: ResultTable, name: str, rows: Sequence[Row], conjunction
 def _join(names: list[str], conjunction: str) -> str:
     if len(names) > MAX_NAMED:
         names = [*names[: MAX_NAMED - 1], f"{len(names) - MAX_NAMED + 1} others"]
-    *others, last = names
-    return f"{', '.join(others)} {conjunction} {last}" if others else last
+    return join_words(names, conjunction)
 
 
 def _format_measure(table: ResultTable, row: Row, name: str) -> str:
@@ -141,10 +142,11 @@ def _describe_curve(
     """Return the answer along one parameter, and a sentence that gives it."""
     rows = sorted(rows, key=lambda row: row[over])
     verdicts = [row.meets for row in rows]
+    scope = f"of the {count(len(rows), 'value')} tried"
     if True not in verdicts:
         undecided = [row for row in rows if row.meets is None]
         if not undecided:
-            return [], f"No value of {over} meets {goal}."
+            return [], f"No value of {over} meets {goal}, {scope}."
         return undecided, f"No value of {over} is known to meet {goal}."
     for extreme, ordered in (("smallest", rows), ("largest", rows[::-1])):
         first = next(k for k, row in enumerate(ordered) if row.meets)
@@ -155,24 +157,27 @@ def _describe_curve(
             candidates = [row for row in ordered[: first + 1] if row.meets is not False]
             candidates.sort(key=lambda row: row[over])
             answer = _list_values(table, over, candidates, "or")
-            sentence = f"The {extreme} value of {over} that meets {goal} is {answer}."
+            sentence = f"The {extreme} value of {over} that meets {goal} is {answer}, {scope}."
             ends = sorted(row[over] for row in ordered[first - 1 : first + 1])
             if isinstance(ends[0], int) and ends[1] - ends[0] > 1:
                 sentence += f" The values between {ends[0]} and {ends[1]} were not tried."
             return candidates, sentence
     meeting = [row for row in rows if row.meets]
-    spans = []
-    for meets, group in groupby(rows, lambda row: row.meets):
-        values = [table.format_coordinate(over, row[over]) for row in group]
-        if meets:
-            span = " to ".join(dict.fromkeys((values[0], values[-1])))
-            spans.append(with_unit(span, table.unit(over)[0]))
+    values = [row[over] for row in rows]
     if len(meeting) == len(rows):
-        return meeting, f"Every value of {over} from {spans[0]} meets {goal}."
+        span = name_span(table, over, values)
+        if len(rows) == 1:
+            return meeting, f"The only value of {over} tried, {span}, meets {goal}."
+        if is_gapless(values):
+            return meeting, f"Every value of {over} from {span} meets {goal}."
+        return meeting, f"The {len(rows)} values of {over} tried from {span} all meet {goal}."
+    groups = ([row[over] for row in g] for meets, g in groupby(rows, lambda r: r.meets) if meets)
+    spans = ", and ".join(name_tried(table, over, group, "and") for group in groups)
     if len(meeting) == 1:
         verb = "is known to meet" if None in verdicts else "meets"
-        return meeting, f"The only value of {over} that {verb} {goal} is {spans[0]}."
-    return meeting, f"The values of {over} that meet {goal} are {join_names(spans)}."
+        return meeting, f"The only value of {over} that {verb} {goal} is {spans}, {scope}."
+    verb = "are known to meet" if None in verdicts else "meet"
+    return meeting, f"The values of {over} that {verb} {goal} are {spans}, {scope}."
 
 
 def _find_direction(table: ResultTable, name: str) -> int:
@@ -213,8 +218,9 @@ def _describe_frontier(
         f"if {' and '.join(wishes)}."
     )
     if sum(row.meets is True for row in frontier) > 1:
-        example = f"2 * {sizes[0]} + {sizes[1]}" if sizes[1:] else "cost"
-        sentence += f' To choose among these, give a cost, as in --measure "{example}" -O best=min.'
+        example = f"2 * {quote(sizes[0])} + {quote(sizes[1])}" if sizes[1:] else "cost"
+        options = join_command(["--measure", example, "-O", "best=min"])
+        sentence += f" To choose among these, give a cost, as in {options}."
     return sentence
 
 
@@ -240,7 +246,9 @@ def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:
     if not meeting:
         return f"No alternative is known to meet {goal}."
     if len(meeting) == 1 and all(row.meets is not None for row in table):
-        return f"Only {_name_points(table, meeting)} meets {goal}."
+        return (
+            f"Only {_name_points(table, meeting)} meets {goal}, of the {len(table)} alternatives."
+        )
     parts = []
     for sign in signs:
         best = _find_best(table, sign)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from itertools import product
+from itertools import islice, product
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from spn.io.loading import ModelSource, overridable_names
 from spn.lang.overrides import Params, Setting
 from spn.solvers import Solver
 
+MAX_POINTS = 100_000  # of one experiment
 MAX_ARGUMENT = 300  # characters; a parameter can be a long array
 Models = ModelSource | Iterable[ModelSource] | Mapping[str, ModelSource]
 Grid = Mapping[str, Iterable[Setting]]
@@ -89,9 +91,9 @@ def sweep(
     models = name_models(models)
     points, remarks = grid_points(models, convert_mapping(grid), convert_mapping(params))
     if grid is None:
-        points = [
-            p.with_params(v) for p in points for own in declared_sweeps(p.load()) for v in own
-        ]
+        swept = [(p, own) for p in points for own in declared_sweeps(p.load())]
+        check_point_count(sum(len(own) for _, own in swept))
+        points = [p.with_params(values) for p, own in swept for values in own]
         if len({p.coordinates[MODEL] for p in points}) < len(models):
             help = 'pass a grid such as {"workers": [1, 2, 4]}, or add a sweep statement'
             raise make_error(AnalysisError, "E0616", "a model has nothing to sweep", help=help)
@@ -189,15 +191,25 @@ def grid_points(
                 raise make_error(ModelError, "E0201", message, help=help)
             if is_shared or name in params:
                 notes.append(f"{message}, so it affects only the other models")
-    axes = {name: dict.fromkeys(map(_freeze, axis)) for name, axis in grid.items()}
+    axes = {name: [*islice(axis, MAX_POINTS + 1)] for name, axis in grid.items()}
+    own_axes = {x: [name for name in grid if is_shared or name in declared[x]] for x in sources}
+    check_point_count(sum(math.prod(len(axes[n]) for n in own) for own in own_axes.values()))
+    axes = {name: [*dict.fromkeys(map(_freeze, axis))] for name, axis in axes.items()}
     points = []
     for label, source in sources.items():
-        varied = [name for name in grid if is_shared or name in declared[label]]
+        varied = own_axes[label]
         for combination in product(*(axes[name] for name in varied)):
             values = dict(zip(varied, combination, strict=True))
             own = {n: v for n, v in {**params, **values}.items() if n in declared[label]}
             points.append(Point({MODEL: label, **values}, source, own))
     return points, notes
+
+
+def check_point_count(n_points: int) -> None:
+    """Raise ModelError if an experiment would have too many points."""
+    if n_points > MAX_POINTS:
+        message = f"at least {n_points:,} points exceed the limit of {MAX_POINTS:,}"
+        raise make_error(ModelError, "E0904", message, help="vary fewer parameters or values")
 
 
 def _freeze(value: Any) -> Any:

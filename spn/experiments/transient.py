@@ -110,8 +110,7 @@ def transient(
     [1.0, 0.3679, 0.1353]
     """
     model = with_default_measures(validate_model(load_if_path(model)))
-    is_count = isinstance(points, int) and 2 <= points <= MAX_POINTS
-    require(is_count, "points", f"an integer from 2 to {MAX_POINTS}", points)
+    check_points(points)
     is_time = isinstance(until, Real) and 0 < until < math.inf
     require(is_time, "until", "a positive, finite number of seconds", until)
     for name in ("horizon", "warmup", "precise_for"):
@@ -184,6 +183,12 @@ def round_up(value: float) -> Fraction:
     """Round a positive number up to one significant digit, such as 0.3 for 0.214."""
     place = Fraction(10) ** math.floor(math.log10(value))
     return math.ceil(value / place) * place
+
+
+def check_points(points: object) -> None:
+    """Raise AnalysisError unless a curve can have this number of points."""
+    is_count = isinstance(points, int) and 2 <= points <= MAX_POINTS
+    require(is_count, "points", f"an integer from 2 to {MAX_POINTS}", points)
 
 
 def merge_point_notes(result: Result, points: Sequence[str]) -> Result:

@@ -226,3 +226,35 @@ def test_equal_models_have_no_winner_on_a_fine_grid():
     models, grid = [source("a", "x"), source("b", "x")], {"x": list(range(1, 31))}
     table = spn.compare(models, grid, "simulate", seed=1, precision=0.05, n_jobs=1)
     assert [len(point["models"]) for point in table.details["leaders"]] == [2] * 30
+
+
+def test_a_leader_is_named_only_for_the_values_tried():
+    """The hill is ahead from x = 52.5 to 53.5, between two values of the scan."""
+    models = [source("hill", "max(0.5, 1.5 - abs(x - 53))"), source("flat", "1 + 0 * x")]
+    summary = spn.compare(models, crossing=("x", 1, 100), n_jobs=1).summary
+    assert "For the 17 values of x tried from 1 to 100, rate is highest in flat." in summary
+    summary = spn.compare(models, {"x": [1, 50, 100]}, n_jobs=1).summary
+    assert "For x = 1, 50 or 100, rate is highest in flat." in summary
+
+
+@pytest.mark.parametrize(
+    ("rate", "verb", "ending"),
+    [
+        ("1 + (x - 4)^2", "goes", "Of the 5 points tried, the lowest is 1/s at x = 4."),
+        ("1000 + (x - 4)^2", "goes", "the lowest is 1000/s at x = 4."),
+        ("1000 - (x - 2)^2", "goes", "the highest is 1000/s at x = 2."),
+        ("9 + (x - 1) * (x - 3) * (x - 5)", "goes", "at x = 4, and the highest is 12/s at x = 2."),
+        ("if(x == 3, 1.5, x)", "goes", "from 1/s at x = 1 to 5/s at x = 5."),
+        ("max(3, 6 - x)", "falls", "from 5/s at x = 1 to 3/s at x = 5."),
+    ],
+)
+def test_a_curve_that_turns_is_not_said_to_rise_or_fall(rate, verb, ending):
+    (sentence,) = spn.compare(source("net", rate), {"x": range(1, 6)}, n_jobs=1).summary
+    assert sentence.startswith(f"The measure `rate` {verb} from") and sentence.endswith(ending)
+
+
+@pytest.mark.parametrize("grid", [{"x": range(10**9)}, {"x": range(10**4), "y": range(10**4)}])
+def test_too_many_points_are_refused_at_once(grid):
+    model = spn.parse("param x : count = 1  param y : count = 1  timed t : -> ~ det((x + y) * 1 s)")
+    with pytest.raises(spn.ModelError, match="limit of 100,000"):
+        spn.sweep(model, grid)

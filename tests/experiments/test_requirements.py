@@ -40,7 +40,9 @@ def test_the_number_of_agents_agrees_with_erlang_c():
     sizes = range(2, 8)  # Two agents are overloaded, and three have a load of exactly 1.
     table = spn.compare(DESK, {"agents": sizes}, require="in_2_min >= 90 %", seed=1)
     assert [row.meets for row in table] == [in_2_min(n) >= 0.9 for n in sizes]
-    assert table.summary == ("The smallest value of agents that meets `in_2_min >= 90 %` is 6.",)
+    assert table.summary == (
+        "The smallest value of agents that meets `in_2_min >= 90 %` is 6, of the 6 values tried.",
+    )
     assert table.measure == "in_2_min" and table.converged
 
 
@@ -66,26 +68,51 @@ def test_the_highest_load_agrees_with_erlang_c():
     (crossing,) = table.details["crossings"]
     expected = brentq(lambda tickets: wait(4, tickets) - 2, 5, 19)
     assert crossing["low"] <= expected / 3600 <= crossing["high"] <= 1.0001 * crossing["low"]
-    assert (
-        table.summary[0] == f"The model meets `wait <= 2 min` for tickets up to {expected:.4g}/h."
+    assert table.summary[0] == (
+        "The model meets `wait <= 2 min` at every value of tickets tried from 5/h (the lowest) up "
+        f"to {expected:.4g}/h."
     )
 
 
 @pytest.mark.parametrize(
     ("rate", "require", "sentence"),
     [
-        ("x", "rate <= 3.5/s", "The largest value of x that meets `rate <= 3.5/s` is 3."),
+        ("x", "rate <= 3.5/s", "The largest value of x that meets `rate <= 3.5/s` is 3"),
         ("x", "rate >= 1/s", "Every value of x from 1 to 7 meets `rate >= 1/s`."),
-        ("x", "rate > 3/s", "The smallest value of x that meets `rate > 3/s` is 4."),
-        ("x * (8 - x)", "rate >= 15/s", "The values of x that meet `rate >= 15/s` are 3 to 5."),
-        ("x * (8 - x)", "rate <= 12/s", "that meet `rate <= 12/s` are 1 to 2 and 6 to 7."),
-        ("x", "rate == 4.2/s within 10 %", "that meets `rate == 4.2/s within 10 %` is 4."),
-        ("x", ["rate >= 2/s", "x <= 3"], "that meet both requirements are 2 to 3."),
+        ("x", "rate > 3/s", "The smallest value of x that meets `rate > 3/s` is 4"),
+        ("x * (8 - x)", "rate >= 15/s", "The values of x that meet `rate >= 15/s` are 3 to 5"),
+        ("x * (8 - x)", "rate <= 12/s", "that meet `rate <= 12/s` are 1 to 2, and 6 to 7"),
+        ("x", "rate == 4.2/s within 10 %", "that meets `rate == 4.2/s within 10 %` is 4"),
+        ("x", ["rate >= 2/s", "x <= 3"], "that meet both requirements are 2 to 3"),
         ("x * (8 - x)", "rate >= 17/s", "The nearest is x = 4, where `rate` is 16/s."),
     ],
 )
 def test_no_measure_is_taken_to_be_monotone(rate, require, sentence):
-    assert compare_curve(rate, require, n_jobs=1).summary[0].endswith(sentence)
+    scope = "" if sentence.endswith(".") else ", of the 7 values tried."
+    assert compare_curve(rate, require, n_jobs=1).summary[0].endswith(sentence + scope)
+
+
+@pytest.mark.parametrize(
+    ("kind", "values", "limit", "sentence"),
+    [
+        ("count", [1, 2, 4, 12], 0, "The 4 values of x tried from 1 to 12 all meet"),
+        ("number", [1, 2, 3], 0, "The 3 values of x tried from 1 to 3 all meet"),
+        ("count", [1, 4, 6, 9, 12], 30, "are 4, 6 and 9, of the 5 values tried."),
+        ("number", range(1, 13), 25, "are the 8 tried from 3 to 10, of the 12 values tried."),
+    ],
+)
+def test_values_between_those_tried_are_not_claimed(kind, values, limit, sentence):
+    model = source("net", "x * (13 - x)", kind)
+    table = spn.compare(model, {"x": values}, require=f"rate >= {limit}/s", n_jobs=1)
+    assert sentence in table.summary[0]
+
+
+def test_a_crossing_claims_nothing_beyond_its_range():
+    model = source("net", "x * (8 - x)")
+    table = spn.compare(model, crossing=("x", 1, 7), require="rate <= 12/s", n_jobs=1)
+    assert table.summary[0].endswith(
+        "tried from 1 (the lowest) up to 2 and from 6 up to 7 (the highest)."
+    )
 
 
 def test_both_edges_of_a_range_are_found():
@@ -99,14 +126,14 @@ def test_a_range_between_two_points_of_the_scan_is_found():
     model = source("net", "x * (8 - x)")
     table = spn.compare(model, crossing=("x", 1, 7.4), require="rate >= 15.99/s", n_jobs=1)
     assert not any(row.meets for row in table)
-    assert table.summary[0] == "The model meets `rate >= 15.99/s` for x from 3.9 up to 4.1."
+    assert table.summary[0].endswith("at every value of x tried from 3.9 up to 4.1.")
     *_, first, second = spn.plot(table).charts[0].series
     assert (*first.x, *first.y, *second.x) == pytest.approx((3.9, 15.99, 4.1), rel=1e-5)
 
 
 def test_a_gap_in_the_values_is_pointed_out():
     table = spn.compare(source("net", "x", "count"), {"x": [2, 4, 8]}, require="rate >= 5/s")
-    assert table.summary[0].endswith("is 8. The values between 4 and 8 were not tried.")
+    assert table.summary[0].endswith("tried. The values between 4 and 8 were not tried.")
 
 
 def test_a_short_run_that_missed_the_busy_periods_does_not_decide():
@@ -226,7 +253,7 @@ def test_a_value_at_the_limit_leaves_two_candidates():
         single_server(), grid, require=f"response <= {limit} s", precision=0.01, **SURE
     )
     assert [row.meets for row in table] == [True, None, False]
-    assert table.summary[0].endswith("is 0.4 or 0.5.")
+    assert table.summary[0].endswith("is 0.4 or 0.5, of the 3 values tried.")
     assert table.summary[1].startswith("load = 0.5 is too close to call.")
     best = spn.compare(
         single_server(),

@@ -98,7 +98,7 @@ class Goal:
                 )
         lead = "Recommended plan"
         if violated:
-            lead = f"No plan stays within {' and '.join(violated.values())}. The nearest plan"
+            lead = f"No plan that was searched stays within {' and '.join(violated.values())}. The nearest plan"
         return list(violated), [
             f"{lead}: {describe_plan(row)}.",
             describe_run(row.measures),

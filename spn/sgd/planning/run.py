@@ -558,10 +558,10 @@ def _explain_choice(search: Search, best: Candidate, first: Candidate) -> Iterat
     if has_more_room or best is not first:
         name = name_plan(Row(_describe_candidate(optimum, shows_batch=False)))
         flaw = "has less room in memory" if has_more_room else "may miss the goal"
-        yield f"This plan is within {max(100 * loss, 0.1):.1f} % of the {adjective} plan, {name}, which {flaw}."
+        yield f"This plan is within {max(100 * loss, 0.1):.1f} % of the {adjective} plan found, {name}, which {flaw}."
     if best.memory.judge(best.basis.capacity) is MemoryVerdict.TIGHT:
         yield (
-            f"Its memory is tight, and no plan within 5 % of the {adjective} has much more room."
+            f"Its memory is tight, and no plan found within 5 % of the {adjective} has much more room."
         )
 
 
