@@ -19,8 +19,9 @@ from spn.core.expr.nodes import constant
 from spn.core.grouping import group_pairs
 from spn.core.measure import Passage, list_atoms
 from spn.core.model import Model, get_folded
-from spn.core.net.model import ArcKind, Net
+from spn.core.net.model import ArcKind, Net, Transition
 from spn.core.result import RecurrentClass
+from spn.statespace.gathering import Gatherings
 
 ENDLESS_CLAIMS = ("deadlock_free", "live", "progress", "reversible")
 
@@ -30,9 +31,11 @@ class Ends:
 
     def __init__(self, net: Net, model: Model | None = None) -> None:
         self._model = model
+        self._gatherings = Gatherings(net)
         self._initial = Counter({place.name: place.initial for place in net.places})
         arcs = [arc for transition in net.transitions for arc in transition.arcs]
-        self._emptied = {arc.place for arc in arcs if arc.kind is ArcKind.INPUT}
+        # A self-loop only reads its tokens, and is what lumping makes of a test arc.
+        self._emptied = {place for t in net.transitions for place in _list_emptied(t)}
         filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
         self._supplies = {place for place in self._emptied - filled if self._initial[place]}
         # The fewest tokens that any transition takes from each place; 0 if the number varies.
@@ -52,7 +55,7 @@ class Ends:
         empty. A cycle that has merely lost its server does none of these.
 
         The last batch may be incomplete if only supplies have run out, as when 10 parts are packed
-        in boxes of 4.
+        in boxes of 4. That does not hold for a transition that waits for all jobs, if one was lost.
         """
         gained = (Counter(marking) - self._initial).keys()
         lost = (self._initial - Counter(marking)).keys()
@@ -60,8 +63,17 @@ class Ends:
         waiting = gained & self._emptied
         if lost and lost <= self._supplies:
             waiting = {place for place in waiting if marking[place] >= self._batch_sizes[place]}
-        is_final = has_advanced and not waiting
+        is_final = has_advanced and not waiting and not self._gatherings.is_waiting(marking, gained)
         return _apply_declarations(self._model, marking, is_final) if self._model else is_final
+
+
+def _list_emptied(t: Transition) -> set[str]:
+    """Return the input places of a transition, except those to which it returns what it takes."""
+    inputs, outputs = (
+        {(arc.place, arc.multiplicity) for arc in t.arcs if arc.kind is kind}
+        for kind in (ArcKind.INPUT, ArcKind.OUTPUT)
+    )
+    return {place for place, _ in inputs - outputs}
 
 
 def _apply_declarations(model: Model, marking: Mapping[str, int], is_final: bool) -> bool:

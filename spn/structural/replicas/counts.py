@@ -289,6 +289,10 @@ class Folder:
                     for k, body in zip(population, bodies, strict=True)
                     if body != _ZERO
                 ]
+            case BinaryOp.AND if all(isinstance(body, Number) for body in bodies):
+                # As a count, the condition shows that it waits for all replicas.
+                agreeing = [k for k, body in zip(population, bodies, strict=True) if _is_true(body)]
+                return [combine(BinaryOp.ADD, agreeing) >= self.n]
             case BinaryOp.AND:
                 return [
                     _or(_is_zero(k), body)
