@@ -25,7 +25,8 @@ class Plan(PredictionCommand):
     Describe the training with -p batch, a length (-p steps, epochs, samples or tokens) and -p price
     (per worker and hour). You can add the model's config.json, and -p global_batch (by default the
     recorded one), sequence, memory or lifetime (a worker's mean time to failure). To compare
-    several clusters, separate their names and their prices by commas.
+    several clusters, separate their names and their prices by commas. If their devices differ, also
+    give a -p compute or a recording for each.
 
     Examples:
       spn plan recording --cluster h100-efa -p steps=200K -p price=4 --deadline 3days

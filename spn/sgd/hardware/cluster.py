@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import tomllib
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
@@ -36,7 +37,7 @@ DEFAULT_LOCAL_BANDWIDTH = 100e9  # bytes/s, likewise
 # Values are checked as types of the model language. The wide ranges only catch a wrong unit.
 FLOPS_KIND = "number in 1e9..1e18"
 MFU_KIND = "number in 0.001..1"
-_FIELDS = ("source", "memory", "peak_flops", "mfu", "contention", "node", "network")
+_FIELDS = ("source", "device", "memory", "peak_flops", "mfu", "contention", "node", "network")
 _LEVEL_FIELDS = ("devices", "bandwidth", "latency", "all_reduce", "benchmark", "guess")
 UNEQUAL_NODES_HELP = (
     "all nodes are modelled with the same number of devices. To approximate unequal nodes, keep "
@@ -53,6 +54,8 @@ class Cluster:
     ----------
     name : str
         The preset or file, if any.
+    device : str
+        The kind of device, such as "H100", if it is known.
     memory : float or None
         Bytes on each device.
     peak_flops, mfu : float or None
@@ -69,6 +72,7 @@ class Cluster:
     """
 
     name: str = ""
+    device: str = ""
     memory: float | None = None
     peak_flops: float | None = None
     mfu: float | None = None
@@ -92,6 +96,11 @@ class Cluster:
         """The known levels, by the prefix of their model parameters."""
         levels = {"local_": self.node, "": self.network}
         return {prefix: level for prefix, level in levels.items() if level}
+
+    def has_device(self, name: str) -> bool:
+        """Return whether a name such as "NVIDIA A100-SXM4-80GB" is that of this cluster's device."""
+        own, other = (set(re.findall(r"[a-z0-9]+", x.lower())) for x in (self.device, name))
+        return bool(own) and own <= other
 
     def group_devices(self, tensor: int) -> Cluster:
         """Return the cluster as one device of each tensor-parallel group sees it.
@@ -254,6 +263,7 @@ def _convert_fields(fields: Mapping[str, Any], name: str, base: Path) -> Cluster
         network = replace(measured, **stated)
     return Cluster(
         name=name,
+        device=str(fields.get("device", "")),
         memory=_read_field(fields, "memory", "bytes in 1 MB..1000 TB"),
         peak_flops=_read_field(fields, "peak_flops", FLOPS_KIND),
         mfu=_read_field(fields, "mfu", MFU_KIND),

@@ -106,6 +106,11 @@ class Inputs:
         return self.job.recording if self.job else Recording()
 
     @property
+    def recorded_device(self) -> str:
+        """The name of the GPU from which the time of a pass comes, or "" if none is known."""
+        return "" if "compute" in self.params else str(self.recording.facts.get("device_name", ""))
+
+    @property
     def per_node(self) -> int:
         """The number of devices in a node."""
         return self.settings.per_node or self.cluster.per_node

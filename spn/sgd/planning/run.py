@@ -30,6 +30,7 @@ from spn.core.note import Note, NoteKind
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
+from spn.experiments.sweep import check_point_count
 from spn.lang.overrides import Params, Setting
 from spn.sgd.caveat import make_caveat
 from spn.sgd.errors import make_job_error, make_parameter_error
@@ -42,6 +43,7 @@ from spn.sgd.model.scenario import TrainingPlan, try_plans
 from spn.sgd.model.settings import is_sequence, split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
+from spn.sgd.planning.devices import assign_clusters
 from spn.sgd.planning.result import TOLERANCE, Goal, Recommendation, name_plan
 from spn.sgd.planning.search import Search
 from spn.sgd.prediction.advice import SMALL_DEVICE
@@ -122,7 +124,8 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
         What to search. By default the synchronous mechanisms, and 1, 2, 3, 4, 6, ..., 1,024 devices,
         or up to 16,384 if they divide the global batch.
     cluster, bandwidth : optional
-        One or several of each.
+        One or several of each. Clusters with different devices need a ``compute`` or a recording
+        each, unless the speed is estimated.
     params : mapping
         Parameters and terms, including the length of the run; see docs/how-to/plan.md. A given
         parameter is not searched. A sequence, as in ``price=[3, 4]``, has one value for each
@@ -156,8 +159,11 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
             _read_variants(replace(request, params=values), files, clusters, measured is not None)
             for files, values in _list_profiles(traces, request.params)
         ]
+        first_network = next(iter(profiles[0]))
+        lists = {n for n in _PER_PROFILE if len(split_values(request.params.get(n))) > 1}
+        profiles = assign_clusters(profiles, request.params, bool(lists - {"compute", "update"}))
         candidates = _list_all_candidates(
-            _keep_recorded_batch(profiles), request, measured, context
+            _keep_recorded_batch(profiles), request, measured, first_network, context
         )
         plans = _recommend(candidates, goal, context, explain, percentiles)
     # `_keep_recorded_batch` passes the recorded global batch on as if the user had given it.
@@ -277,18 +283,23 @@ def _list_all_candidates(
     profiles: Sequence[Mapping[str, Inputs]],
     request: Request,
     measured: Measured | None,
+    measured_on: str,
     context: Context,
 ) -> list[Candidate]:
-    """Return the candidates of all profiles, each of which has inputs for every cluster."""
+    """Return the candidates of all profiles, each of which has inputs for its clusters."""
     reference = next(iter(profiles[0].values()))
-    is_single = len(profiles) == 1 or measured is None
-    require(is_single, "with measured runs, the number of profiles", "1", len(profiles))
+    rivals = [variants for variants in profiles if measured_on in variants]
+    is_single = len(rivals) == 1 or measured is None
+    require(is_single, "with measured runs, the number of profiles", "1", len(rivals))
+    if isinstance(request.workers, list):
+        check_point_count(len(request.workers) * sum(map(len, profiles)))
     candidates: list[Candidate] = []
     for variants in profiles:
         first = next(iter(variants.values()))
         searched = request.mechanisms or choose_mechanisms(first)
         counts = list(_list_batches(first, reference, request.workers)) or [first.tensor]
-        basis = _fit_profile(first, searched, counts, request, measured, context)
+        runs = measured if measured_on in variants else None
+        basis = _fit_profile(first, searched, counts, request, runs, context)
         # Calibration rescales a given distribution (`align_means`), which all networks need.
         aligned = {n: v for n, v in basis.given.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
@@ -619,8 +630,9 @@ def _list_doubts(search: Search, best: Candidate) -> Iterator[Note]:
         reason = search.first_failure.diagnostics[0].message
         message = f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
         yield Note(message, NoteKind.MISSING_POINT)
-    is_timed = "compute" not in best.basis.inputs.derived
-    if is_timed and len({c.basis.inputs.cluster.name for c in search.results}) > 1:
+    as_fast = (c for c in search.results if c.values["compute"] == best.values["compute"])
+    rates = {c.basis.inputs.cluster.name: c.basis.inputs.cluster.peak_flops for c in as_fast}
+    if len(rates) > 1 and None in rates.values() and "compute" not in best.basis.inputs.derived:
         yield make_caveat(
             "all clusters are assumed to compute as fast as the profiled device", "W0802"
         )

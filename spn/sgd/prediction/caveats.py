@@ -70,11 +70,15 @@ def find_caveats(
 
 
 def _check_device(inputs: Inputs, job: Profile) -> Iterator[Note]:
-    """Warn if a trace from a CPU is combined with a cluster, as if that made it compute faster."""
+    """Warn if a trace from another device is combined with a cluster, as if that changed its speed."""
+    cluster = inputs.cluster
+    recorded = inputs.recorded_device
     is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
-    if is_cpu and inputs.cluster.name and inputs.settings.compute is None:
+    is_other = recorded and cluster.device and not cluster.has_device(recorded)
+    if (is_cpu or is_other) and cluster.name and inputs.settings.compute is None:
+        origin = "has no GPU" if is_cpu else f"is from {recorded}"
         message = (
-            f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
+            f"the trace {origin}, and {cluster.name} does not change its speed of "
             "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
         )
         yield make_caveat(message, "W0802")

@@ -14,6 +14,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -25,6 +26,7 @@ from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.note import Note
 from spn.core.shell import quote
 from spn.experiments.runner import Context
+from spn.experiments.sweep import MAX_POINTS, check_point_count
 from spn.lang.overrides import Params, Setting
 from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import parse_quantity
@@ -131,10 +133,13 @@ def parse_request(
     preset_workers = presets.pop("workers", None)
     if workers is None and preset_workers is not None:
         workers = int(parse_quantity(preset_workers, "workers", "count"))
+    if isinstance(workers, Iterable):
+        workers = list(islice(workers, MAX_POINTS + 1))
+        check_point_count(len(workers))
     names = split_values(mechanism)
     return Request(
         mechanisms=mechanisms,
-        workers=list(workers) if isinstance(workers, Iterable) else workers,
+        workers=workers,
         rates=rates,
         params=presets | params,
         coarse=detail == "coarse",

@@ -11,6 +11,7 @@ import spn
 from spn.cli.main import main
 from spn.core.errors import SpnError
 from tests.sgd.model.test_memory import LLAMA, write_config
+from tests.sgd.reading.test_gpu_recordings import make_events, write_recording, write_trace
 from tests.tolerances import CALIBRATION_GUARD
 
 TRACES = Path(__file__).parents[2] / "data" / "traces"
@@ -363,3 +364,69 @@ def test_a_plan_for_a_mechanism_without_buckets():
     options = {"workers": 8, "mechanism": "overlap", "bandwidth": "10Gbps"}
     best = plan(RUN, deadline=1e7, **options)["best"]
     assert best["duration"] == pytest.approx(predict(RUN, **options)["duration"][0])
+
+
+DEVICES = {"cluster": "a100-efa,h100-efa", "workers": 1, "bandwidth": None, "deadline": "1000 d"}
+
+
+@pytest.mark.parametrize(
+    ("params", "options"),
+    [
+        ({}, {}),
+        ({}, {"cluster": "a100-efa,pcie"}),
+        ({}, {"measured": {1: "500 ms"}}),
+        ({"compute": "fit"}, {"measured": {1: "500 ms"}}),
+        ({"compute": "500ms,900ms", "batch": "24,48"}, {}),
+        ({"compute": "500ms,400ms,200ms"}, {}),
+    ],
+)
+def test_one_time_does_not_hold_for_two_kinds_of_device(params, options):
+    with pytest.raises(SpnError, match="have different devices"):
+        plan(RUN | params, **DEVICES | options)
+
+
+@pytest.mark.parametrize(
+    ("clusters", "times", "cost"),
+    [
+        ("a100-efa,h100-efa", "450ms,180ms", 120),
+        ("a100-efa,h100-efa", "450ms,360ms", 200),
+        ("a100-efa,a100-tcp", "450ms,180ms", 120),
+        ("a100-efa,a100-tcp", "450ms", 200),
+    ],
+)
+def test_each_cluster_has_its_own_time(clusters, times, cost):
+    """800,000 passes take 100 h at 450 ms each."""
+    params = RUN | {"compute": times, "price": "2,3"}
+    assert plan(params, **DEVICES | {"cluster": clusters})["best"]["cost"] == pytest.approx(cost)
+
+
+def test_runs_calibrate_the_time_of_the_first_cluster_only():
+    params = RUN | {"compute": "450ms,180ms", "price": "2,3"}
+    best = plan(params, **DEVICES, measured={1: "450 ms"})["best"]
+    assert (best["cluster"], best["cost"]) == ("h100-efa", pytest.approx(120))
+
+
+def test_one_peak_rate_does_not_hold_for_two_kinds_of_device(tmp_path):
+    params = {"batch": 1, "sequence": 4096, "samples": 1000, "peak_flops": 19.5e12, "dtype": "fp32"}
+    with pytest.raises(SpnError, match="peak_flops has only one value"):
+        plan(params, write_config(tmp_path, LLAMA), **DEVICES)
+
+
+@pytest.mark.heavy
+def test_a_recording_counts_for_the_clusters_with_its_device(tmp_path):
+    a100, h100 = tmp_path / "first", tmp_path / "second"
+    for folder, name, seconds in ((a100, "A100-SXM4-80GB", 0.13), (h100, "H100 80GB HBM3", 0.11)):
+        folder.mkdir()
+        write_trace(folder, make_events(folder, steps=3))
+        write_recording(folder, (seconds,) * 39, device_name=f"NVIDIA {name}", batch_size=64)
+    params = {"samples": "1M", "price": "2,3"}
+    rows = plan(params, h100, a100, **DEVICES)["rows"]
+    times = {row["cluster"]: row["step_time"] for row in rows}
+    assert times == pytest.approx({"a100-efa": 0.13, "h100-efa": 0.11}, rel=0.01)
+    with pytest.raises(SpnError, match="have different devices"):
+        plan(params, a100, **DEVICES)
+    with pytest.raises(SpnError, match="clusters do not match"):
+        plan({"samples": "1M"}, a100, h100, **DEVICES | {"cluster": "a100-efa"})
+    for cluster, is_other in (("a100-tcp", False), ("h100-efa", True)):
+        prediction = predict({}, a100, cluster=cluster, workers=1, bandwidth=None)
+        assert ("is from NVIDIA A100" in " ".join(str(prediction).split())) == is_other
