@@ -137,19 +137,23 @@ class JobArc:
 @final
 @cclass
 class JobRule:
-    """What the firing of one transition does to jobs."""
+    """What the firing of one transition does to jobs.
+
+    A transition that `is_fork` or `is_decision` has that part in a quorum.
+    """
 
     inputs: list[JobArc]
     flushes: list[JobArc]
     outputs: list[JobArc]
     is_first: bint
     is_last: bint
+    is_fork: bint
+    is_decision: bint
     pick: Pick
 
-    def __init__(self, arcs: Any, is_first: bint, is_last: bint, pick: Pick) -> None:
+    def __init__(self, arcs: Any, roles: Any, pick: Pick) -> None:
         self.inputs, self.flushes, self.outputs = arcs
-        self.is_first = is_first
-        self.is_last = is_last
+        self.is_first, self.is_last, self.is_fork, self.is_decision = roles
         self.pick = pick
 
 
@@ -289,6 +293,10 @@ class JobObserver(Observer):
         self.collect_jobs(0, self.taken.size)
         if len(rule.flushes) > 0:
             self.flush(rule, firing)
+        if rule.is_decision and self.jobs.size > 1:
+            self.check_parts(firing)
+        if rule.is_fork and not rule.is_first and self.jobs.size == 0:
+            raise MixedJobsError(firing.transition)  # It repeats a request that has left no token.
         if rule.is_last:
             self.finish_jobs(firing)
         if len(rule.outputs) > 0:
@@ -464,7 +472,7 @@ class JobObserver(Observer):
             while arc.place.queue.size > 0:
                 self.take_token(arc, 0)
         self.collect_jobs(n_tokens, self.taken.size)
-        if n_jobs in (0, self.jobs.size):
+        if rule.is_decision or n_jobs in (0, self.jobs.size):
             return
         # A firing that moves one job and flushes others may pass them on or cancel them. Only an
         # output with a token for each of them shows which is meant.
@@ -473,6 +481,15 @@ class JobObserver(Observer):
                 return
         if rule.is_last or len(rule.outputs) > 0:
             raise MixedJobsError(firing.transition)
+
+    @cfunc
+    def check_parts(self, firing: pointer[Firing]) -> void:
+        """Raise MixedJobsError unless all taken tokens stand for the same measured jobs."""
+        tokens = get_tokens(address(self.taken))
+        first = self.list_measured(tokens, 1)
+        for position in range(1, self.taken.size):
+            if self.list_measured(tokens + position, 1) != first:
+                raise MixedJobsError(firing.transition)
 
     @cfunc
     @inline
@@ -516,6 +533,8 @@ class JobObserver(Observer):
             count = self.count_tokens(arc, ArcType.OUTPUT, firing)
             if n_jobs == 0 or 0 < count < n_jobs:
                 n_jobs = count
+        if rule.is_fork:
+            n_jobs = min(n_jobs, 1)
         self.discard_taken(0)
         self.jobs.size = 0
         if rule.is_first:
@@ -538,9 +557,9 @@ class JobObserver(Observer):
             for k in range(count):
                 if self.jobs.size == 1:
                     job = get_tokens(address(self.jobs)).job
-                elif count == self.jobs.size:
+                elif count == self.jobs.size and not rule.is_fork:
                     job = get_tokens(address(self.jobs))[k].job
-                elif count == self.taken.size:
+                elif count == self.taken.size and not rule.is_fork:
                     job = get_tokens(address(self.taken))[k].job
                 else:
                     batch = batch or self.create_batch()

@@ -9,7 +9,7 @@ from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
 from spn.core.expr.symbols import UnsupportedError, add_all
 from spn.core.formatting import join_names
-from spn.core.measure import Average, Delay, Throughput, list_atoms
+from spn.core.measure import Average, Delay, Throughput, atoms, list_atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.core.source import Span
@@ -23,7 +23,7 @@ UNDEFINED_DELAY = ("E0621", "E0626")  # the codes of delays that the net does no
 def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each token delay that no method, or no ``exact`` one, can compute."""
     for delay in list_delays(model):
-        path = _find_path(model.net, delay)
+        path = find_path(model.net, delay)
         if path and is_mean(delay):
             continue
         route = find_job_route(model.net, delay)
@@ -62,6 +62,16 @@ def list_delays(model: Model) -> list[Delay]:
     return list(dict.fromkeys(atom for atom in terms if isinstance(atom, Delay)))
 
 
+def find_quorum_measures(model: Model) -> list[str]:
+    """Return the measures with a delay that starts at the fork of a quorum."""
+    delays = {
+        delay
+        for delay in list_delays(model)
+        if any(q.fork in delay.starts for q in find_job_route(model.net, delay).quorums)
+    }
+    return [m.name for m in model.measures if not delays.isdisjoint(atoms(m.body))]
+
+
 def describe_job_routes(model: Model) -> Iterator[str]:
     """Yield a sentence on the places that were taken to hold jobs, for each delay of a model."""
     for delay in {(d.starts, d.ends): d for d in list_delays(model)}.values():
@@ -73,11 +83,17 @@ def describe_job_routes(model: Model) -> Iterator[str]:
             yield f"{text}."
 
 
-def _find_path(net: Net, delay: Delay) -> TokenPath | None:
+def find_path(net: Net, delay: Delay) -> TokenPath | None:
+    """Return the path on which the jobs of a delay can be counted, if there is one."""
     try:
-        return find_token_path(net, delay.starts, delay.ends)
+        path = find_token_path(net, delay.starts, delay.ends)
     except NoTokenPathError:
-        return None
+        path = None
+    if path and path.arrivals == ONE:
+        return path
+    route = find_job_route(net, delay)
+    # The tokens of a quorum are no jobs, although they may enter and leave like a batch.
+    return route.round_path if route.quorums else path
 
 
 def _find_tagging_obstacle(delay: Delay, path: TokenPath | None) -> str:
@@ -121,7 +137,7 @@ def _count_arrivals(start: str, batch_size: Node, span: Span | None) -> Node:
 def _apply_littles_law(node: Node, net: Net) -> Node:
     match node:
         case Delay(starts=starts) if is_mean(node):
-            path = _find_path(net, node)
+            path = find_path(net, node)
             if path is None:
                 return node
             rate = add_all(_count_arrivals(t, path.arrivals, node.span) for t in starts)

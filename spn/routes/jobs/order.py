@@ -15,6 +15,7 @@ from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transi
 from spn.core.net.names import get_array, get_arrays, name_arrays, write_selection
 from spn.core.net.phase_expansion import is_persistent
 from spn.core.net.token_clocks import chooses_tokens, clocked_input, find_clocked_places, is_ageing
+from spn.routes.jobs.quorums import Quorum, has_separate_rounds
 from spn.routes.jobs.route import JobRoute
 from spn.routes.jobs.token_path import admits_one_job
 from spn.structural.token_identity import OWN_PLACES, may_leave_tokens, serves_several
@@ -34,7 +35,10 @@ def is_undisturbed(route: JobRoute, t: Timed) -> bool:
 def check_order(route: JobRoute) -> None:
     """Raise UnsupportedError if the net does not say which job some firing takes."""
     _check_groups(route)
-    for place in route.list_places():
+    # It does not matter which part of a job moves.
+    single = (q.places for q in route.quorums if has_separate_rounds(route.net, q.fork, q.places))
+    skipped = set[str]().union(*single)
+    for place in (p for p in route.list_places() if p.name not in skipped):
         for t in route.takers[place.name]:
             if place.name not in route.arcs[t.name].inputs:
                 continue
@@ -179,6 +183,9 @@ def _advise_one_job(join: str) -> str:
 
 def explain_mixed_jobs(route: JobRoute, join: str) -> UnsupportedError:
     """Return the error for a run in which a transition took tokens of different jobs together."""
+    for quorum in route.quorums:
+        if join == quorum.fork or join in quorum.decisions:
+            return _explain_mixed_rounds(quorum)
     joined = [place for place in route.arcs[join].taken if place in route.places]
     name = get_array(join)
     advice = (
@@ -192,6 +199,17 @@ def explain_mixed_jobs(route: JobRoute, join: str) -> UnsupportedError:
         )
     reason = f"{name} joins tokens from {name_arrays(joined)} that belong to different jobs"
     return UnsupportedError(reason, advice)
+
+
+def _explain_mixed_rounds(quorum: Quorum) -> UnsupportedError:
+    fork = get_array(quorum.fork)
+    decisions = name_arrays(sorted(quorum.decisions))
+    return UnsupportedError(
+        f"{decisions} cannot tell the replies of different jobs or attempts apart",
+        f"give each client an array element of its own, and remove late replies before {fork} "
+        f"fires again. For one client, you can instead let {fork} put a token into a new place, "
+        f"let {decisions} take it, and name the places of requests and replies in `role signal : …`",
+    )
 
 
 def explain_repeated_job(route: JobRoute) -> UnsupportedError:

@@ -5,7 +5,8 @@ too, since one job releases what the next one takes, and are removed by these ru
 
 1. A place with the role ``signal`` holds no jobs.
 2. Two places are *partners* if a transition has input arcs from both. A job cannot wait for itself,
-   so a place that jobs reach only through its partners is a resource, such as an idle server.
+   so a place that jobs reach only through its partners is a resource, such as an idle server. The
+   replies of a quorum are the exception, since they are taken together with the late requests.
 3. A place is a resource if its tokens only accompany jobs that are also elsewhere.
 
 A resource that these rules miss makes the simulator join parts of different jobs. That is reported
@@ -14,10 +15,10 @@ as an error, which offers the role ``signal``, so no further rule is needed.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Container, Iterable, Iterator, Set
 
 from spn.core import budget
-from spn.core.expr.nodes import places_of
+from spn.core.expr.nodes import ONE, places_of
 from spn.core.graphs import find_reachable
 from spn.core.net.model import Net, Place
 from spn.routes.arcs import collect_arcs, find_consumers, find_producers
@@ -32,6 +33,8 @@ class JobGraph:
         The arcs of each transition.
     consumers, producers : dict of str to list of str
         The transitions that take tokens from each place, and those that put tokens there.
+    marked : set of str
+        The places that have tokens at the start.
     """
 
     def __init__(self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...]) -> None:
@@ -41,6 +44,7 @@ class JobGraph:
         self.arcs = collect_arcs(net)
         self.consumers = find_consumers(net)
         self.producers = find_producers(net)
+        self.marked = {place.name for place in net.places if place.initial}
 
     def passes_jobs(self, t: str) -> bool:
         """Return whether a transition gives its outputs the jobs that it takes."""
@@ -86,6 +90,28 @@ class JobGraph:
         last = [place for t in self.ends for place in self.arcs[t].taken]
         return set(find_reachable(onward.intersection(last), follow))
 
+    def find_later(self, first: set[str], places: set[str], avoided: Container[str]) -> set[str]:
+        """Return the other `places` to which tokens of the `first` can move, avoiding transitions."""
+
+        def follow(place: str) -> Iterator[str]:
+            for t in filter(self.passes_jobs, self.consumers[place]):
+                if t not in avoided and place not in self.arcs[t].outputs:
+                    yield from places.intersection(self.arcs[t].outputs)
+
+        return set(find_reachable(first, follow)) - first
+
+    def holds_replies(self, place: str, requests: set[str], places: set[str]) -> bool:
+        """Return whether a place gets the parts of a fork, which are sent out as `requests`."""
+        if place in self.marked or not self.marked.isdisjoint(requests):
+            return False
+        sent = (
+            [count for p, count in self.arcs[t].outputs.items() if p in requests]
+            for request in requests
+            for t in self.producers[request]
+        )
+        is_forked = any(counts != [ONE] for counts in sent)
+        return is_forked and place in self.find_later(requests, places, self.consumers[place])
+
     def find_partners(self, place: str, places: set[str]) -> set[str]:
         """Return those of some places from which a transition takes tokens together with `place`."""
         partners: set[str] = set()
@@ -109,7 +135,8 @@ def _find_resources(graph: JobGraph, places: set[str]) -> set[str]:
     resources = set()
     for place in places:
         partners = graph.find_partners(place, places)
-        if partners and place not in graph.find_onward(places - partners):
+        is_behind = partners and place not in graph.find_onward(places - partners)
+        if is_behind and not graph.holds_replies(place, partners, places):
             resources.add(place)
     return resources
 
@@ -137,6 +164,8 @@ def _accompanies(graph: JobGraph, place: Place, places: set[str]) -> bool:
     # That does not apply to two places that one deadline flushes together.
     needing = (t for t in takers if name in graph.arcs[t].inputs)
     flushed = {p for t in needing for p in graph.arcs[t].flushed} & others
+    if graph.holds_replies(name, flushed | graph.find_partners(name, places), places):
+        return False
     if flushed and name not in graph.find_onward(places - flushed):
         return _lies_on_cycle(graph, name, places) and bool(graph.find_between(others))
     sole_takers = [t for t in takers if others.isdisjoint(graph.arcs[t].inputs)]

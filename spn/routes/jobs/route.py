@@ -5,22 +5,24 @@
 3. If a firing takes n jobs and puts n tokens into a place, each token gets one job. Otherwise each
    token stands for all of them.
 4. A job that leaves by another transition, an *exit*, is not part of the result.
+5. All tokens from the fork of a quorum are parts of one job, and a decision takes no others.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache, cached_property, partial
 
 from spn.core import budget
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import ONE, constant
 from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
 from spn.core.measure import Delay
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, cached_by_net
 from spn.routes.jobs.places import JobGraph, find_job_places
-from spn.routes.jobs.token_path import NoTokenPathError, find_token_path
+from spn.routes.jobs.quorums import find_quorums, spans_round
+from spn.routes.jobs.token_path import NoTokenPathError, RoundPath, find_token_path
 
 
 class JobRoute:
@@ -36,6 +38,8 @@ class JobRoute:
         The transitions that remove tokens from each place.
     places : set of str
         The job places; empty if no token goes from a start to an end.
+    quorums : list of Quorum
+        The quorums on the way.
     """
 
     def __init__(self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...]) -> None:
@@ -46,6 +50,7 @@ class JobRoute:
         self.arcs = self._graph.arcs
         self.takers = group_pairs((p, t) for t in net.transitions for p in self.arcs[t.name].taken)
         self.places = self._find_places() if set(starts).isdisjoint(ends) else set()
+        self.quorums = find_quorums(self._graph, self.places)
 
     def _find_places(self) -> set[str]:
         places = find_job_places(self._graph)
@@ -55,6 +60,18 @@ class JobRoute:
             if places != set().union(*path.branches) and path.holds_one_token:
                 return set(path.places)
         return places
+
+    @cached_property
+    def round_path(self) -> RoundPath | None:
+        """The path of the jobs, if each start is shown to have at most one on its way."""
+        branches = []
+        for start in self.starts:
+            own = self._graph.find_onward(self.places, self.arcs[start].outputs)
+            ends = [t for t in self.ends if not own.isdisjoint(self.arcs[t].taken)]
+            if not spans_round(self.net, start, ends, own):
+                return None
+            branches.append(frozenset(own))
+        return RoundPath(net=self.net, branches=tuple(branches), arrivals=ONE, departures=ONE)
 
     def list_places(self) -> list[Place]:
         """Return the job places in the order of the net."""

@@ -24,7 +24,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Node, tokens
+from spn.core.expr.nodes import ONE, Node, call, tokens
 from spn.core.expr.symbols import add_all, disjoin
 from spn.core.graphs import find_reachable
 from spn.core.immutable import immutable
@@ -76,6 +76,21 @@ class TokenPath:
         """Whether tokens leave in the order in which they have entered."""
         # A counter of the tokens in flight keeps their order even if they themselves do not.
         return all(_is_chain(self.net, places) for places in self.branches) or self.holds_one_token
+
+
+@immutable(kw_only=True)
+class RoundPath(TokenPath):
+    """The path of jobs that consist of any number of tokens. Each branch holds at most one job."""
+
+    @property
+    def held(self) -> Node:
+        """The number of jobs on the path, as an expression."""
+        return add_all(call("min", 1, _count_tokens(sorted(places))) for places in self.branches)
+
+    @property
+    def holds_one_token(self) -> bool:
+        """Whether the path holds at most one job."""
+        return len(self.branches) == 1
 
 
 class NoTokenPathError(Exception):

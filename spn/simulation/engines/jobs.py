@@ -52,6 +52,9 @@ class JobTracker:
         }
         takers = {t.name: t for place in route.places for t in route.takers[place]}
         self._picks = {name: self._choose_pick(t) for name, t in takers.items()}
+        forks = {quorum.fork for quorum in route.quorums}
+        decisions = {t for quorum in route.quorums for t in quorum.decisions}
+        self._roles = route.starts, route.ends, forks, decisions
         rules = [self._create_rule(t) for t in net.transitions]
         self._kernel = kernels.JobObserver(
             compiled.tables, engine.marking, self._places.values(), rules, seeds_of(rng)
@@ -88,9 +91,7 @@ class JobTracker:
         if not any(job_arcs):
             return None
         pick = self._picks.get(t.name, Pick.OLDEST)
-        return kernels.JobRule(
-            job_arcs, t.name in self._route.starts, t.name in self._route.ends, pick
-        )
+        return kernels.JobRule(job_arcs, [t.name in names for names in self._roles], pick)
 
     def _create_arc(self, t: Transition, place: str, multiplicity: Node) -> Any:
         net = self._route.net

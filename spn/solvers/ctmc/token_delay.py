@@ -12,34 +12,47 @@ from collections.abc import Iterable, Iterator, Sequence
 import numpy as np
 
 from spn.core.arrays import Floats, number_members
-from spn.core.errors import Diagnostic
+from spn.core.errors import Diagnostic, NotApplicableError
 from spn.core.grouping import index_items
 from spn.core.measure import Delay, Special
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Net, immediate_transitions, place_index
+from spn.core.net.model import Net, immediate_transitions, place_index, timed_transitions
 from spn.core.net.phase_expansion import expand
 from spn.core.net.tagged import TaggedNet, tag_token
-from spn.routes.jobs.delays import is_mean
-from spn.routes.jobs.token_path import find_token_path
+from spn.routes.jobs.delays import find_path, is_mean
+from spn.routes.jobs.token_path import RoundPath
 from spn.solvers.ctmc.queries import QueryResults
 from spn.solvers.markov import long_run
 from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
 from spn.statespace.space import compressed
 
+ADVICE = "simulate, or measure the mean"
+
 
 def check_delays(net: Net, queries: Iterable[Special]) -> Iterator[Diagnostic]:
-    """Reject delays that start at an immediate transition, where tokens may arrive together."""
+    """Reject the delays that tagging cannot follow, although their jobs keep their order."""
     immediate = {t.name for t in immediate_transitions(net)}
+    pooled = {t.name for t in timed_transitions(net) if t.servers != 1}
     for q in queries:
-        if isinstance(q, Delay) and not is_mean(q) and not immediate.isdisjoint(q.starts):
-            yield Diagnostic(
-                code="E0627",
-                message=f"the exact method does not follow the tokens that {q.starts[0]}, an "
-                "immediate transition, brings",
-                span=q.span,
-                help="simulate, or measure the mean",
-            )
+        if not isinstance(q, Delay) or is_mean(q):
+            continue
+        path = find_path(net, q)
+        if not immediate.isdisjoint(q.starts) and not (path and path.holds_one_token):
+            yield _explain_immediate_start(q)
+        elif isinstance(path, RoundPath) and not pooled.isdisjoint(q.ends):
+            # The arc that takes the tag would leave the transition only one server.
+            message = "the exact method does not follow a quorum that ends at several servers"
+            yield Diagnostic(code="E0627", message=message, span=q.span, help=ADVICE)
+
+
+def _explain_immediate_start(delay: Delay) -> Diagnostic:
+    """Return the reason for jobs that may start together, of which the first is tagged too often."""
+    message = (
+        f"the exact method does not follow the tokens that {delay.starts[0]}, an immediate "
+        "transition, brings"
+    )
+    return Diagnostic(code="E0627", message=message, span=delay.span, help=ADVICE)
 
 
 def solve_delays(
@@ -52,11 +65,16 @@ def solve_delays(
     """
     (first,) = queries[0].starts
     (second,) = queries[0].ends
-    tagged = tag_token(net, first, second, find_token_path(net, (first,), (second,)).held)
+    path = find_path(net, queries[0])
+    assert path is not None
+    tagged = tag_token(net, first, second, path.held)
     untagged = explore(expand(net).net, [], limits)
     steady_state = long_run(untagged.rates, untagged.initial, tolerance)
     space = explore(expand(make_absorbing(tagged.net, tagged.over)).net, [], limits)
     chain, has_arrivals = _passage(space, tagged, untagged, steady_state.pi, tolerance)
+    # Even on a path for one job, a second can start in the same instant if the first takes no time.
+    if any(t.name == first for t in immediate_transitions(net)) and chain.within(0.0) > 0:
+        raise NotApplicableError(_explain_immediate_start(queries[0]))
     results.record_accuracy(steady_state.residual, steady_state.converged)
     for q in queries:
         if not has_arrivals:
