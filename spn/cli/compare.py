@@ -136,13 +136,14 @@ class Compare(AnalysisCommand):
             preview=None if self.json else print_measures,
             **options,
         )
-        models = []
-        if has_report:
-            with budget.suspended():
+        status.finishing = True
+        with budget.suspended():  # What was finished is shown even after the time limit.
+            models = []
+            if has_report:
                 points, _ = grid_points(sources, grid, params, is_shared=not table.x)
                 models = [replace(m, name=n) for n, m in first_models(points).items()]
-        remaining = (block for block in table.blocks(self.verbose) if block not in shown)
-        code = self.present(table, models, _to_json(table), remaining)
+            remaining = (block for block in table.blocks(self.verbose) if block not in shown)
+            code = self.present(table, models, _to_json(table), remaining)
         return _judge_requirements(table) if "require" in options and table.complete else code
 
 

@@ -28,7 +28,14 @@ from spn.experiments.crossover import (
 from spn.experiments.leaders import add_leaders
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.requirements import FIRST_FIRINGS, RequirementCheck, parse_requirement
-from spn.experiments.runner import Context, Point, describe_unused, run
+from spn.experiments.runner import (
+    Context,
+    Point,
+    describe_unused,
+    extend_in_time,
+    mark_out_of_time,
+    run,
+)
 from spn.experiments.sizing import add_answer
 from spn.experiments.staleness import add_staleness, fill_discarded
 from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
@@ -70,6 +77,14 @@ class Analyses:
         has_target = lines or {"precision", "absolute"} & {*options}
         options.setdefault("paired", options.get("horizon") is not None and not has_target)
         return cls(**given | {"require": tuple(dict.fromkeys(lines))})
+
+    def add_scan(self, models: Models, grid: Grid, params: Params) -> Grid:
+        """Return the grid with the values at which the search for a crossing begins, if any."""
+        if not self.crossing:
+            return grid
+        name, *ends = self.crossing
+        require(name not in grid, "the crossing parameter", "absent from the grid", name)
+        return {name: scan_values(grid_points(models, {name: ends}, params)[0], name), **grid}
 
     def check(self, points: list[Point], context: Context) -> None:
         """Reject requests that cannot be met, before any point is solved."""
@@ -126,7 +141,8 @@ class Analyses:
         """Add the staleness columns, if that is requested."""
         if self.staleness is False or table.interrupted:
             return table
-        return add_staleness(table, points, context, is_requested=bool(self.staleness))
+        extended = add_staleness(table, points, context, is_requested=bool(self.staleness))
+        return extended if extended is table or budget.remaining() else mark_out_of_time(extended)
 
     def rank(
         self, table: ResultTable, points: list[Point], context: Context, sign: int
@@ -249,10 +265,7 @@ def run_comparison(
     params = convert_mapping(params)
     analyses = Analyses.take_from(options)
     with Context.from_options(method, options).session() as context:
-        if analyses.crossing:
-            name, *ends = analyses.crossing
-            require(name not in grid, "the crossing parameter", "absent from the grid", name)
-            grid = {name: scan_values(grid_points(models, {name: ends}, params)[0], name), **grid}
+        grid = analyses.add_scan(models, grid, params)
         points, caveats = grid_points(models, grid, params, is_shared=not analyses.x)
         analyses.check(points, context)
         loaded = first_models(points)
@@ -266,37 +279,42 @@ def run_comparison(
         derive = partial(analyses.derive, measure=measure, over=over, models=loaded.values())
         unused = describe_unused(points)
         checked = question.add_checks(points, measure)
+        descriptions = (*training.describe_layers(loaded), *_describe_routes(loaded))
         # A point at its limit would use all the time, of which the search for an edge needs most.
         with budget.share(SCAN_SHARE if analyses.require and analyses.crossing else 1):
             table = derive(run(checked, method, context))
         try:
             # After an interruption, the missing points could overturn any conclusion.
             if analyses.require:
-                table = question.answer(table, checked, method, context, sign)
+                table = extend_in_time(table, question.answer, checked, method, context, sign)
             elif not table.interrupted:
                 if analyses.crossing:
-                    table = add_crossovers(table, points, over, method, context)
-                table = analyses.rank(table, points, context, sign)
+                    table = extend_in_time(table, add_crossovers, points, over, method, context)
+                table = extend_in_time(table, analyses.rank, points, context, sign)
                 if MODEL in table.varying and has_common_grid:
-                    table = add_leaders(table, over, sign, [*loaded.values()])
+                    table = extend_in_time(table, add_leaders, over, sign, [*loaded.values()])
                 if over:
                     table = derived.describe_curves(table, over)
             solved = table.rows
-            if analyses.uncertainty is not None:
-                table = add_input_uncertainty(
-                    table, checked, method, context, analyses.uncertainty, derive
+            if (n := analyses.uncertainty) is not None:
+                table = extend_in_time(
+                    table, add_input_uncertainty, checked, method, context, n, derive
                 )
-                caveats.append("these conclusions ignore the input uncertainty shown in the table")
-            table = fill_discarded(analyses.add_staleness(table, points, context), points)
+                if table.rows is not solved:
+                    caveats.append(
+                        "these conclusions ignore the input uncertainty shown in the table"
+                    )
+            table = extend_in_time(table, analyses.add_staleness, points, context)
+            table = extend_in_time(table, fill_discarded, points)
             if preview is not None:
                 preview(_add_caveats(table, caveats))
             if not table.interrupted:
-                table = conclude(table, points, solved)
+                table = extend_in_time(table, conclude, points, solved)
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
     return replace(
         _add_caveats(table, caveats),
-        appendix=(*table.appendix, *training.describe_layers(loaded), *_describe_routes(loaded)),
+        appendix=(*table.appendix, *descriptions),
         call=describe_call(table),
         notes=(*unused, *table.notes),
         seconds=time.perf_counter() - started,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, fields, replace
 from itertools import starmap
-from typing import Any
+from typing import Any, Concatenate, ParamSpec
 
 from spn.core import budget
 from spn.core.errors import (
@@ -52,8 +52,15 @@ from spn.solvers import Simulation, Solver, solve
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.selection import resolve_method
 
+P = ParamSpec("P")
+
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 KEY_LENGTH = 64  # characters of a point's key in a checkpoint, before its variant
+OUT_OF_TIME = Note(
+    "partial result: the time limit was reached, so only what was finished is shown; raise "
+    "--max-seconds (max_seconds in Python)",
+    NoteKind.MISSING_POINT,
+)
 OPERATORS = frozenset("(+-*/")  # Any of these makes the name of a measure an expression.
 STALENESS_COLUMNS = {STALENESS_P99: "quantile(0.99, staleness)", DISCARDED: "P(discarded)"}
 
@@ -289,7 +296,7 @@ def run(
         if not interrupted and rows[0].error:
             raise rows[0].error
         raise make_error(RunInterruptedError, "E0690", "interrupted before any point finished")
-    return ResultTable(
+    table = ResultTable(
         rows=rows,
         units=units,
         notes=tuple(batch.notes()),
@@ -298,6 +305,28 @@ def run(
         interrupted=interrupted,
         seconds=time.perf_counter() - started,
     )
+    is_late = any(isinstance(row.error, budget.TimeLimitError) for row in rows)
+    return mark_out_of_time(table) if is_late else table
+
+
+def mark_out_of_time(table: ResultTable) -> ResultTable:
+    """Say that the time limit has left a table incomplete."""
+    notes = table.notes if OUT_OF_TIME in table.notes else (OUT_OF_TIME, *table.notes)
+    return replace(table, notes=notes, complete=False)
+
+
+def extend_in_time(
+    table: ResultTable,
+    extend: Callable[Concatenate[ResultTable, P], ResultTable],
+    *args: P.args,
+    **kwargs: P.kwargs,
+) -> ResultTable:
+    """Return ``extend(table, ...)``, or the table marked as partial if the time limit ends that."""
+    try:
+        with budget.limit(None):  # turns the deadline into an error here
+            return extend(table, *args, **kwargs)
+    except budget.TimeLimitError:
+        return mark_out_of_time(table)
 
 
 def describe_unused(

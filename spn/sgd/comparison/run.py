@@ -20,7 +20,7 @@ from spn.core.result_table import MODEL, REQUIREMENTS, Coordinates, ResultTable,
 from spn.core.table import Column, Table
 from spn.core.training import is_mechanism
 from spn.experiments.compare import first_models, run_comparison
-from spn.experiments.runner import Point
+from spn.experiments.runner import Point, mark_out_of_time
 from spn.experiments.sweep import Grid, Models
 from spn.lang.overrides import Params
 from spn.sgd.comparison.bottlenecks import describe_bound
@@ -158,7 +158,7 @@ def _add_proofs(
         table = table.annotate(f"In the search for theorems and bounds, {describe_work_limit()}.")
     except budget.TimeLimitError:
         table = table.annotate("The search for theorems and bounds ran out of time.")
-    return table
+    return table if budget.remaining() else mark_out_of_time(table)
 
 
 def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
