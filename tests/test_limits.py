@@ -45,6 +45,7 @@ ROWS = {
     "numbers of workers": ["sgd.prediction.plans.MAX_SIZES"],
     "vanishing": ["statespace.vanishing.LARGEST_LOOP"],
     "time in": ["simulation.timeline.FURTHEST"],
+    "firings in": ["viz.tokengame.standalone.MAX_RECORDED"],
     "nodes and arcs": ["viz.diagram.layout.MAX_ELEMENTS"],
 }
 

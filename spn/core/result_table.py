@@ -462,12 +462,14 @@ class ResultTable(Tabular):
         """Return one record per point and measure, in base units.
 
         ``unit`` is that of the measure, and ``NAME_unit`` that of a coordinate which has one. A
-        coordinate with the name of another column gets the prefix ``param_``.
+        coordinate with the name of another column gets the prefix ``param_``. Only a partial table
+        has the column ``complete``.
         """
         base_units = self.base_units
         units = {f"{name}_unit": base_units[name] for name in self.coordinates if base_units[name]}
+        partial = {} if self.complete else {"complete": False}
         records = [
-            (row, record | {"failed": _reason(row, [record.get("measure")])} | units)
+            (row, record | {"failed": _reason(row, [record.get("measure")])} | units | partial)
             for row in self.rows
             for record in (row.result.to_records() if row.result else [{"converged": False}])
         ]

@@ -61,6 +61,8 @@ class History:
         Why the trajectory ends.
     seed : int or None
         None if the trajectory was read from a file.
+    unitless : bool
+        Whether the model has no units.
     """
 
     model: str
@@ -73,6 +75,7 @@ class History:
     time: float
     ending: StopReason
     seed: int | None
+    unitless: bool = False
 
     def __repr__(self) -> str:
         return f"history of {self.model}: {len(self.times):,} firings up to {self.time:g} s" + (
@@ -221,6 +224,7 @@ def path(
     count = len(model.net.places)
     return History(
         model=model.name,
+        unitless=model.unitless,
         places=tuple(p.name for p in model.net.places),
         transitions=tuple(t.name for t in model.net.transitions),
         initial=follower.initial,

@@ -72,6 +72,7 @@ def read_path(model: Model, file: StrPath, *, most: int | None = None) -> Histor
         raise _mismatch_error(model, path, "it has no rows")
     return History(
         model=model.name,
+        unitless=model.unitless,
         places=tuple(p.name for p in net.places),
         transitions=tuple(t.name for t in net.transitions),
         initial=tuple(markings[0]),
