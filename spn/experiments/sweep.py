@@ -20,10 +20,11 @@ from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
-from spn.experiments.uncertainty import add_input_uncertainty
+from spn.experiments.uncertainty import MIN_REPLICATES, add_input_uncertainty
 from spn.io.loading import ModelSource, overridable_names
 from spn.lang.overrides import Params, Setting
 from spn.solvers import Solver
+from spn.solvers.base import check_integer
 
 MAX_POINTS = 100_000  # of one experiment
 MAX_ARGUMENT = 300  # characters; a parameter can be a long array
@@ -101,6 +102,8 @@ def sweep(
         replace(p, measures=measures, properties=properties, needs_all_measures=False)
         for p in points
     ]
+    if uncertainty is not None:
+        check_replicates(len(points), uncertainty)
     with context.session(len(points) * (uncertainty or 1)) as session:
         notes = [*map(Note, remarks), *describe_unused(points)]
         table = run(points, method, session)
@@ -210,6 +213,12 @@ def check_point_count(n_points: int) -> None:
     if n_points > MAX_POINTS:
         message = f"at least {n_points:,} points exceed the limit of {MAX_POINTS:,}"
         raise make_error(ModelError, "E0904", message, help="vary fewer parameters or values")
+
+
+def check_replicates(n_points: int, replicates: int) -> None:
+    """Raise an error unless each point can be solved for so many bootstrap replicates."""
+    check_integer("uncertainty", replicates, MIN_REPLICATES)
+    check_point_count(n_points * replicates)
 
 
 def _freeze(value: Any) -> Any:
