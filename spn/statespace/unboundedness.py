@@ -26,6 +26,7 @@ from spn.core.net import semantics
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Transition
 from spn.core.net.semantics import Rules
+from spn.structural.incidence import incidence
 
 PLENTY = 10**12  # tokens that no ordinary input arc of a real net exhausts
 LONGEST = 2_000  # length of the path suffix that is searched for growth
@@ -92,9 +93,13 @@ def find_growth(r: Rules, history: History) -> None:
 
     Only suffixes of the paths to ``history.ends()`` are examined.
     """
+    columns = incidence(r.net).columns
+    sources = {c.transition for c in columns if c.amount is not None or sum(c.changes.values()) > 0}
     for end in history.ends():
         waypoints = history.path(end, LONGEST)
-        if not _covered_positions(waypoints):
+        # Completing a path is slow, and in vain if the growth can stop all that adds tokens.
+        grown = (_list_grown(waypoints[at], waypoints[-1]) for at in _covered_positions(waypoints))
+        if all(_reads(r, t, places) for places in grown for t in sources):
             continue
         path = complete_path(r, waypoints)
         if _growth_at(r, path) is not None:
@@ -174,10 +179,14 @@ def _covered_positions(waypoints: Sequence[Marking]) -> list[int]:
     return covered[::-1]
 
 
+def _list_grown(before: Marking, after: Marking) -> frozenset[int]:
+    return frozenset(p for p, (a, b) in enumerate(zip(before, after, strict=True)) if b > a)
+
+
 def _repeatable(r: Rules, path: Path, at: int) -> Growth | None:
     cycle = path.markings[at:]
     firings = path.firings[at:]
-    grown = frozenset(p for p, (a, b) in enumerate(zip(cycle[0], cycle[-1], strict=True)) if b > a)
+    grown = _list_grown(cycle[0], cycle[-1])
     if not grown or not all(
         _is_monotone(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)
     ):

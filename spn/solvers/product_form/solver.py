@@ -126,11 +126,11 @@ def _check_network(model: Model, network: Network) -> list[Diagnostic]:
                 help="lower the populations, or use another method",
             )
         ]
-    return [d for m in model.measures for d in _check_measure(m, model, network)]
-
-
-def _check_measure(m: Measure, model: Model, network: Network) -> Iterator[Diagnostic]:
     expressions = Expressions(network)
+    return [d for m in model.measures for d in _check_measure(m, model, expressions)]
+
+
+def _check_measure(m: Measure, model: Model, expressions: Expressions) -> Iterator[Diagnostic]:
     for p in measure_rewards(m.body, model.net):
         try:
             match p:
