@@ -7,7 +7,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, fields, replace
 from itertools import starmap
 from typing import Any, Concatenate, ParamSpec
@@ -437,6 +437,17 @@ def _fingerprint(task: _Task, model: Model, writer: Writer) -> str:
     )
 
 
+def _examine(entry: Entry, point: Point, model: Model, path: StrPath) -> str:
+    """Return why another release's result cannot be used, or "". Raise DataError for a new meaning."""
+    if entry.result is None:
+        return "this version cannot read the result"
+    if point.solve:  # It may have added measures, such as those of a requirement.
+        with suppress(SpnError):
+            model = replace(point, measures=list(entry.result.measures)).load()
+    entry.writer.check_meaning(model, path)
+    return entry.writer.find_doubt(model, entry.result)
+
+
 def _assign_seed(task: _Task, model: Model) -> dict[str, Any]:
     """Return the options with a point's own seed, which no name or spelling of a value affects."""
     options = dict(task.options)
@@ -505,10 +516,7 @@ class _Batch:
                 e for e in candidates if e.fingerprint == _fingerprint(task, model, e.writer)
             )
             if entry := next(matches, None):
-                entry.writer.check_meaning(model, journal.path)
-                doubt = "this version cannot read the result"
-                if entry.result is not None:
-                    doubt = entry.writer.find_doubt(model, entry.result)
+                doubt = _examine(entry, task.point, model, journal.path)
                 if doubt:
                     self.outdated[entry.writer.version, doubt] = None
                     journal.entries.pop(key, None)

@@ -25,6 +25,7 @@ from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import INPUT, find_arc_places
 from spn.core.result import Result
 from spn.core.version import __version__
+from spn.routes.jobs.delays import find_quorum_measures
 from spn.simulation.estimators.convergence.one_way import has_one_way_change
 
 
@@ -81,10 +82,8 @@ CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
         lambda model: find_self_loop_measures(model.measures, model.net.unfold()),
     ),
     NewCheck("a slow drift could pass for the long run", _may_have_drifted),
-    NewCheck(
-        "more measures can now be computed, such as the delay of a quorum",
-        lambda _, result: result.failures,
-    ),
+    NewCheck("some measures that failed can now be computed", lambda _, result: result.failures),
+    NewMeaning("the replies of a quorum now count as one job", find_quorum_measures),
 )
 
 

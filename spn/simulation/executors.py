@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
+from pkgutil import resolve_name
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
@@ -26,6 +27,7 @@ TRIES = 4  # submissions of a unit whose workers are lost
 ALONE = 30.0  # seconds to wait while the cluster has no worker
 REACH = 10.0  # connection timeout in seconds
 UNKNOWN_SIZE = 8  # assumed number of workers if the executor does not report it
+VERSION_NAME = "spn.core.version:__version__"
 SAME_VERSION = "install the same version of spn and its dependencies on all workers"
 
 Function = Callable[..., Any]
@@ -79,9 +81,10 @@ def make_backend(candidate: object) -> ExecutionBackend:
     if isinstance(candidate, Executor):
         return ExecutionBackend(candidate, lambda: getattr(candidate, "_max_workers", None))
     executor = getattr(candidate, "get_executor", None)
-    nthreads = getattr(candidate, "nthreads", None)
-    if executor is not None and nthreads is not None:
-        return ExecutionBackend(executor(pure=False), _ThreadCount(nthreads))
+    if executor is not None and hasattr(candidate, "nthreads"):
+        workers = _DaskWorkers(candidate)
+        workers()
+        return ExecutionBackend(executor(pure=False), workers)
     message = (
         "executor must be a concurrent.futures.Executor or a Dask Client, got "
         f"{type(candidate).__name__}"
@@ -90,21 +93,27 @@ def make_backend(candidate: object) -> ExecutionBackend:
 
 
 @dataclass(slots=True)
-class _ThreadCount:
-    """The number of threads of a Dask cluster, refreshed at most once per second."""
+class _DaskWorkers:
+    """Counts the threads of a Dask cluster at most once per second, and checks its new workers.
 
-    nthreads: Callable[[], dict[str, int]]
-    threads: int = 0
+    A worker of another version may crash as it unpickles a unit, before that can check the version.
+    """
+
+    client: Any
+    threads: dict[str, int] = field(default_factory=dict)  # by address
     refreshed_at: float = -1e9
 
     def __call__(self) -> int:
         if time.monotonic() - self.refreshed_at > 1.0:
-            try:
-                self.threads = sum(self.nthreads().values())
-            except Exception:
-                self.threads = 0  # the scheduler is unreachable
+            known, self.threads, versions = self.threads, {}, {}
+            with suppress(Exception):  # The scheduler or a worker is unreachable.
+                self.threads = self.client.nthreads()
+                if new := [address for address in self.threads if address not in known]:
+                    versions = self.client.run(resolve_name, VERSION_NAME, workers=new)
             self.refreshed_at = time.monotonic()
-        return self.threads
+            for version in versions.values():
+                _check_versions(__version__, version)
+        return sum(self.threads.values())
 
 
 def cluster(address: str) -> Any:
@@ -230,10 +239,14 @@ def run_units(
 
 def _run_on_worker(version: str, function: Function, *arguments: Any) -> Any:
     """Run a unit for a client with this `version`. Its name and signature must never change."""
-    if version != __version__:
-        message = f"a worker has version {__version__} of spn, but this process has {version}"
-        raise make_error(AnalysisError, "E0727", f"{message}; {SAME_VERSION}")
+    _check_versions(version, __version__)
     return function(*arguments)
+
+
+def _check_versions(client: str, worker: str) -> None:
+    if client != worker:
+        message = f"a worker has version {worker} of spn, but this process has {client}"
+        raise make_error(AnalysisError, "E0727", f"{message}; {SAME_VERSION}")
 
 
 def _handle_result(

@@ -404,3 +404,15 @@ class OtherVersion(Executor):
 def test_workers_must_have_the_same_version(analyse: Callable[..., object]) -> None:
     with pytest.raises(AnalysisError, match=r"E0727.*worker has version 0\.0\.1"):
         analyse("basics/mm1k.spn", seed=1, executor=OtherVersion())
+
+
+@pytest.mark.heavy
+def test_dask_workers_are_checked_before_they_get_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    distributed = pytest.importorskip("distributed")
+    monkeypatch.setattr("spn.core.version.__version__", "0.0.1")
+    options = {"protocol": "tcp", "host": "127.0.0.1", "n_workers": 1, "dashboard_address": None}
+    with (
+        distributed.Client(processes=False, **options) as client,
+        pytest.raises(AnalysisError, match=r"E0727.*worker has version 0\.0\.1"),
+    ):
+        make_backend(client)

@@ -5,6 +5,7 @@ import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import field, make_dataclass
+from functools import partial
 
 import numpy as np
 import pytest
@@ -15,7 +16,14 @@ from spn.core.provenance import canonical
 from spn.experiments import runner
 from spn.simulation import corrections, streams
 from spn.simulation.engines.compiled import CompiledTrajectory
-from tests.stored_work import FOLDER, JOURNALS, SIMULATIONS, list_digested_fields, simulate
+from tests.stored_work import (
+    FOLDER,
+    JOURNALS,
+    SELF_LOOP,
+    SIMULATIONS,
+    list_digested_fields,
+    simulate,
+)
 
 EXPECTED = json.loads((FOLDER / "expected.json").read_text(encoding="utf-8"))
 KINDS = [name for name in SIMULATIONS if name != "self_loop"]
@@ -193,6 +201,26 @@ def test_corrected_meaning_leaves_the_files_intact(stored):
     with pytest.raises(spn.DataError, match=r"E0723.*spn 0\.7\.0.*self-loop"):
         JOURNALS["self_loop"](n=[1, 2], checkpoint=journal, n_jobs=1)
     assert (checkpoint.read_bytes(), journal.read_bytes()) == before
+
+
+@pytest.mark.parametrize("condition", ["x <= 9", "sojourn(a) <= 9"])
+def test_corrections_apply_to_the_measures_of_requirements(condition, tmp_path, monkeypatch):
+    model = spn.parse(f"{SELF_LOOP}  measure y = E(#b)")
+    compare = partial(spn.compare, model, measure="y", require=condition, checkpoint=tmp_path / "c")
+    with monkeypatch.context() as earlier:
+        earlier.setattr(corrections, "CORRECTIONS", corrections.CORRECTIONS[:2])
+        compare()
+    with pytest.raises(spn.DataError, match=r"E0723.*self-loop"):
+        compare()
+
+
+def test_a_quorum_has_a_new_meaning():
+    model = spn.parse("""units none  place ready = 1, asked, acks
+        immediate ask : ready -> 5*asked  timed ack : asked -> acks ~ exp(rate = 1) servers inf
+        immediate commit : 3*acks, flush asked -> ready
+        measure x = E(time from ask to commit)""")
+    with pytest.raises(spn.DataError, match=r"E0723.*quorum"):
+        corrections.Writer.read("0.7.0", None).check_meaning(model, "file")
 
 
 def test_the_rule_for_clocks_matters_before_0_7():
