@@ -172,6 +172,7 @@ class AverageEstimation(Estimation):
 
         # What is reported if a limit ends the simulation before the checks do.
         doubts = [too_short("longer runs have not yet confirmed them")]
+        self.settling_problems = doubts
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required, long_runs

@@ -61,7 +61,7 @@ class OneWayCheck:
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self._weights: dict[tuple[Set[int], Set[int]], dict[tuple[int, ...], Floats]] = {}
-        self._may_continue: dict[tuple[tuple[int, ...], tuple[float, ...]], bool] = {}
+        self._may_continue: dict[tuple[tuple[int, ...], float], bool] = {}  # by level
 
     def find_problems(
         self, runs: Sequence[Activity], functions: Mapping[str, Function]
@@ -75,7 +75,6 @@ class OneWayCheck:
         if key not in self._weights:
             self._weights[key] = _find_levels(facts, fired, rare) if rare else {}
 
-        ends = [tuple(map(int, run.marking)) for run in runs] if self._weights[key] else []
         for members, weights in self._weights[key].items():
             levels = [np.array([weights @ x for x in run.token_changes]) for run in runs]
             if all(level[0] == level[-1] for level in levels):
@@ -84,11 +83,14 @@ class OneWayCheck:
             effects = {name: self._find_effect(functions[name], runs, levels) for name in affected}
             if not any(effects.values()):
                 continue
-            state = members, tuple(level[-1] for level in levels)
-            if state not in self._may_continue:
-                self._may_continue[state] = _can_fire_again(facts, members, fired, ends)
+            ends = {(members, level[-1]): run for level, run in zip(levels, runs, strict=True)}
+            for state in ends.keys() - self._may_continue.keys():
+                marking = tuple(map(int, ends[state].marking))
+                self._may_continue[state] = _can_fire_again(facts, members, fired, marking)
+            if not any(self._may_continue[state] for state in ends):
+                continue
             for name, effect in effects.items():
-                if effect and self._may_continue[state]:
+                if effect:
                     message = (
                         f"{name} is still {'rising' if effect > 0 else 'falling'}, because "
                         f"{facts.family_name(members[0])} fires now and then, and nothing undoes "
@@ -126,7 +128,7 @@ def has_one_way_change(net: Net) -> bool:
     total = run.counters()[Counter.FIRINGS]
     fired, rare = _classify(facts, total, total - early, 0.5)
     one_way = _find_levels(facts, fired, rare)
-    return any(_can_fire_again(facts, members, fired, [run.marking]) for members in one_way)
+    return any(_can_fire_again(facts, members, fired, run.marking) for members in one_way)
 
 
 def _classify(
@@ -173,19 +175,18 @@ def _find_levels(facts: NetFacts, fired: Set[int], rare: Set[int]) -> dict[tuple
 
 
 def _can_fire_again(
-    facts: NetFacts, members: Sequence[int], fired: Set[int], ends: Sequence[Marking]
+    facts: NetFacts, members: Sequence[int], fired: Set[int], marking: Marking
 ) -> bool:
-    """Return whether one of `members` fires in a run with other delays, from one of the `ends`.
+    """Return whether one of `members` fires in a run from a marking, with other delays.
 
     Each trial favours other transitions, so one of them soon sets a record that is rare in the net.
     """
-    rng = np.random.default_rng(0)
-    for trial in range(TRIALS):
-        marking = ends[trial % len(ends)]
-        if facts.graph.potentially_firable(marking).isdisjoint(members):
-            continue
-        rates = MAX_RATE_RATIO ** rng.random(facts.families.max() + 1)
-        net = with_marking(_with_rates(facts.net, rates[facts.families], fired), marking)
+    if facts.graph.potentially_firable(marking).isdisjoint(members):
+        return False
+    favours = np.random.default_rng(0).random((TRIALS // 2, facts.families.max() + 1))
+    for trial, favour in enumerate([*favours, *(1 - favours)]):
+        rates = MAX_RATE_RATIO ** favour[facts.families]
+        net = with_marking(_with_rates(facts.net, rates, fired), marking)
         with suppress(SpnError):  # The delays may be what keeps the net from an invalid marking.
             run = _start_run(net, trial)
             run.run(TRIAL_FIRINGS, math.inf)
