@@ -38,7 +38,14 @@ from spn.experiments.runner import (
 )
 from spn.experiments.sizing import add_answer
 from spn.experiments.staleness import add_staleness, fill_discarded
-from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
+from spn.experiments.sweep import (
+    Grid,
+    Models,
+    check_replicates,
+    format_call,
+    grid_points,
+    name_models,
+)
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.lang.overrides import Params, Setting
 from spn.routes.gradients.description import describe_gradients
@@ -93,6 +100,8 @@ class Analyses:
         for name, value in (("difference", self.difference), ("properties", self.properties)):
             require(isinstance(value, bool), name, "true or false", value)
         require(self.staleness in (None, True, False), "staleness", "true or false", self.staleness)
+        if self.uncertainty is not None:
+            check_replicates(len(points), self.uncertainty)
         if self.crossing or self.difference:
             require(not self.x, "x", "left out for a crossing or a difference", self.x)
         if self.crossing and not self.require and n_models == 1:

@@ -24,7 +24,7 @@ from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.runner import Context, Point, run
 from spn.solvers import Solver
-from spn.solvers.base import check_integer, unused_option_note
+from spn.solvers.base import unused_option_note
 
 MIN_REPLICATES = 20
 REPLICATE = "bootstrap replicate"
@@ -58,7 +58,6 @@ def add_input_uncertainty(
     derive: Callable[[ResultTable], ResultTable] = lambda table: table,
 ) -> ResultTable:
     """Widen the intervals of ``table = derive(run(points))`` by a bootstrap of the models' data."""
-    check_integer("uncertainty", replicates, MIN_REPLICATES)
     if table.interrupted:
         return table
     solved = [p for p, row in zip(points, table.rows, strict=True) if row.result]

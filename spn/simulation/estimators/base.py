@@ -577,7 +577,7 @@ class Estimation:
         """Apply the convergence rules to the long runs of each recurrent class."""
         for runs in sample.activity:
             yield from check_long_runs(self.facts, runs)
-            yield from self._one_way.find_problems(runs, self.functions)
+            yield from self._one_way.find_problems(runs, self.functions, disagree=sample.disagree)
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         """Report recurrent classes, events and long delays that replications may have missed."""

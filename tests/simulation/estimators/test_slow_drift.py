@@ -63,7 +63,7 @@ def test_pool_is_followed_until_it_is_full():
 )
 def test_harmless_one_way_change_does_not_prolong_a_run(most, measure, monkeypatch):
     result = simulate(f"{POOL} measure x = {measure}", most)
-    monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_: ())
+    monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_, **__: ())
     unchecked = simulate(f"{POOL} measure x = {measure}", most)
     assert result.converged and result.details["firings"] == unchecked.details["firings"]
 
@@ -78,7 +78,7 @@ def test_one_way_change_is_recognised_without_a_result():
 
 
 def test_halves_of_the_replications_show_a_drift(monkeypatch):
-    monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_: ())
+    monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_, **__: ())
     result = simulate(f"{POOL} measure x = E(#idle + #busy)", replications=200, max_firings=5e6)
     assert not result.converged and "x is still rising when the replications end" in describe(
         result
@@ -87,8 +87,8 @@ def test_halves_of_the_replications_show_a_drift(monkeypatch):
 
 def test_longer_runs_show_a_change_after_the_replications(monkeypatch):
     """The work is twice as fast from the time 15,000, after about 35,000 firings."""
-    monkeypatch.setattr("spn.simulation.estimators.base.check_long_runs", lambda *_: ())
-    monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_: ())
+    monkeypatch.setattr("spn.simulation.estimators.base.check_long_runs", lambda *_, **__: ())
+    monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_, **__: ())
     text = f"""{QUEUE} place cold = 1  timed serve : q -> ~ exp(rate = 2)
         timed warm : cold -> ~ det(15000)  timed work : -> ~ uniform(0.9, 1.1) speed 2 - #cold
         measure x = throughput(work)"""

@@ -64,9 +64,13 @@ class OneWayCheck:
         self._may_continue: dict[tuple[tuple[int, ...], float], bool] = {}  # by level
 
     def find_problems(
-        self, runs: Sequence[Activity], functions: Mapping[str, Function]
+        self, runs: Sequence[Activity], functions: Mapping[str, Function], *, disagree: bool = False
     ) -> Iterator[Problem]:
-        """Yield a problem for each measure that a one-way transition is still moving."""
+        """Yield a problem for each measure that a one-way transition is still moving.
+
+        Runs that `disagree` may have finished a change at different times. They must then continue
+        too, or they would be mistaken for different recurrent classes.
+        """
         facts = self.facts
         total = np.sum([run.firings for run in runs], axis=0)
         late = np.sum([run.counters[Counter.FIRINGS] for run in runs], axis=0)
@@ -87,7 +91,7 @@ class OneWayCheck:
             for state in ends.keys() - self._may_continue.keys():
                 marking = tuple(map(int, ends[state].marking))
                 self._may_continue[state] = _can_fire_again(facts, members, fired, marking)
-            if not any(self._may_continue[state] for state in ends):
+            if not (disagree or any(self._may_continue[state] for state in ends)):
                 continue
             for name, effect in effects.items():
                 if effect:

@@ -58,6 +58,9 @@ class SettlingCheck:
         if len(changes) > 1:
             change = changes.mean(axis=0)
             deviations = (changes - change) / math.sqrt(len(changes))
+            # If all replications change alike, their halves may just cut a period differently.
+            # Without noise, the longer runs are certain to show any real drift.
+            change[np.ptp(changes, axis=0) <= ROUNDING * abs(means)] = 0
             tolerance = MIN_HALF_CHANGE * self.precision
             yield from self._report(means, change, deviations, len(changes) - 1, tolerance)
 
