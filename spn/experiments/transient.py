@@ -50,12 +50,14 @@ from spn.core.note import Note, NoteKind, merge_notes, separate_point_notes
 from spn.core.result import NEAR_ZERO, Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.core.training import is_training
+from spn.experiments.running_averages import average_up_to, has_running_average
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
 from spn.solvers import CTMCSolver, Simulation, solve
 from spn.solvers.auto.methods import AUTO
 
 PRECISION = 0.02  # of the largest value of a curve
+POINTS = 41
 MAX_POINTS = 2_000
 
 
@@ -65,7 +67,7 @@ def transient(
     until: float,
     *,
     of: str | Sequence[str] | None = None,
-    points: int = 41,
+    points: int | None = None,
     method: str = AUTO,
     **options: Any,
 ) -> ResultTable:
@@ -84,8 +86,10 @@ def transient(
         Names of measures, or expressions such as ``"P(#up > 0)"``. By default, all measures that
         have a value at a time. Quotients of results are included only on request, because most of
         them apply Little's law, which holds only in the long run.
-    points : int
-        Number of equally spaced times, including 0 and `until`.
+        A measure without a value at a time, such as a utilisation or a delay, can also be named.
+        All named measures are then simulated from 0 up to each ``horizon``, in 200 runs by default.
+    points : int, optional
+        Number of equally spaced times, including 0 and `until`. The default is 41, or 10 horizons.
     method, **options
         As for :func:`spn.solve`. In a simulation, ``precision`` (default 0.02) is relative to the
         largest value of each curve, and each interval holds for its own time. By default, ±0.001 is
@@ -110,13 +114,18 @@ def transient(
     [1.0, 0.3679, 0.1353]
     """
     model = with_default_measures(validate_model(load_if_path(model)))
-    check_points(points)
+    check_points(POINTS if points is None else points)
     is_time = isinstance(until, Real) and 0 < until < math.inf
     require(is_time, "until", "a positive, finite number of seconds", until)
     for name in ("horizon", "warmup", "precise_for"):
         require(name not in options, name, "left out for measures over time", options.get(name))
     model.net.unfold()
+    named = [_find_measure(model, text) for text in dict.fromkeys(list_names(of or ()))]
+    if all(map(has_running_average, named)) and not all(has_curve(m, model) for m in named):
+        table = average_up_to(model, named, until, points, method=method, **options)
+        return replace(table, units={"horizon": choose_time_unit(model, until)})
     measures = _select_measures(model, of)
+    points = points or POINTS
     step = exact(float(until)) / (points - 1)
     times = [k * step for k in range(points)]
     unit, factor = common_unit([until], NUMBER if model.unitless else TIME)
