@@ -111,7 +111,8 @@ def add_crossovers(
     def solve_at(pair: Sequence[Point], x: float) -> float:
         step = _run_at(pair, {over: x}, solver, context)
         if not step.converged:
-            raise make_error(AnalysisError, "E0906", "; ".join(step.warnings()))
+            errors = [row.error.diagnostics[0].message for row in step if row.error]
+            raise make_error(AnalysisError, "E0906", "; ".join(errors or step.warnings()))
         return _difference(step.rows, measure)
 
     for (fixed, first), (other, second) in combinations(table.along(over), 2):

@@ -27,6 +27,7 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Number
+from spn.core.expr.text import name as quote
 from spn.core.expr.units import name_base_unit, read_literal_unit
 from spn.core.formatting import DIGITS, percent
 from spn.core.immutable import immutable
@@ -151,6 +152,8 @@ def parse_requirement(model: Model, text: str) -> Requirement:
         scope, sides = definition.parse_condition(expanded)
     condition = scope.expectations[-1].compact
     declared = {measure.name: measure for measure in scope.measures}
+    quoted = {quote(name): name for name in declared}
+    sides = [quoted.get(side, side) for side in sides]
     measures = []
     bodies = condition.left, condition.right
     for name, body, other in zip(sides, bodies, reversed(sides), strict=True):

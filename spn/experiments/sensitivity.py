@@ -171,7 +171,7 @@ def sensitivity(
         rows=tuple(row for name in base.measures for row in ranked[name]),
         measure="elasticity",
         appendix=(LEGEND, *_describe_replicas(model.net, ranked)),
-        notes=tuple(notes),
+        notes=(*notes, *context.notes),
         seconds=time.perf_counter() - started,
     )
     return _abridge(table, [ranked[name] for name in base.measures])

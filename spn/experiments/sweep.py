@@ -19,7 +19,7 @@ from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable
-from spn.experiments.runner import Context, Point, describe_unused, run
+from spn.experiments.runner import Context, Point, describe_unused, extend_in_time, run
 from spn.experiments.uncertainty import MIN_REPLICATES, add_input_uncertainty
 from spn.io.loading import ModelSource, overridable_names
 from spn.lang.overrides import Params, Setting
@@ -108,7 +108,9 @@ def sweep(
         notes = [*map(Note, remarks), *describe_unused(points)]
         table = run(points, method, session)
         if uncertainty is not None:
-            table = add_input_uncertainty(table, points, method, session, uncertainty)
+            table = extend_in_time(
+                table, add_input_uncertainty, points, method, session, uncertainty
+            )
     main = measures[0] if measures and len(measures) == 1 else ""
     options |= {
         "measures": measures,

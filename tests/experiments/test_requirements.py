@@ -336,3 +336,9 @@ def test_a_bad_condition_is_refused_before_any_point_is_solved(text, code):
     with pytest.raises(spn.ModelError, match=code):
         spn.compare(DESK, {"agents": [4, 5]}, require=text, progress=lambda *x: solved.append(x))
     assert not solved
+
+
+def test_a_measure_in_backquotes_keeps_its_column_and_unit():
+    model = spn.parse("timed t : -> ~ det(1 s)  measure `my rate` in 1/min = throughput(t)")
+    table = spn.compare(model, require="`my rate` >= 50/min")
+    assert table[0].meets and {n: e.unit for n, e in table.measures.items()} == {"my rate": "1/min"}

@@ -109,7 +109,7 @@ def compare(
     Examples
     --------
     >>> spn.compare(["sgd/async_ps.spn", "sgd/ring.spn"], {"workers": [8, 16]}).summary[0]
-    'For workers = 8 to 16, ring is fastest.'
+    'For workers = 8 or 16, ring is fastest.'
     """
     guarantees = options.pop("guarantees", None)
     require(guarantees in (None, True, False), "guarantees", "true or false", guarantees)

@@ -16,12 +16,14 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import fields, replace
 from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+from spn.core.budget import TimeLimitError, limit
 from spn.core.errors import require
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import count, format_memory
@@ -504,8 +506,10 @@ def _recommend(
     if explain and result:
         simulate = partial(try_plans, inputs, context=context)
         cases = {best.plan: result}
-        breakdowns = break_down(inputs, cases, simulate, context, percentiles=percentiles)
-        prediction = replace(prediction, breakdowns=breakdowns)
+        # A nested limit turns the deadline into an error, which must not cost the recommendation.
+        with suppress(TimeLimitError), limit(None):
+            breakdowns = break_down(inputs, cases, simulate, context, percentiles=percentiles)
+            prediction = replace(prediction, breakdowns=breakdowns)
 
     violated, summary = goal.judge(rows[best], inputs.capacity)
     summary.insert(1, _describe_job(inputs))
@@ -522,7 +526,7 @@ def _recommend(
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
     prediction = replace(
-        prediction.with_notes(*_list_doubts(search, best)),
+        prediction.with_notes(*_list_doubts(search, best), *context.notes),
         rows=tuple(rows.values()),
         summary=tuple(summary),
         assumptions=tuple(assumptions),
