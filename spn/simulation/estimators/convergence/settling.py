@@ -71,7 +71,7 @@ class SettlingCheck:
         """
         size = math.ceil(length / streams[0].batch)
         count = min(len(s.rows) for s in streams) // size - 1
-        if count < 3 or len(streams) < 2:
+        if count < 2 or len(streams) < 2:
             return
         runs = [np.array(s.rows[size : size * (count + 1)]) for s in streams]
         totals = np.array([regroup(run, count) for run in runs])
