@@ -180,7 +180,7 @@ def test_undefined_ratio_is_nan_and_serialisable():
     b.timed("t", "a", "a", rate=1)
     b.timed("lose", "never", "never", rate=1)
     result = solve(model(b, s=Sojourn("a"), lost=Sojourn("never")))
-    assert math.isnan(result["lost"]) and result["s"] == 1
+    assert math.isnan(result["lost"]) and result["s"] == math.inf
     assert json.loads(json.dumps(result.to_dict()))["measures"]["lost"]["value"] == "nan"
 
 
