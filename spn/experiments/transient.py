@@ -87,7 +87,7 @@ def transient(
         have a value at a time. Quotients of results are included only on request, because most of
         them apply Little's law, which holds only in the long run.
         A measure without a value at a time, such as a utilisation or a delay, can also be named.
-        All named measures are then simulated from 0 up to each ``horizon``, in 200 runs by default.
+        All named measures are then simulated from 0 up to each ``horizon``, in at least 200 runs.
     points : int, optional
         Number of equally spaced times, including 0 and `until`. The default is 41, or 10 horizons.
     method, **options
