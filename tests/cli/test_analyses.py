@@ -117,7 +117,11 @@ def test_compare_prints_its_measures_once_and_before_any_proof(spn, monkeypatch)
 @pytest.mark.parametrize(
     ("limit", "code", "sentence"),
     [
-        ("0.45/s", 0, "The smallest value of room that meets `rate >= 0.45/s` is 3, of the 4 values"),
+        (
+            "0.45/s",
+            0,
+            "The smallest value of room that meets `rate >= 0.45/s` is 3, of the 4 values",
+        ),
         ("0.49/s", 1, "The nearest is room = 4, where `rate` is 0.4839/s."),
     ],
 )
