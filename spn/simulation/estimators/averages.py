@@ -67,8 +67,8 @@ MAX_THRESHOLDS = 8  # that a run observes; each slows it down a little
 # replication's ratio estimate small, which averaging many replications would not reduce.
 LENGTH_MARGIN = 4
 # The runs that check them then continue, for this share of the firings of all replications. With
-# the 900 replications of an irreversible choice, they become about 13 times as long as one.
-CHECK_SHARE = 0.05
+# the 900 replications of an irreversible choice, they become 11 times as long as one.
+CHECK_SHARE = 0.04
 # Two means of staleness disagree if their intervals at this level are further apart than the
 # tolerance, which allows for the gradients that are under way at the ends of a run.
 CHECK_CONFIDENCE = 1 - 1e-6

@@ -641,19 +641,20 @@ def until_settled(
         return np.array([engine.time - time, *engine.totals() - before])
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        if settle(engine):
-            late = early = engine.rates()
-        elif (first := measure(engine, length // 2)) is None or (
-            second := measure(engine, length - length // 2)
-        ) is None:
-            late = engine.rates()
-            early = engine.totals() / engine.time if engine.time else late
-        else:
-            end = _final_state(classes, engine.marking, absorbed=False)
-            change = second[1:] / second[0] - first[1:] / first[0]
-            return (first + second) / (first + second)[0], replace(end, change=change)
-        end = _final_state(classes, engine.marking, absorbed=True)
-        return np.array([1.0, *late]), replace(end, change=late - early)
+        change = None
+        if not settle(engine):
+            first = measure(engine, length // 2)
+            second = None if first is None else measure(engine, length - length // 2)
+            if first is not None and second is not None:
+                whole = first + second
+                change = second[1:] / second[0] - first[1:] / first[0]
+                return whole / whole[0], _final_state(
+                    classes, engine.marking, change, absorbed=False
+                )
+            if engine.time:
+                change = engine.rates() - engine.totals() / engine.time
+        end = _final_state(classes, engine.marking, change, absorbed=True)
+        return np.array([1.0, *engine.rates()]), end
 
     return replicate
 
@@ -663,15 +664,19 @@ def _class_of(classes: Sequence[ClosedClass], marking: Marking) -> int | None:
 
 
 def _final_state(
-    classes: Sequence[ClosedClass] | None, marking: Marking, *, absorbed: bool
+    classes: Sequence[ClosedClass] | None,
+    marking: Marking,
+    change: Floats | None,
+    *,
+    absorbed: bool,
 ) -> FinalState:
     """Describe the end of a replication. Those with equal keys are reported as one class."""
+    key: object = ("still", marking) if absorbed else "recurrent"
+    size = int(absorbed)
     if classes is not None and (index := _class_of(classes, marking)) is not None:
+        key = index
         size = 1 if absorbed else len(classes[index].markings)
-        return FinalState(key=index, marking=marking, absorbed=absorbed, size=size)
-    if absorbed:
-        return FinalState(key=("still", marking), marking=marking, absorbed=True, size=1)
-    return FinalState(key="recurrent", marking=marking, absorbed=False, size=0)
+    return FinalState(key=key, marking=marking, absorbed=absorbed, size=size, change=change)
 
 
 def collect(
