@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
+import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 import spn
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Net
+from spn.viz.diagram.graphviz import render
 from tests.viz.cluster import cluster
 
 
@@ -55,3 +57,16 @@ def test_latex_takes_the_picture(tmp_path: Path) -> None:
     command = ["pdflatex", "-interaction=nonstopmode", "-halt-on-error", "paper.tex"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False, timeout=120)
     assert done.returncode == 0, done.stdout.decode(errors="replace")[-2000:]
+
+
+ODD_NAMES = r"\N &lt; <b>", "**bold** _it_ $$x$$", "%%{init}%% fa:fa-car [a](b)"
+ODD_NET = "place `{0}` = 1, `{1}` timed `{2}` : `{0}` -> `{1}` ~ det(1 s)".format(*ODD_NAMES)
+
+
+@pytest.mark.parametrize("describe", [lambda model: model, spn.states])
+def test_names_stay_text_in_dot_and_mermaid(describe):
+    drawing = spn.draw(describe(spn.parse(ODD_NET)))
+    svg = ET.fromstring(render(drawing.dot, "svg"))
+    shown = " ".join(text.text for text in svg.iter("{http://www.w3.org/2000/svg}text"))
+    assert all(name in shown for name in ODD_NAMES)
+    assert not re.search(r"\*|_it|it_|\$|%%|fa:|\]\(|<b>|\\N", drawing.mermaid)

@@ -12,10 +12,10 @@ replaced by cells sized by :mod:`spn.viz.diagram.metrics`, so the result is inde
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from html import escape
-from typing import Final
+from typing import Final, cast
 
 import graphviz
 
@@ -189,8 +189,8 @@ class _GraphBuilder:
         if self.blank and len(self.diagram.nodes) > MAX_UNPACKED_NODES and not has_labels:
             graph.graph_attr.update(pack="20", packmode="array")
         if self.diagram.footnotes and not self.blank:
-            texts = [graphviz.escape(footnote.text) for footnote in self.diagram.footnotes]
-            graph.graph_attr.update(label=r"\n".join(texts), fontsize="8", fontname="Helvetica")
+            texts = [footnote.text for footnote in self.diagram.footnotes]
+            graph.graph_attr.update(label=format_lines(texts), fontsize="8", fontname="Helvetica")
         self._add_nodes(graph, ())
         for n, line in enumerate(self.diagram.lines):
             self._add_arc(graph, line, n)
@@ -301,7 +301,7 @@ class _GraphBuilder:
             label = f"<{_rows(_spacer(*measure_text(line.label.splitlines(), ARC_SIZE)))}>"
             attributes["id"] = str(n)
         else:
-            label = graphviz.nohtml(graphviz.escape(line.label).replace("\n", r"\n"))
+            label = format_lines(line.label.split("\n"))
             attributes["style"] = "dashed" if line.kind is ArcKind.TEST else None
             if line.is_added:
                 attributes["color"] = self.theme.colour("added")
@@ -319,7 +319,14 @@ def _spacer(width: int, height: int) -> str:
 
 
 def _escape(text: str) -> str:
-    return escape(text, quote=True) or " "
+    r"""Escape a text for an HTML-like label, in which Graphviz would also expand ``\N``."""
+    return escape(text, quote=True).replace("\\", "\\\\") or " "
+
+
+def format_lines(lines: Iterable[str]) -> str:
+    """Return a plain label. Graphviz would expand backslashes and entities such as ``&lt;`` in it."""
+    text = r"\n".join(graphviz.escape(line.replace("&", "&amp;")) for line in lines)
+    return cast(str, graphviz.nohtml(text))
 
 
 def _format_tokens(node: Node, ink: str) -> str:
@@ -330,7 +337,7 @@ def _format_tokens(node: Node, ink: str) -> str:
     )
     inside = str(node.tokens or "")
     if node.marking:
-        inside = f'<FONT POINT-SIZE="{NOTE_SIZE - 1:g}">{escape(node.marking)}</FONT>'
+        inside = f'<FONT POINT-SIZE="{NOTE_SIZE - 1:g}">{_escape(node.marking)}</FONT>'
     elif node.tokens in DOT_ROWS:
         dots = _rows(
             *(f"<TD>{_TABLE}<TR>{dot * n}</TR></TABLE></TD>" for n in DOT_ROWS[node.tokens])

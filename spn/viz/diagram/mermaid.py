@@ -5,6 +5,7 @@ Mermaid has no Petri net shapes, so transitions are plain boxes and tokens are a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -16,14 +17,15 @@ from spn.viz.theme import LIGHT, Theme
 _ARROWS: Final = {ArcKind.TEST: "-.->", ArcKind.INHIBITOR: "--o", ArcKind.FLUSH: "==>"}
 _SPECIAL: Final = {
     "\n": "<br/>",
-    "#": "#35;",
     '"': "#quot;",
     "<": "#lt;",
     ">": "#gt;",
     "&": "#amp;",
-    "`": "#96;",
-    "\\": "#92;",
 }
+# Besides these characters: Markdown's emphasis, links and lists, formulas, directives and icons.
+_SYNTAX: Final = re.compile(
+    r"""[\n#"<>&`\\*$~]|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(|%(?=%)|:(?=fa-)|^[-+](?= )|(?<=\d)[.)](?= )"""
+)
 
 
 def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
@@ -88,4 +90,4 @@ def _arc(line: Line) -> str:
 
 def escape_mermaid(text: str) -> str:
     """Escape Mermaid's special characters."""
-    return "".join(_SPECIAL.get(c, c) for c in text)
+    return _SYNTAX.sub(lambda match: _SPECIAL.get(match[0], f"#{ord(match[0])};"), text)

@@ -20,7 +20,7 @@ from spn.core.formatting import count, marking_text
 from spn.core.immutable import immutable
 from spn.statespace.components import closed, strong_components
 from spn.statespace.states import States
-from spn.viz.diagram.dot import NOTE_SIZE, measure_text, themed_graph
+from spn.viz.diagram.dot import NOTE_SIZE, format_lines, measure_text, themed_graph
 from spn.viz.diagram.layout import Positions, run_graphviz
 from spn.viz.diagram.mermaid import escape_mermaid
 from spn.viz.diagram.metrics import LINE_HEIGHT
@@ -187,7 +187,7 @@ def states_graphviz(
             inches = [f"{points / 72:.4f}" for points in _size(node)]
             dot.node(f"n{n}", "", fixedsize="true", width=inches[0], height=inches[1])
         else:
-            label = graphviz.nohtml("\\n".join(map(graphviz.escape, (*node.notes, *node.lines))))
+            label = format_lines((*node.notes, *node.lines))
             fill = theme.colour(_fill(node))
             dot.node(f"n{n}", label, fillcolor=fill, penwidth="2" if node.initial else None)
     for n, arc in enumerate(graph.arcs):
@@ -201,7 +201,7 @@ def states_graphviz(
             )
             dot.edge(tail, head, spacer, arrowhead="none", id=str(n))
         else:
-            dot.edge(tail, head, graphviz.escape(arc.label))
+            dot.edge(tail, head, format_lines([arc.label]))
     return dot
 
 
