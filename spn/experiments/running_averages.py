@@ -10,13 +10,15 @@ from spn.core.errors import require
 from spn.core.measure import Delay, Measure
 from spn.core.model import Model
 from spn.core.note import Note
+from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.simulation.run import resolve_seed
 from spn.solvers import solve
 
 POINTS = 10  # Each needs a simulation of its own.
-REPLICATIONS = 200  # in each of these simulations, unless a precision is given
+REPLICATIONS = (200, 2_000, 20_000)  # tried in turn, since a short horizon holds few events
+CHEAP = 50_000  # firings of a simulation that may be repeated with more replications
 EXPLANATION = "each point is the average from time 0, since there is no value at an instant"
 
 
@@ -35,14 +37,11 @@ def average_up_to(
     """Simulate some measures up to equally spaced horizons. `options` are those of `solve`."""
     require("checkpoint" not in options, "checkpoint", "left out", options.get("checkpoint"))
     model = replace(model, measures=tuple(measures), properties=(), sweeps=())
-    if not options.keys() & {"precision", "absolute"}:
-        options.setdefault("replications", REPLICATIONS)
     options["seed"] = resolve_seed(options.get("seed"), None)
     count = points or POINTS
     rows = []
-    for k in range(1, count + 1):
-        horizon = until * k / count
-        result = solve(model, horizon=horizon, **options)
+    for horizon in (until * k / count for k in range(1, count + 1)):
+        result = _simulate(model, horizon=horizon, **options)
         rows.append(Row({"horizon": horizon}, result))
         if result.interrupted:
             break
@@ -52,3 +51,14 @@ def average_up_to(
         seed=options["seed"],
         interrupted=result.interrupted,
     )
+
+
+def _simulate(model: Model, **options: Any) -> Result:
+    if options.keys() & {"precision", "absolute", "replications"}:
+        return solve(model, **options)
+    # A target would make each point of a constant curve run until its time limit.
+    for replications in REPLICATIONS:
+        result = solve(model, replications=replications, **options)
+        if result.converged or result.interrupted or result.details.get("firings", 0) > CHEAP:
+            break
+    return result

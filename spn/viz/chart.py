@@ -9,6 +9,9 @@ from spn.core.formatting import estimate, number
 from spn.core.immutable import immutable
 from spn.core.table import Align, Column, Table
 
+NO_RESULT = "no result"
+NO_INTERVAL = "no interval"
+
 Kind = Literal[
     "line",
     "step",
@@ -17,6 +20,7 @@ Kind = Literal[
     "points",
     "band",
     "ideal",
+    "limit",
     "bars",
     "spans",
     "measured",
@@ -30,7 +34,8 @@ class Axis:
     """An axis whose ``title`` includes the unit, as in ``steps [1/s]``.
 
     ``whole`` restricts ticks to integers. The limits ``low`` and ``high`` default to the data
-    range. On a map, ``ticks`` names the positions 0, 1, 2 and so on.
+    range. On a map, ``ticks`` names the positions 0, 1, 2 and so on. With a ``focus`` of a centre
+    and a width, the axis is linear near that centre and logarithmic further away.
     """
 
     title: str
@@ -39,6 +44,7 @@ class Axis:
     whole: bool = False
     low: float | None = None
     high: float | None = None
+    focus: tuple[float, float] | None = None
 
 
 @immutable(kw_only=True)
@@ -48,13 +54,16 @@ class Series:
     Attributes
     ----------
     low, high : tuple of float
-        Interval bounds per point (NaN for exact values), or empty.
+        Interval bounds per point (NaN for exact values, infinite if unknown), or empty.
+    gaps : tuple of str
+        For each point whose ``y`` is NaN, a word such as "infinite" that says why. May be empty.
     labels, left, right : tuple
         If ``x`` is a measure, the setting of each point and the interval bounds of ``x``.
     kind : str
         "line" (markers and an interval band), "measured" (large markers),
         "curve", "step", "points", "band" (from ``low`` to
-        ``high``), "ideal" (dashed reference line), "bars" (``x`` holds category indices),
+        ``high``), "ideal" (dashed reference line), "limit" (such a line with its name on it),
+        "bars" (``x`` holds category indices),
         "cumulative" (a distribution function), "cells" (positions on a map, with ``labels``) or
         "rings" (around points of other series).
     colour : int, optional
@@ -68,6 +77,7 @@ class Series:
     y: tuple[float, ...]
     low: tuple[float, ...] = ()
     high: tuple[float, ...] = ()
+    gaps: tuple[str, ...] = ()
     labels: tuple[str, ...] = ()
     left: tuple[float, ...] = ()
     right: tuple[float, ...] = ()
@@ -86,6 +96,14 @@ class Series:
     def estimated(self, i: int) -> bool:
         """Whether a point has an interval."""
         return bool(self.low) and not math.isnan(self.low[i])
+
+    def is_unbounded(self, i: int) -> bool:
+        """Whether a point is an estimate whose error has no bound."""
+        return self.estimated(i) and math.isinf(self.high[i] - self.low[i])
+
+    def name_gap(self, i: int) -> str:
+        """Return what a table shows instead of a missing value."""
+        return self.gaps[i] if self.gaps else NO_RESULT
 
 
 @immutable(kw_only=True)
@@ -136,14 +154,14 @@ def table(chart: Chart) -> Table:
         headings = chart.x.title, chart.y.title, "best", "lead"
         return Table(tuple(map(Column, headings)), cells_of_map, chart.title)
     if points := tuple(
-        (s.name, label, number(x, 4), y)
+        (s.name, label, NO_RESULT if math.isnan(x) else number(x, 4), y)
         for s in chart.series
         if s.labels
         for label, x, y in zip(s.labels, s.x, _cells(s), strict=True)
     ):
         names = "", "setting", chart.x.title, chart.y.title
         return Table(tuple(map(Column, names)), points, chart.title)
-    series = [s for s in chart.series if s.kind not in ("ideal", "rings")]
+    series = [s for s in chart.series if s.kind not in ("ideal", "limit", "rings")]
     keys = list(dict.fromkeys(x for s in series for x in s.x))
     if not chart.categories:
         keys.sort()
@@ -156,9 +174,12 @@ def table(chart: Chart) -> Table:
         )
         for x in keys
     )
-    return Table(
-        (head, *(Column(s.name or chart.y.title, Align.RIGHT) for s in series)), rows, chart.title
-    )
+    titles = [_name_column(chart, s) if series[1:] else chart.y.title for s in series]
+    return Table((head, *(Column(title, Align.RIGHT) for title in titles)), rows, chart.title)
+
+
+def _name_column(chart: Chart, s: Series) -> str:
+    return ": ".join(filter(None, (s.name, chart.y.title)))
 
 
 def tooltips(chart: Chart) -> list[dict[str, Any]]:
@@ -167,7 +188,7 @@ def tooltips(chart: Chart) -> list[dict[str, Any]]:
     for s in chart.series:
         cells = _cells(s)
         tips = [
-            f"{s.name or chart.y.title}: {cells[i]} at {chart.x.title} = {number(s.x[i])}"
+            f"{_name_column(chart, s)} = {cells[i]} at {chart.x.title} = {number(s.x[i])}"
             for i in s.marked()
         ]
         result.append({"name": s.name, "tips": tips})
@@ -181,6 +202,10 @@ def _cells(s: Series) -> list[str]:
 
 
 def _format_point(s: Series, i: int) -> str:
+    if math.isnan(s.y[i]):
+        return s.name_gap(i)
+    if s.is_unbounded(i):
+        return f"{number(s.y[i], 5)} ({NO_INTERVAL})"
     if not s.estimated(i):
         return estimate(s.y[i], None, _count_digits(s.y))[0]
     half_width = (s.high[i] - s.low[i]) / 2

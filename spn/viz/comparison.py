@@ -22,7 +22,9 @@ SHOWN_SHARE = 0.999  # The axis ends where every curve has reached this share.
 LIMIT_COLOUR = 6
 MEETS_COLOUR = 2
 ANSWER_COLOUR = 4
-ZOOM = 4  # An axis that is cut reaches this many times as far as its limit.
+MAX_LINEAR_REACH = (
+    12  # times as far as a limit; a linear axis would hide the limit of a longer curve
+)
 
 
 def list_maps(table: ResultTable) -> list[Chart]:
@@ -144,7 +146,10 @@ def mark_line_chart(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
     for _, curve in replace(table, rows=tuple(rows)).along(x):
         for line in _list_limits(table, y, [(row[x] / factor, row) for row in curve]):
             marks.setdefault((line.name, frozenset(line.y)), line)
-    series = list(marks.values())
+    series = [replace(line, kind="limit") for line in marks.values()]
+    curves = chart.series
+    if len(curves) == 1:  # The axis says what it is.
+        curves = (replace(curves[0], name=""),)
 
     def locate(name: str, chosen: Sequence[Row], **style: Any) -> None:
         values = [row[y] / table.measures[y].unit_factor for row in chosen]
@@ -170,25 +175,24 @@ def mark_line_chart(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
         series.append(
             Series(name=name, x=(edge,), y=(height,), kind="measured", colour=ANSWER_COLOUR)
         )
-    return replace(chart, y=_zoom_in(table, chart.y, rows, y), series=(*chart.series, *series))
+    return replace(chart, y=_focus(table, chart.y, rows, y), series=(*curves, *series))
 
 
-def _zoom_in(table: ResultTable, axis: Axis, rows: Sequence[Row], y: str) -> Axis:
-    """Cut off values and intervals that are far away, if they would hide a limit such as 0.1 % or 99.99 %."""
+def _focus(table: ResultTable, axis: Axis, rows: Sequence[Row], y: str) -> Axis:
+    """Compress values that are far away, if they would hide a limit such as 0.1 % or 99.99 %."""
     findings = (x for row in rows for x in row.findings.values() if x["measure"] == y)
     limits = [limit for finding in findings for limit in finding["limits"]]
     if axis.log or not limits:
         return axis
     first = table.measures[y]
     origin = 1.0 if first.unit in ("", "%") and 0.9 <= min(limits) <= max(limits) < 1 else 0.0
-    ringed = (row[y] for row in rows if row.meets is not False)
-    kept = [*limits, *filter(math.isfinite, ringed)]
-    reach = ZOOM * max(abs(value - origin) for value in kept)
+    nearest = min((abs(limit - origin) for limit in limits if limit != origin), default=math.inf)
     ends = (end for row in rows for end in (row.measures[y].low, row.measures[y].high))
-    if not (reach and any(3 * reach < abs(end - origin) < math.inf for end in ends)):
+    if not any(MAX_LINEAR_REACH * nearest < abs(end - origin) < math.inf for end in ends):
         return axis
-    low, high = (origin - reach, origin) if origin else (min(0.0, *kept), reach)
-    return replace(axis, low=low / first.unit_factor, high=high / first.unit_factor)
+    # The small addend keeps a limit such as 100 % - 99.99 % at its own power of ten.
+    width = 10.0 ** math.floor(math.log10(nearest / first.unit_factor) + 1e-9)
+    return replace(axis, focus=(origin / first.unit_factor, width))
 
 
 def mark_bar_chart(table: ResultTable, chart: Chart, rows: Sequence[Row], y: str) -> Chart:

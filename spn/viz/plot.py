@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error, suggest
-from spn.core.expr.dimensions import TIME
+from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.files import StrPath, write
 from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
@@ -40,7 +40,7 @@ from spn.core.keywords import list_names
 from spn.core.note import GROWTH_KINDS
 from spn.core.result import MIN_SHORTFALL, ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
-from spn.viz.chart import Axis, Chart, Series
+from spn.viz.chart import NO_RESULT, Axis, Chart, Series
 from spn.viz.comparison import (
     list_limited,
     list_maps,
@@ -67,7 +67,7 @@ TIME_BINS: Final = 1000  # bins for downsampling a trajectory
 MAX_SERIES: Final = 7  # places in a trajectory by default; more colours are hard to tell apart
 MAX_CHARTS: Final = 12  # measures that are plotted by default, each in its own panel
 MAX_TICK_LABEL: Final = 5  # characters; longer names could collide, so they get horizontal bars
-PARTIAL: Final = "Partial results: the analysis was interrupted"
+PARTIAL: Final = "Partial results: the analysis did not finish"
 
 
 @immutable(slots=False, repr=False, enforced=True)
@@ -139,7 +139,7 @@ def plot(
 
     Exact values have filled markers, and estimates hollow ones with a band for their interval. The
     range in which the net has no steady state is shaded. Other points that failed or have no finite
-    interval are crosses on the axis. A coordinate that is not numeric gives a bar chart.
+    value are crosses on the axis. A coordinate that is not numeric gives a bar chart.
     Without `x`, `y` and `measured`, a prediction or a plan gives the
     chart that its command writes, a comparison of models over two parameters gives a map of the best
     one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the
@@ -160,7 +160,7 @@ def plot(
     measured : iterable of (x, y), or mapping of such, optional
         Observations of the first measure, in base units. A key that names a line takes its colour.
     title : str, optional
-        Title of the figure, or of the first of `ax`. If the table was interrupted, a line is added
+        Title of the figure, or of the first of `ax`. If the analysis did not finish, a line is added
         that calls the results partial.
     ax : matplotlib.axes.Axes or array of them, optional
         Where to draw, one for each panel. By default a new figure is made, without pyplot.
@@ -190,7 +190,7 @@ def plot(
             charts = table_charts(table, x, names, measured)
         else:
             charts = _default_charts(table)
-        if table.interrupted:
+        if table.interrupted or not table.complete:
             title = f"{title}\n{PARTIAL}".strip()
     elif hasattr(table, "times") and x is None and not measured:
         charts = (trajectory_chart(table, names),)
@@ -314,15 +314,21 @@ def _estimate_series(
     an error for it.
     """
     missing = Estimate(value=math.nan)
-    estimates = [row.measures.get(y, missing) for row in rows]
-    estimates = [missing if math.isinf(e.value) else e for e in estimates]
-    # A value without a bound on its error may be far off, and would dwarf the others.
-    if any(e.half_width != math.inf for e in estimates):
-        estimates = [missing if e.half_width == math.inf else e for e in estimates]
+    computed = [row.measures.get(y, missing) for row in rows]
+    # A provisional value without a bound on its error may be far off, and would dwarf the others.
+    is_unknown = [e.is_provisional and not math.isfinite(e.high) for e in computed]
+    estimates = [
+        missing if math.isinf(e.value) or (unknown and not all(is_unknown)) else e
+        for e, unknown in zip(computed, is_unknown, strict=True)
+    ]
+    gaps = tuple(
+        "infinite" if math.isinf(e.value) else "unknown" if unknown else NO_RESULT
+        for e, unknown in zip(computed, is_unknown, strict=True)
+    )
     ends = [(e.low, e.high) if e.cells()[1] else (math.nan, math.nan) for e in estimates]
     low, high = (tuple(end / factor for end in side) for side in zip(*ends, strict=True))
     values = tuple(e.value / factor for e in estimates)
-    return Series(name=name, x=tuple(x), y=values, low=low, high=high)
+    return Series(name=name, x=tuple(x), y=values, low=low, high=high, gaps=gaps)
 
 
 def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> Chart:
@@ -425,12 +431,12 @@ def _bar_charts(table: ResultTable, x: str, y: str) -> Iterator[Chart]:
             categories=labels,
             flat=max(map(len, labels)) > MAX_TICK_LABEL and not bins,
             is_binned=bool(bins),
-            edges=_format_edges(bins),
+            edges=format_edges(bins),
         )
         yield mark_bar_chart(table, chart, rows, y)
 
 
-def _format_edges(bins: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
+def format_edges(bins: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
     """Return the ends of a histogram's bins in few digits, or nothing if its bars are single values."""
     if any(b["single"] for b in bins) or not bins:
         return ()
@@ -471,7 +477,7 @@ def trajectory_chart(history: History, places: Sequence[str] | None = None) -> C
         places = [
             history.places[i] for i in sorted(np.argsort(-changes, kind="stable")[:MAX_SERIES])
         ]
-    unit, factor = common_unit([history.time], TIME)
+    unit, factor = common_unit([history.time], NUMBER if history.unitless else TIME)
     series = []
     for place in places:
         times, tokens = history.tokens(place)
@@ -487,7 +493,7 @@ def trajectory_chart(history: History, places: Sequence[str] | None = None) -> C
     title = f"one run of {history.model}, seed {history.seed}"
     return Chart(
         title=title,
-        x=Axis(title=f"time [{unit}]", low=0.0),
+        x=Axis(title=label_with_unit("time", unit), low=0.0),
         y=Axis(title="tokens", whole=True),
         series=tuple(series),
     )

@@ -2,8 +2,8 @@
 
 Series use the colour-blind-safe Okabe-Ito palette with distinct markers or hatching. Exact values
 have filled markers; estimates have hollow markers and an interval band. Curves of one colour differ
-in their dashes. A legend is below its axes, where it cannot cover data. SVG groups are named
-``series-N``, ``targets-N`` and ``legend-N`` for the script of the HTML report.
+in their dashes. SVG groups are named ``series-N``, ``targets-N`` and ``legend-N`` for the script of
+the HTML report.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise, product
-from textwrap import fill
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import numpy as np
@@ -25,6 +24,15 @@ from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.fonts import families
+from spn.viz.legends import (
+    LEGEND_SIZE,
+    MISSING,
+    UNBOUNDED_FILL,
+    add_legend,
+    add_legends,
+    escape_math,
+    label_series,
+)
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -37,8 +45,6 @@ MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
 HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
 # Lengths of strokes and gaps, in line widths. Further patterns have a dash and ever more dots.
 DASHES: Final = ((), (4, 2), (1, 1.5), (6, 2, 1, 2))
-MISSING: Final = "x"  # marks a point without a finite value on the axis
-LEGEND_SIZE: Final = 9  # points
 MAX_LABELLED_COLUMNS: Final = 8  # of a map; narrower cells have no room for their lead
 MAX_COLUMNS: Final = 3  # charts in a row
 CORNERS: Final = ((5, -4), (-5, 4), (5, 4), (-5, -4), (5, -14), (-5, 14))  # of labels, in points
@@ -86,14 +92,12 @@ def open_figure(charts: Sequence[Chart], title: str = "", scale: float = 1) -> I
         for axes, chart in zip(panels, charts, strict=False):
             _draw(axes, chart)
             if len(charts) > 1 or chart.x.ticks:  # No axis of a map names its measure.
-                axes.set_title(_escape_math(chart.title), fontsize=10)
+                axes.set_title(escape_math(chart.title), fontsize=10)
         for axes in panels[len(charts) :]:
             axes.remove()
-        heights = list(map(_add_legend, figure.axes, charts))
-        added = sum(max(heights[k : k + n_columns]) for k in range(0, len(charts), n_columns))
-        figure.set_figheight(figure.get_figheight() + added / figure.dpi)
+        add_legends(figure, charts, n_columns)
         if title:
-            figure.suptitle(_escape_math(title), fontsize=10)
+            figure.suptitle(escape_math(title), fontsize=10)
         yield figure
 
 
@@ -110,14 +114,14 @@ def draw_on_axes(axes: Axes, chart: Chart, title: str = "") -> None:
     _draw(axes, replace(chart, x=x, y=y, series=tuple(series)))
     earlier = axes.get_legend()
     reserved = earlier.get_window_extent().height if earlier and earlier.get_gid() == "below" else 0
-    needed = _add_legend(axes, chart) - reserved
+    needed = add_legend(axes, chart) - reserved
     if needed and not axes.figure.figure.get_layout_engine():
         # Nothing else makes room for the legend, so the axes give it up, as for a colour bar.
         box = axes.get_position()
         axes.set_position(box.shrunk(1, max(0.3, 1 - needed / axes.bbox.height)).anchored("N", box))
         axes.set_in_layout(True)
     if title:
-        axes.set_title(_escape_math(title))
+        axes.set_title(escape_math(title))
 
 
 def _texts(charts: Sequence[Chart], title: str) -> Iterator[str]:
@@ -148,11 +152,6 @@ def figure_bytes(figure: Figure, form: str) -> bytes:
     with rc_context({"pdf.fonttype": 42}):  # TrueType, since publishers reject Type 3 fonts
         figure.savefig(buffer, format=form, dpi=160, metadata=dates.get(form))
     return buffer.getvalue()
-
-
-def _escape_math(text: str) -> str:
-    """Escape dollar signs, which matplotlib would interpret as mathtext."""
-    return text.replace("$", r"\$")
 
 
 def _draw(axes: Axes, chart: Chart) -> None:
@@ -189,6 +188,7 @@ def _draw(axes: Axes, chart: Chart) -> None:
         _configure_axis(axes, axis, side)
     if any(s.labels for s in chart.series) and not chart.x.ticks:
         _label_points(axes, chart)
+    _label_limits(axes, chart)
 
 
 def _choose_patterns(chart: Chart) -> list[int]:
@@ -199,6 +199,9 @@ def _choose_patterns(chart: Chart) -> list[int]:
         pattern, colour = divmod(chart.colours[i], len(COLOURS))
         if s.kind == "cumulative":  # These overlap on their way to 1, so colour is not enough.
             pattern += i % len(DASHES)
+        elif s.kind == "limit":
+            patterns.append(1)
+            continue
         elif s.kind == "ideal" and s.colour is None:
             pattern = 1
             colour = -1
@@ -243,7 +246,7 @@ def _draw_map(axes: Axes, chart: Chart) -> None:
             color=to_rgba(COLOURS[colour % len(COLOURS)], 0.6),
             hatch=_get_symbol(HATCHES, colour),
             edgecolor="white",
-            label=_escape_math(s.name),
+            label=label_series(s),
         )
         for k, bar in enumerate(bars):
             bar.set_gid(f"series-{i}.{k}")
@@ -256,8 +259,8 @@ def _draw_map(axes: Axes, chart: Chart) -> None:
             continue
         box = {"facecolor": "white", "edgecolor": "none", "alpha": 0.8, "pad": 1.5}
         axes.text(x, y, text, ha="center", va="center", fontsize=8, bbox=box)
-    axes.set_xticks(range(len(chart.x.ticks)), map(_escape_math, chart.x.ticks))
-    axes.set_yticks(range(len(chart.y.ticks)), map(_escape_math, chart.y.ticks))
+    axes.set_xticks(range(len(chart.x.ticks)), map(escape_math, chart.x.ticks))
+    axes.set_yticks(range(len(chart.y.ticks)), map(escape_math, chart.y.ticks))
     axes.set(xlim=(-0.5, len(chart.x.ticks) - 0.5), ylim=(-0.5, len(chart.y.ticks) - 0.5))
     axes.grid(visible=False)
 
@@ -285,21 +288,55 @@ def _label_points(axes: Axes, chart: Chart) -> None:
         colour = COLOURS[chart.colours[i] % len(COLOURS)]
         for k in s.marked():
             text = axes.annotate(
-                _escape_math(s.labels[k]), (s.x[k], s.y[k]), CORNERS[0], textcoords="offset points"
+                escape_math(s.labels[k]), (s.x[k], s.y[k]), CORNERS[0], textcoords="offset points"
             )
             text.set(color=colour, fontsize=8, gid=f"series-{i}.0.{k}")
             place(text, min(CORNERS, key=partial(place, text)))
             taken.append(text.get_window_extent())
 
 
+def _label_limits(axes: Axes, chart: Chart) -> None:
+    """Write each limit along its line, where it covers the least."""
+    limits = [s for s in chart.series if s.kind == "limit" and s.name]
+    if not limits:
+        return
+    axes.autoscale_view()
+    paths = [axes.transData.transform_path(line.get_path()) for line in axes.lines]
+    taken: list[Bbox] = []
+
+    def place(text: Annotation, s: Series, spot: tuple[int, int]) -> tuple[int, bool, int]:
+        """Move a label to an end of its line and to one side, and return what speaks against that."""
+        end, side = spot
+        text.xy = s.x[end], s.y[end]
+        text.set(
+            position=(0, 3 * side),
+            ha="right" if end else "left",
+            va="bottom" if side > 0 else "top",
+        )
+        box = text.get_window_extent()
+        near = box.expanded(1.2, 1).translated(0, side)
+        is_outside = box.y0 < axes.bbox.y0 or box.y1 > axes.bbox.y1
+        crossed = sum(path.intersects_bbox(near, filled=False) for path in paths)
+        return box.count_overlaps(taken), is_outside, crossed
+
+    for s in limits:
+        name = escape_math(s.name.replace("<=", "≤").replace(">=", "≥").replace("`", ""))
+        text = axes.annotate(name, (0, 0), (0, 0), textcoords="offset points", size=LEGEND_SIZE)
+        veil = {"facecolor": "white", "edgecolor": "none", "alpha": 0.7, "pad": 0.5}
+        text.set(in_layout=False, annotation_clip=False, bbox=veil, zorder=1.8)
+        place(text, s, min(product((-1, 0), (1, -1)), key=partial(place, text, s)))
+        taken.append(text.get_window_extent())
+
+
 def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
     colour = COLOURS[i % len(COLOURS)]
     marker = _get_symbol(MARKERS, i)
     style = _get_line_style(pattern)
-    name = _escape_math(s.name) or "_"
+    name = label_series(s)
     match s.kind:
-        case "ideal":
+        case "ideal" | "limit":
             colour = GREY if s.colour is None else colour
+            name = "_" if s.kind == "limit" else name  # Its name is written along it.
             axes.plot(s.x, s.y, color=colour, linestyle=style, linewidth=1, zorder=1.5, label=name)
         case "band":
             axes.fill_between(
@@ -377,8 +414,13 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
             zorder=4,
         )
     x, y = np.array([s.x, s.y])
-    is_estimate = np.array([s.estimated(i) for i in range(len(x))])
-    axes.plot(x[~is_estimate], y[~is_estimate], marker, color=colour, zorder=3)
+    is_unbounded = np.array([s.is_unbounded(i) for i in range(len(x))], dtype=bool)
+    is_estimate = np.array([s.estimated(i) for i in range(len(x))], dtype=bool) & ~is_unbounded
+    is_exact = ~(is_estimate | is_unbounded)
+    axes.plot(x[is_exact], y[is_exact], marker, color=colour, zorder=3)
+    if is_unbounded.any():
+        half: dict[str, Any] = {"fillstyle": UNBOUNDED_FILL, "markerfacecoloralt": "white"}
+        axes.plot(x[is_unbounded], y[is_unbounded], marker, color=colour, zorder=3, **half)
     if is_estimate.any():
         axes.errorbar(
             x[is_estimate],
@@ -419,7 +461,9 @@ def _bars(axes: Axes, chart: Chart) -> None:
             # Communication overlaps the other work of its lane, so it gets a strip below that.
             shift, height = (0.3, 0.2) if s.name == "communication" else (-0.1, 0.55)
             lanes = [x + shift for x in s.x]
-            axes.barh(lanes, s.y, height, left=s.low, color=COLOURS[s.colour or 0], label=s.name)
+            axes.barh(
+                lanes, s.y, height, left=s.low, color=COLOURS[s.colour or 0], label=label_series(s)
+            )
             continue
         offset = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * width
         at = [x + offset + (chart.origin or 0) for x in s.x]
@@ -427,7 +471,7 @@ def _bars(axes: Axes, chart: Chart) -> None:
         style = {
             "color": COLOURS[(n_earlier + i) % len(COLOURS)],
             "alpha": 0.6 if n_earlier else None,
-            "label": _escape_math(s.name) or "_",
+            "label": label_series(s),
             "edgecolor": "white",
             "linewidth": 0.5,
         }
@@ -439,12 +483,13 @@ def _bars(axes: Axes, chart: Chart) -> None:
             **{towards: [base[int(x)] for x in s.x]},
             **style,
         )
-        for position, value in zip(at, s.y, strict=True):
+        for k, (position, value) in enumerate(zip(at, s.y, strict=True)):
             if not (math.isfinite(value) or chart.stacked):  # An empty bar would look like 0.
+                gap = f" {s.name_gap(k)}"
                 if chart.flat:
-                    axes.text(0, position, " no result", va="center")
+                    axes.text(0, position, gap, va="center")
                 else:
-                    axes.text(position, 0, " no result", ha="center", va="bottom", rotation=90)
+                    axes.text(position, 0, gap, ha="center", va="bottom", rotation=90)
         with_interval = [k for k in range(len(s.y)) if s.estimated(k)]
         if with_interval and not chart.stacked:
             reach = {"xerr" if chart.flat else "yerr": _errors(s)[:, with_interval]}
@@ -472,7 +517,7 @@ def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
     tick_indices = list(range(0, len(labels), step))
     if chart.is_binned:  # The last label says whether its bar holds the whole tail.
         tick_indices[-1] = len(labels) - 1
-    names = [_escape_math(_shorten_lines(labels[i])) for i in tick_indices]
+    names = [escape_math(_shorten_lines(labels[i])) for i in tick_indices]
     earlier = axes.get_yticklabels() if chart.flat else axes.get_xticklabels()
     if is_overlaid and names != [label.get_text() for label in earlier]:
         help = "use separate axes, or give histograms of counts enough `bins` for one bar per value"
@@ -486,6 +531,9 @@ def _name_bars(axes: Axes, chart: Chart, *, is_overlaid: bool) -> None:
         first = -0.5 if chart.edges else chart.origin or 0
         axes.set_xticks([first + i for i in tick_indices], names)
         axes.grid(visible=False, axis="x")
+        start = chart.origin or 0  # Equal categories give equal axes, even if some have no bar.
+        axes.update_datalim([(start - 0.5, 0), (start + len(chart.categories) - 0.5, 0)])
+        axes.autoscale_view(scaley=False)
 
 
 def _shorten_lines(label: str) -> str:
@@ -500,8 +548,10 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
 
     ticks = axes.xaxis if side == "x" else axes.yaxis
     set_scale = axes.set_xscale if side == "x" else axes.set_yscale
-    ticks.set_label_text(_escape_math(axis.title))
-    if axis.log and axis.whole:
+    ticks.set_label_text(escape_math(axis.title))
+    if axis.focus:
+        _focus_axis(axes, *axis.focus)
+    elif axis.log and axis.whole:
         set_scale("log", base=2)
         ticks.set_major_formatter("{x:g}")
     elif axis.log:
@@ -517,49 +567,25 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
         (axes.set_xlim if side == "x" else axes.set_ylim)(axis.low, axis.high)
 
 
-def _add_legend(axes: Axes, chart: Chart) -> float:
-    """Put a legend below the axes, in as many columns as fit, and return its height in pixels."""
-    from matplotlib.lines import Line2D
-    from matplotlib.transforms import ScaledTranslation
+def _focus_axis(axes: Axes, centre: float, width: float) -> None:
+    """Make the y axis linear within `width` of `centre`, and logarithmic further away."""
+    from matplotlib.ticker import FixedLocator
 
-    handles, labels = axes.get_legend_handles_labels()
-    if any(line.get_marker() == MISSING for line in axes.lines):
-        handles.append(Line2D([], [], color="black", linestyle="", marker=MISSING))
-        labels.append("no finite value")
-    if any(s.unstable for s in chart.series):
-        handles.append(axes.patches[-1])
-        labels.append("no steady state found")
-    if not handles:
-        return 0.0
-    figure = axes.figure.figure
-    em = LEGEND_SIZE * figure.dpi / 72
-    width = axes.bbox.width
-    length = max(20, int((width - 4 * em) / (0.55 * em)))  # characters beside a handle
-    wrapped = ["\n".join(fill(line, length) for line in label.split("\n")) for label in labels]
-    # The offset is in inches, so that it still clears the ticks when the axes are resized.
-    drop = axes.bbox.y0 - (axes.xaxis.get_tightbbox() or axes.bbox).y0
-    offset = ScaledTranslation(0, -drop / figure.dpi, figure.dpi_scale_trans)
-    create_legend = partial(
-        axes.legend,
-        handles,
-        wrapped,
-        loc="upper center",
-        bbox_to_anchor=(0.5, 0),
-        bbox_transform=axes.transAxes + offset,
-        fontsize=LEGEND_SIZE,
-        title_fontsize=LEGEND_SIZE,
-        frameon=False,
-        handlelength=1.5 if chart.categories or chart.x.ticks else 3,
-        columnspacing=1,
-        borderaxespad=0.3,
+    axes.set_yscale(
+        "function",
+        functions=(
+            lambda y: np.arcsinh((y - centre) / width),
+            lambda u: centre + width * np.sinh(u),
+        ),
     )
-    column = create_legend().get_window_extent().width
-    legend = create_legend(ncols=max(1, int(width / column)))
-    if chart.x.ticks:  # No axis of a map explains the texts in its cells.
-        legend.set_title(_escape_math(fill(chart.note, length)))
-    legend.set_gid("below")
-    names = [_escape_math(s.name) for s in chart.series]
-    for text, label in zip(legend.get_texts(), labels, strict=True):
-        if not chart.categories and label in names:
-            text.set_gid(f"legend-{names.index(label)}")
-    return legend.get_window_extent().height
+    reach = abs(axes.dataLim.intervaly - centre).max()
+    decades = width * 10.0 ** np.arange(math.ceil(math.log10(reach / width)) + 1)
+
+    def locate(factors: Sequence[int]) -> FixedLocator:
+        offsets = np.outer(decades, factors).ravel()
+        return FixedLocator((centre + np.concatenate([-offsets[::-1], [0], offsets])).tolist())
+
+    axes.yaxis.set_major_locator(locate((1, 2, 5) if len(decades) <= 3 else (1,)))
+    axes.yaxis.set_minor_locator(locate(range(2, 10)))
+    axes.yaxis.set_major_formatter("{x:.12g}")
+    axes.autoscale_view(scalex=False)

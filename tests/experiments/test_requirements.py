@@ -298,9 +298,9 @@ def test_the_table_and_the_plot_show_the_limit():
 
 def test_a_small_limit_is_not_hidden_by_large_values():
     (chart,) = spn.plot(compare_curve("x * x * x", "rate <= 2/s", n_jobs=1)).charts
-    assert 2 < chart.y.high < 27
-    (chart,) = spn.plot(compare_curve("x * x * x", "rate >= 2/s", n_jobs=1)).charts
-    assert chart.y.high is None  # The points that meet the requirement are never cut off.
+    assert chart.y.high is None and chart.y.focus == (0, 1)
+    (chart,) = spn.plot(compare_curve("x", "rate >= 2/s", n_jobs=1)).charts
+    assert chart.y.focus is None
 
 
 def test_a_checkpoint_keeps_verdicts_only_for_the_same_requirement(tmp_path):

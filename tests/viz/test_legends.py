@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from itertools import combinations
 
 import numpy as np
@@ -10,6 +11,7 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
 import spn
+from spn.viz.chart import Axis, Chart, Series
 from spn.viz.plot import Plot, fit_charts
 from spn.viz.prediction import list_charts, list_sections
 from tests.viz.test_plan_report import JOB
@@ -28,7 +30,7 @@ def describe_style(handle):
 def check_figure(figure):
     """Check the geometry and the styles, and return the number of entries in each legend."""
     FigureCanvasAgg(figure).draw()
-    legends = [axes.get_legend() for axes in figure.axes if axes.get_legend()]
+    legends = [*figure.legends, *(axes.get_legend() for axes in figure.axes if axes.get_legend())]
     boxes = [legend.get_window_extent() for legend in legends]
     assert boxes and not any(a.overlaps(b) for a, b in combinations(boxes, 2))
     for legend, box in zip(legends, boxes, strict=True):
@@ -50,7 +52,7 @@ def sweep_queue(curves):
 
 @pytest.mark.parametrize("curves", [8, 20, 50])
 def test_many_curves(curves):
-    assert check_figure(spn.plot(sweep_queue(curves)).figure) == [curves, curves]
+    assert check_figure(spn.plot(sweep_queue(curves)).figure) == [curves]
 
 
 def test_measurements_with_long_names_in_two_rows_of_panels():
@@ -87,6 +89,33 @@ def test_a_plan_with_its_prediction_and_timeline():
     plans = spn.plan(deadline="2 h", workers=[2, 8], params=JOB, n_jobs=1)
     for chart in (*list_charts(plans), list_sections(plans)[0].blocks[1]):
         check_figure(Plot((chart,)).figure)
+
+
+def test_two_limits_share_one_short_legend_and_no_point_is_cut_off():
+    limits = ["served >= 0.3/s", "full <= 0.001"]
+    table = spn.compare([spn.parse(QUEUE)], {"room": range(1, 12)}, require=limits, n_jobs=1)
+    figure = spn.plot(table).figure
+    assert check_figure(figure) == [2]
+    entries = [text.get_text() for text in figure.legends[0].get_texts()]
+    assert entries == ["meets the requirements", "answer: room = 9"]  # 2^-9 / (2 - 2^-9) < 0.001
+    labels = [text.get_text() for axes in figure.axes for text in axes.texts]
+    assert labels == ["served ≥ 0.3/s", "full ≤ 0.001"]
+    low, high = figure.axes[1].get_ylim()
+    assert low == 0 and high > 1 / 3
+    limit = figure.axes[1].transLimits.transform(figure.axes[1].transScale.transform((1, 0.001)))
+    assert limit[1] > 0.1  # of the height, against 0.003 on a linear axis
+
+
+@pytest.mark.parametrize("kind", ["line", "bars"])
+@pytest.mark.parametrize("name", ["_hidden", "$\\frac{$ or $x$", "a" * 70 + "$" * 70])
+def test_any_name_is_shown_in_the_legend(name, kind):
+    series = (Series(name=name, x=(0,), y=(1,), kind=kind),)
+    categories = (name,) if kind == "bars" else ()
+    axis = Axis(title=name[:20])
+    figure = Plot((Chart(title=name, x=axis, y=axis, series=series, categories=categories),)).figure
+    assert check_figure(figure) == [1]
+    (text,) = figure.axes[0].get_legend().get_texts()
+    assert re.sub(r"\n|\u200b|\\(?=\$)", "", text.get_text()) == name
 
 
 def test_a_fit():

@@ -12,8 +12,10 @@ import pytest
 import spn
 from spn.core.errors import AnalysisError
 from spn.core.table import format_table
+from spn.experiments.running_averages import average_up_to
 from spn.viz.chart import Axis, Chart, Series, table
-from spn.viz.plot import fit_charts
+from spn.viz.common_axes import choose_common_bins, share_axes
+from spn.viz.plot import Plot, fit_charts
 from spn.viz.render_chart import open_figure
 from tests.datasets import DATA
 
@@ -136,10 +138,10 @@ def test_the_table_behind_a_chart() -> None:
     )
     assert format_table(table(lines)).split("\n") == [
         "both",
-        "n  exact    simulated",
-        "-  -----  -----------",
-        "1      3",
-        "2    4.5  4.40 ± 0.10",
+        "n  exact: rate  simulated: rate",
+        "-  -----------  ---------------",
+        "1            3",
+        "2          4.5      4.40 ± 0.10",
     ]
 
 
@@ -281,3 +283,52 @@ def test_the_plot_of_an_interrupted_sweep_is_called_partial():
     table = spn.sweep("sgd/async_ps.spn", {"workers": [1, 2]}, n_jobs=1)
     assert spn.plot(table).figure.get_suptitle() == ""
     assert "Partial" in spn.plot(replace(table, interrupted=True)).figure.get_suptitle()
+
+
+def test_a_value_that_never_varied_is_shown_without_an_interval() -> None:
+    """Both servers are busy until 19 of the jobs are done, which takes far longer than 2 minutes."""
+    model = spn.parse("""place todo = 20, done
+    timed work : todo -> done ~ exp(mean = 2 min) servers 2
+    measure busy = utilisation(work)""")
+    figure = spn.plot(average_up_to(model, model.measures, 120, 2, seed=1))
+    assert figure.charts[0].series[0].y == (1, 1)
+    assert [row[1] for row in table(figure.charts[0]).rows] == ["1 (no interval)"] * 2
+    assert [x.get_text() for x in figure.figure.axes[0].get_legend().get_texts()] == ["no interval"]
+
+
+def test_the_data_of_a_chart_name_the_measure_and_an_infinite_value() -> None:
+    model = spn.parse("""param load : number = 0.5
+    place queue
+    timed arrive : -> queue ~ exp(rate = load / 1 s)
+    timed serve : queue -> ~ exp(mean = 1 s) servers 1
+    measure stay in ms = sojourn(queue)""")
+    data = table(spn.plot(spn.compare([model], {"load": [0.5, 2]}, seed=1, n_jobs=1)).charts[0])
+    assert [column.name for column in data.columns] == ["load", "stay [ms]"]
+    assert data.rows == (("0.5", "2000"), ("2", "infinite"))
+
+
+def test_curves_of_several_models_have_the_same_axes_and_units() -> None:
+    text = "place up = {} timed fail : up -> ~ exp(mean = {}) servers inf measure left {} = E(#up)"
+    models = spn.parse(text.format(1, "1 s", "in %")), spn.parse(text.format(3, "1 h", ""))
+    tables = [spn.transient(model, until) for model, until in zip(models, (2, 7200), strict=True)]
+    first, second = share_axes(tables, ["a", "b"])
+    assert (first.x, first.y) == (second.x, second.y)
+    assert (second.series[0].x[-1], second.series[0].y[0]) == pytest.approx((7200, 300))
+    assert first.x.high > 7200 and first.y.high > 300
+
+
+@pytest.mark.parametrize("size", [6, 90])
+def test_histograms_of_several_models_have_the_same_bins(size: int) -> None:
+    text = """place up = {}, down
+    timed fail : up -> down ~ exp(mean = 1 s) servers inf
+    timed mend : down -> up ~ exp(mean = 1 s) servers inf"""
+    models = [spn.parse(text.format(n)) for n in (2, size)]
+    tables = [spn.histogram(model, "#up") for model in models]
+    if bins := choose_common_bins(tables):
+        tables = [spn.histogram(model, "#up", bins=bins) for model in models]
+    charts = share_axes(tables, ["a", "b"])
+    assert bool(bins) == (size > 40)
+    for chart, source in zip(charts, tables, strict=True):
+        assert list(dict(table(chart).rows)) == list(source["#up"])
+    left, right = Plot(charts).figure.axes
+    assert (left.get_xlim(), left.get_ylim()) == (right.get_xlim(), right.get_ylim())

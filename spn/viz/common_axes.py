@@ -1,0 +1,93 @@
+"""Charts of one measure in several models, on equal axes so that they can be compared by eye."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import chain
+
+from spn.core.result_table import ResultTable
+from spn.viz.chart import Axis, Chart
+from spn.viz.plot import format_edges, table_charts
+
+HEADROOM = 0.05  # of the range of the values, as matplotlib leaves by default
+
+
+def choose_common_bins(tables: Sequence[ResultTable]) -> list[int]:
+    """Return edges that suit several histograms of counts, or none if each value has its own bin."""
+    bins = [b for table in tables for b in table.details.get("bins", ())]
+    closed = [b for b in bins if math.isfinite(b["high"] - b["low"])]
+    if len(tables) == 1 or all(b["single"] for b in closed):
+        return []
+    end = math.ceil(max(b["high"] for b in closed)) + 1
+    width = math.ceil(end / max(len(table) for table in tables))
+    return list(range(0, end + width, width))
+
+
+def share_axes(tables: Sequence[ResultTable], titles: Sequence[str]) -> tuple[Chart, ...]:
+    """Chart the only measure of each table. Histograms must be of counts, in bins of one width."""
+    charts = [
+        replace(table_charts(_convert_units(table, tables[0]))[0], title=title)
+        for table, title in zip(tables, titles, strict=True)
+    ]
+    if len(charts) == 1:
+        return tuple(charts)
+    if all(chart.is_binned for chart in charts):
+        charts = _align_bins(charts, tables)
+    series = [s for chart in charts for s in chart.series]
+    x = charts[0].x
+    if not charts[0].is_binned:
+        x = _span(x, [x for s in series for x in s.x])
+    y = _span(charts[0].y, [0.0, *(y for s in series for y in chain(s.y, s.low, s.high))])
+    if any(chart.y.low is None for chart in charts) and not charts[0].is_binned:  # not from 0
+        y = _span(y, [y for s in series for y in chain(s.y, s.low, s.high)])
+    return tuple(replace(chart, x=x, y=y) for chart in charts)
+
+
+def _convert_units(table: ResultTable, first: ResultTable) -> ResultTable:
+    """Show a table in the units of the `first`, although its model may have declared others."""
+    (name, shown), *_ = first.measures.items()
+    if name not in table.measures or table.measures[name].base_unit != shown.base_unit:
+        return table
+    rows = tuple(
+        replace(
+            row, result=replace(row.result, measures={name: row.measures[name].in_unit_of(shown)})
+        )
+        for row in table
+        if row.result
+    )
+    return replace(table, rows=rows, units={**table.units, **first.units})
+
+
+def _span(axis: Axis, values: Sequence[float]) -> Axis:
+    """Return a linear axis that covers the finite ones among some values."""
+    finite = list(filter(math.isfinite, values)) or [0.0]
+    low, high = min(finite), max(finite)
+    margin = HEADROOM * ((high - low) or abs(high) or 1.0)
+    return Axis(title=axis.title, low=low - margin if low else 0.0, high=high + margin)
+
+
+def _align_bins(charts: Sequence[Chart], tables: Sequence[ResultTable]) -> list[Chart]:
+    """Give all histograms the bins from the lowest to the highest of any, and one for open tails."""
+    bins = [b for table in tables for b in table.details["bins"]]
+    closed = [b for b in bins if math.isfinite(b["high"])] or bins
+    is_single = closed[0]["single"]
+    width = 1 if is_single else round(closed[0]["high"] - closed[0]["low"])
+    lows = range(
+        round(min(b["low"] for b in bins)), round(max(b["low"] for b in closed)) + 1, width
+    )
+    common = [{"low": low, "high": low + width, "single": is_single} for low in lows]
+    names = [str(low) if is_single else f"{low} to < {low + width}" for low in lows]
+    if closed != bins:
+        common.append({"low": lows[-1] + width, "high": math.inf, "single": False})
+    aligned = []
+    for chart, table in zip(charts, tables, strict=True):
+        own = table.details["bins"]
+        x = tuple(len(lows) if math.isinf(b["high"]) else (b["low"] - lows[0]) / width for b in own)
+        tail = [chart.categories[-1] if x[-1] == len(lows) else "more"] if closed != bins else []
+        series = (replace(chart.series[0], x=x),)
+        aligned.append(
+            replace(chart, series=series, categories=(*names, *tail), edges=format_edges(common))
+        )
+    return aligned
