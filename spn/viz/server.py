@@ -1,18 +1,25 @@
 """The local HTTP server of the live page.
 
 It listens only on the loopback address. Other web pages and other users of the machine can reach
-that address too, so every request must contain a secret path.
+that address too, so every request must contain a secret path. They can also list the command lines of
+all processes, so a browser is sent to that path by a file that only its owner can read.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import secrets
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+import sys
+import tempfile
+import webbrowser
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
+from pathlib import Path
 from socketserver import ThreadingTCPServer
+from threading import Thread
 from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
@@ -20,6 +27,12 @@ from spn.core.shell import IS_WINDOWS
 
 HOST = "127.0.0.1"
 MAX_REQUEST = 10_000_000  # bytes
+REDIRECTION = """<!doctype html>
+<meta charset="utf-8">
+<meta http-equiv="refresh" content="0; url={address}">
+<title>spn</title>
+<a href="{address}">Open the live page</a>
+"""
 
 # Answers a JSON object that the page has posted. It runs in the thread of that request.
 Action = Callable[[dict[str, Any]], object]
@@ -38,6 +51,7 @@ class PageServer(ThreadingTCPServer):
         """Bind to ``port`` (0 for any free port), or raise AnalysisError (E0933)."""
         self.actions = actions
         self.page = page.encode()
+        self.redirection: Path | None = None
         self.secret = secrets.token_urlsafe(16)
         try:
             super().__init__((HOST, port), _Handler)
@@ -51,6 +65,33 @@ class PageServer(ThreadingTCPServer):
     def address(self) -> str:
         """The URL of the page, including its secret path."""
         return f"http://{HOST}:{self.server_address[1]}/{self.secret}/"
+
+    @contextmanager
+    def open_browser(self) -> Iterator[None]:
+        """Show the page through a private file, which lasts until it is used or the block ends."""
+
+        def start_browser() -> None:
+            if not webbrowser.open(Path(name).as_uri()):
+                self.remove_redirection()
+
+        # Browsers from Snap and Flatpak have a /tmp of their own, and cannot read hidden folders.
+        home = os.path.expanduser("~")
+        folder = home if sys.platform == "linux" and os.access(home, os.W_OK) else None
+        descriptor, name = tempfile.mkstemp(".html", "spn-open-", folder)  # with the mode 0600
+        self.redirection = Path(name)
+        try:
+            with open(descriptor, "w", encoding="utf-8") as file:
+                file.write(REDIRECTION.format(address=self.address))
+            Thread(target=start_browser, daemon=True).start()  # Some block until they are closed.
+            yield
+        finally:
+            self.remove_redirection()
+
+    def remove_redirection(self) -> None:
+        """Remove the file of :meth:`open_browser`, if there is one."""
+        if self.redirection:
+            with suppress(OSError):  # On Windows, the browser may still have it open.
+                self.redirection.unlink()
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -66,6 +107,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         """Serve the page."""
         if self._check_address(""):
+            self.server.remove_redirection()
             self._respond(HTTPStatus.OK, "text/html; charset=utf-8", self.server.page)
 
     def do_POST(self) -> None:

@@ -267,11 +267,6 @@ function toggleInstance(model, name) {
   changeDiagram(model, { opened: opened.includes(name) ? others : [...opened, name] });
 }
 
-// Returns the places and transitions for which a drawn array or box stands.
-function listMembers(node) {
-  return [...new Set([node.dataset.name, ...(node.dataset.members?.split(" ") ?? [])])];
-}
-
 /** @param {HTMLElement} section
     @param {number} model */
 function showDiagramTools(section, model) {
@@ -435,7 +430,8 @@ function showGame() {
     const root = document.createElement("div");
     find(".content", section).replaceChildren(root);
     game = { data, board, root, ...play(root, data, sendMove, board) };
-    board.closest(".panel").scrollIntoView({ block: "nearest" });
+    find("header", root).scrollIntoView({ block: "nearest" });
+    board.closest(".content").scrollIntoView({ block: "nearest", inline: "nearest" });
     // Otherwise the space bar would press the button that has started the game.
     if (document.activeElement.matches("button")) board.closest(".content").focus({ preventScroll: true });
   }

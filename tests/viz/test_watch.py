@@ -287,7 +287,7 @@ def test_a_plot_with_a_limit_marks_the_answer(page, file):
     page.locator("[name=limit]").fill(">= 3")
     page.keyboard.press("Enter")
     needed = next(n for n in range(1, 9) if mean_working(n) >= 3)
-    expect(page.locator("#plot:not(.outdated)")).to_contain_text(f"working >= 3 is {needed}.")
+    expect(page.locator("#plot:not(.outdated)")).to_contain_text(f"working >= 3 is {needed},")
     run_shown_command(page, "plot", file.parent)
     svg = download(page, "plot", "SVG")
     assert svg == (file.parent / "plot.svg").read_bytes()
@@ -383,8 +383,8 @@ def test_a_place_shows_its_source_and_its_distribution(page, file):
     expect_result(page, "mean tokens", f"{mean_working(6):.6g}")
     expect(page.locator("#source")).to_contain_text("line 5")
     file.write_text(MACHINES.replace("up", "running"))
-    expect(page.locator("#source .error")).to_contain_text("no place or transition up")
-    expect(page.locator("#node.outdated")).to_be_visible()
+    expect(page.locator("#hint")).to_be_visible()
+    expect(page.locator("#node")).to_be_hidden()
 
 
 def test_a_transition_is_selected_with_the_keyboard(page):
@@ -435,10 +435,12 @@ def test_measures_over_time_and_a_distribution(page, file):
     run_shown_command(page, "plot", file.parent)
 
     page.get_by_label("Plotted measure").select_option("busy")
-    expect(page.locator("#plot .command")).to_contain_text("--horizon")
+    expect(page.locator("#plot .command")).to_contain_text("--for busy")
     # The standard error is 0.016, so this fails for fewer than 1 in 1,000 seeds.
     average = (1 - (1 - math.exp(-2.4)) / 2.4) / 6
     assert read_chart(page, "plot")["4"] == pytest.approx(average, abs=0.055)
+    run_shown_command(page, "plot", file.parent)
+    assert download(page, "plot", "SVG") == (file.parent / "plot.svg").read_bytes()
 
     choose_plot(page, "as a distribution", "downtime")
     expect(page.locator("#plot")).to_contain_text("time from fail to repair")
@@ -461,8 +463,12 @@ measure first  = E(time until #up == 0)
     choose_plot(page, "over time", "first")
     for hours, value in read_chart(page, "plot").items():
         assert value == pytest.approx(1 - math.exp(-float(hours) / 10), abs=1e-4)
+    set_field(page, "until", "5 h")
+    expect(page.locator("#plot .command")).to_contain_text("until=5 h")
+    assert list(read_chart(page, "plot"))[-1] == "5"
+    run_shown_command(page, "plot", file.parent)
     page.get_by_label("Plotted measure").select_option("prompt")
-    expect(page.locator("#plot .command")).to_contain_text("--horizon")
+    expect(page.locator("#plot .command")).to_contain_text("--for prompt")
     assert set(read_chart(page, "plot").values()) == {1}
 
 
@@ -777,6 +783,97 @@ def test_the_first_screen_of_a_comparison(tab, tmp_path):
         tab.locator("#diagram-1 .place").first.press("Enter")
         expect(tab.locator("#node:not(.outdated)")).to_contain_text("mean tokens")
         tab.goto("about:blank")
+
+
+@pytest.mark.parametrize("size", [(1280, 800), (700, 900)])
+def test_results_and_the_game_are_in_view_with_three_models(tab, tmp_path, size):
+    tab.set_viewport_size({"width": size[0], "height": size[1]})
+    files = ["a.spn", "b.spn", "c.spn"]
+    for name in files:
+        (tmp_path / name).write_text(MACHINES)
+    with run_watch(tmp_path, *files) as (_, url):
+        tab.goto(url)
+        for model in (0, 2):
+            tab.locator(f"#diagram-{model} g[data-name=up] > .shape").click(force=True)
+            expect(tab.locator(f"#diagram-{model} .selected")).to_be_in_viewport(ratio=1)
+            expect(tab.locator("#node:not(.outdated) tbody").first).to_be_in_viewport(ratio=1)
+        tab.locator("#diagram-0 .start-game").click()
+        expect(tab.get_by_role("button", name="Step", exact=True)).to_be_in_viewport(ratio=1)
+        expect(tab.locator("#diagram-0 svg")).to_be_in_viewport(ratio=1)
+        tab.goto("about:blank")
+
+
+def test_each_model_has_its_own_summary_of_staleness(tab, tmp_path):
+    files = "sgd/async_ps.spn", "sgd/ssp.spn"
+    with run_watch(tmp_path, *files, "-p", "workers=3", "-p", "bound=0") as (_, url):
+        tab.goto(url)
+        expect(tab.locator("#measures-1:not(.outdated)")).to_contain_text("staleness")
+        choose_plot(tab, "as a distribution", "staleness")
+        for file in files:
+            expect(tab.locator("#plot .content > p", has_text=f"{file}: ")).to_contain_text("ean")
+        tab.goto("about:blank")
+
+
+def test_a_plot_without_values_chooses_them(page):
+    page.get_by_label("Plot over machines").click()
+    set_field(page, "machines =", "2..3")
+    expect(page.locator("#plot .command")).to_contain_text("2..3")
+    set_field(page, "machines =", " ")
+    expect(page.locator("#plot .command")).to_contain_text("machines=1,2,3,4,5,6,7,8")
+    assert len(read_chart(page, "plot")) == 8
+
+
+def test_choices_of_what_was_renamed_are_cleared(page, file):
+    page.locator("#diagram-0 g[data-name=down]").press("Enter")
+    page.get_by_label("Plot over machines").click()
+    expect(page.locator("#node:not(.outdated)")).to_contain_text("mean tokens")
+    file.write_text(re.sub(r"\b(down|machines)\b", r"\1_now", MACHINES))
+    expect(page.locator("#hint")).to_be_visible()
+    expect(page.locator("[name=over]")).to_be_hidden()
+    expect(page.locator("#status")).to_have_text("Up to date")
+
+
+def test_names_that_need_backquotes(page, file):
+    text = MACHINES.replace("machines", "`2 = my, n`").replace("working", "`at work, now`")
+    file.write_text(text + "place `spare part`[k in 1..2] = k")
+    set_field(page, "2 = my, n", "3")
+    expect_measure(page, "at work, now", mean_working(3))
+    run_shown_command(page, "measures-0", file.parent)
+    choose_plot(page, "over time", "at work, now")
+    run_shown_command(page, "plot", file.parent)
+    page.get_by_label("Plot over 2 = my, n").click()
+    expect(page.locator("#plot .command")).to_contain_text("--over")
+    set_field(page, "limit", ">= 3")
+    needed = next(n for n in range(1, 9) if mean_working(n) >= 3)
+    expect(page.locator("#plot:not(.outdated)")).to_contain_text(f">= 3 is {needed}")
+    run_shown_command(page, "plot", file.parent)
+    page.locator("#diagram-0 g[data-name^=spare]").press("Enter")
+    expect(page.locator("#copies option")).to_have_text(["spare part[1]", "spare part[2]"])
+
+
+def test_a_game_without_units(page, file):
+    file.write_text("units none  place a = 1  timed t : a -> a ~ det(0.5)")
+    expect(page.locator("#diagram-0:not(.outdated) g[data-name=t]")).to_be_visible()
+    page.locator(".start-game").click()
+    page.get_by_role("button", name="Step", exact=True).click()
+    expect(page.locator("#game .time")).to_have_text("time 0.5 · firing 1")
+    expect(page.locator("#game .able")).to_have_text("tin 0.5")
+    expect(page.locator("#game aside")).not_to_contain_text(re.compile(r" m?s\b"))
+
+
+def test_no_field_reads_a_file_outside_the_folder(page, file, tmp_path):
+    private = tmp_path / "private.csv"
+    private.write_text("password\nhunter2\n")
+    value = f'empirical("{private.as_posix()}")'
+    page.get_by_label("Plot over machines").click()
+    for name, text in (("limit", f"<= mean({value})"), ("machines =", value)):
+        set_field(page, name, text)
+        expect(page.locator("#plot .error")).to_contain_text("outside the folder")
+        set_field(page, name, "")
+        expect(page.locator("#plot .error")).to_be_hidden()
+    set_field(page, "repair_time", value)
+    expect(page.locator("#errors")).to_contain_text("outside the folder")
+    expect(page.locator("body")).not_to_contain_text("hunter2")
 
 
 def test_markup_in_names_is_shown_as_text(page, file):

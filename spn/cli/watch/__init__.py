@@ -4,7 +4,8 @@ The page consists of *panels*, such as the diagram or the measures of one model.
 in this order:
 
 - ``tasks`` defines a task, which holds everything that one panel is computed from;
-- ``panels`` and ``controls`` compute the contents;
+- ``panels``, ``plots`` and ``controls`` compute the contents, with the help of ``calls``;
+- ``access`` decides which files a value on the page may name;
 - ``session`` decides which tasks are due, and which results are still current;
 - ``workers`` runs tasks in processes that can be stopped at any moment.
 
@@ -15,12 +16,10 @@ The page itself is ``templates/watch.html``, ``watch.js`` and ``watch.css`` in :
 from __future__ import annotations
 
 import sys
-import webbrowser
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from threading import Thread
 from typing import Annotated, Any
 
 from typer import Argument
@@ -72,9 +71,9 @@ class PageCommand(Command):
         page = render_page(
             "watch.html", ["page", "tokengame/page/game", "watch"], files=list(paths)
         )
+        given = tuple(settings.items())
         revisions = [
-            Revision(argument, path, seed, lossy, tuple(settings.items()))
-            for argument, path in paths.items()
+            Revision(argument, path, seed, lossy, given, given) for argument, path in paths.items()
         ]
         with (
             Session(revisions) as session,
@@ -85,9 +84,8 @@ class PageCommand(Command):
             echo(f"serving {join_names(paths)} at {server.address}")
             sys.stdout.flush()
             print_note("press Ctrl-C to stop")
-            if not self.no_browser:  # Some browsers block until they are closed.
-                Thread(target=webbrowser.open, args=(server.address,), daemon=True).start()
-            server.serve_forever()
+            with nullcontext() if self.no_browser else server.open_browser():
+                server.serve_forever()
         return Code.OK
 
 

@@ -4,56 +4,48 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
 
-from spn.cli.inputs import FLAGS, parse_duration, parse_fraction, parse_values
+from spn.cli.watch.calls import (
+    add_default_measures,
+    format_call,
+    format_options,
+    format_seed,
+    is_empty,
+    list_caveats,
+    list_neighbours,
+    load_revision,
+    read_options,
+)
 from spn.cli.watch.controls import list_controls
-from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
+from spn.cli.watch.plots import list_distributions
+from spn.cli.watch.tasks import DiagramOptions, Panel, Report, Revision, Summary, Task
 from spn.core import budget
 from spn.core.display import ResultBlock
-from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, make_error, render
+from spn.core.errors import AnalysisError, DataError, SpnError, make_error, render
 from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.text import name as quote
-from spn.core.expr.text import to_text
-from spn.core.formatting import common_unit, number, percent, with_unit
-from spn.core.measure import (
-    STALENESS,
-    Average,
-    Delay,
-    Measure,
-    Passage,
-    Sojourn,
-    Staleness,
-    Throughput,
-    Utilisation,
-    atoms,
-)
-from spn.core.model import Model, check_overrides, get_folded, with_default_measures
+from spn.core.formatting import common_unit, number, percent
+from spn.core.measure import Average, Measure, Throughput, Utilisation
+from spn.core.model import Model, get_folded
 from spn.core.net.model import INFINITE, ArcKind, Place, Timed, Transition, count_nodes
-from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
+from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
-from spn.core.result_table import ResultTable, Row
-from spn.core.shell import format_command
 from spn.core.source import position
 from spn.core.table import Column, Table
-from spn.core.training import is_mechanism, is_training
-from spn.experiments.cdf import cdf
+from spn.core.training import is_mechanism
 from spn.experiments.histogram import histogram
-from spn.experiments.transient import choose_time_unit, has_curve, round_up, transient
-from spn.io.loading import load, overridable_names, read_declarations
+from spn.io.loading import read_declarations
 from spn.io.sources import split_net_name
 from spn.lang.scope import Kind
 from spn.lang.source.outline import Outline
 from spn.routes.gradients.description import describe_gradients
 from spn.sgd.comparison.guarantees import derive_guarantees
-from spn.sgd.comparison.run import compare
-from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
-from spn.simulation.history import path
 from spn.solvers import recurrent_classes
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.preview import Preview
@@ -64,7 +56,7 @@ from spn.viz.diagram.draw import MAX_WRITTEN_OUT, Drawing, draw
 from spn.viz.diagram.live import list_views
 from spn.viz.diagram.schedule import align_schedules
 from spn.viz.document import Block, Folded, Net, Verbatim
-from spn.viz.plot import Plot, table_charts
+from spn.viz.plot import table_charts
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import Games
 from spn.viz.tokengame.page import describe_game
@@ -83,16 +75,6 @@ AFTER_END = (
 )
 CHANGE_DIGITS = 4  # of the earlier value in the column "change"
 FIRST_VALUES = 1.0  # seconds until provisional values replace those of the last edit
-# The options of the analyses for which the page has a field, with the functions that read them.
-RUN_OPTIONS: dict[str, Callable[[str], float]] = {
-    "horizon": parse_duration,
-    "max_seconds": parse_duration,
-    "precision": parse_fraction,
-}
-FIRINGS_IN_CURVE = 20  # for each transition and token, in the default range of a plot over time
-LONGEST_TIME = 1e12  # seconds
-HORIZONS = 10  # points of a curve that needs a simulation for each
-REPLICATIONS = 200  # in each of these simulations
 # The credit of one SSP worker changes so slowly that a click on it would hold up plots for minutes.
 NODE_SECONDS = 10
 BAR_PRECISION = 0.01  # of the probabilities in a place's histogram, which is small
@@ -105,21 +87,21 @@ def check_model(task: Task, report: Report) -> Panel:
     if not (revision.path.parent / file.name).exists():  # `load` might use a bundled namesake.
         help = "the page will update when the file is back"
         raise make_error(DataError, "E0901", f"there is no file {revision.argument}", help=help)
-    _load.cache_clear()  # The session learns which files to watch from those that this task reads.
+    load_revision.cache_clear()  # The session learns which files to watch from those that this task reads.
     declarations = read_declarations(revision.path)
     try:
-        model = _load(revision)
+        model = load_revision(revision)
     except SpnError as error:
         return Panel(error=str(error), summary=Summary(controls=list_controls(declarations, None)))
     summary = Summary(
         controls=list_controls(declarations, model),
         instances=_list_instances(model),
-        measures=tuple(measure.name for measure in _add_default_measures(model).measures),
-        distributions=tuple(_list_distributions(get_folded(model) or model)),
+        measures=tuple(measure.name for measure in add_default_measures(model).measures),
+        distributions=tuple(list_distributions(get_folded(model) or model)),
         has_properties=bool(model.properties),
         is_mechanism=is_mechanism(model),
     )
-    warnings = () if _is_empty(model) else model.warnings
+    warnings = () if is_empty(model) else model.warnings
     return Panel(blocks=tuple(Verbatim(render(warning)) for warning in warnings), summary=summary)
 
 
@@ -136,17 +118,17 @@ def draw_diagram(task: Task, report: Report) -> Panel:
     """Draw the net, with its mean tokens and utilisations if they are asked for."""
     (revision,) = task.revisions
     options: DiagramOptions = task.options
-    model = _load(revision)
-    if _is_empty(model):
+    model = load_revision(revision)
+    if is_empty(model):
         return Panel(blocks=(EMPTY_NET,))
     flags = []
     solver = None
     if options.opened:
-        flags += ["--open", ",".join(options.opened)]
+        flags += ["--open", ",".join(map(quote, options.opened))]
     if options.values:
         flags.append("--values")
     if options.results:
-        flags += ["--results", *_format_seed(revision)]
+        flags += ["--results", *format_seed(revision)]
         solver = partial(solve, seed=revision.seed)
     if "pipeline" in model.traits:  # Its chart has a panel of its own.
         flags.append("--no-gantt")
@@ -155,7 +137,7 @@ def draw_diagram(task: Task, report: Report) -> Panel:
     )
     plain = draw_net()
     drawing = draw_net(results=solver) if solver else plain
-    command = _format_command("draw", [revision], *flags)
+    command = format_call("draw", [revision], *flags)
     return Panel(
         blocks=tuple(map(Net, list_views(drawing, plain))), figure=drawing, command=command
     )
@@ -169,7 +151,7 @@ def draw_gantt_chart(task: Task, report: Report) -> Panel:
     for other in others:
         with suppress(SpnError):  # The other model's own panel shows the reason.
             drawings.append(_draw_steps(other))
-    flags = ["--gantt", "--steady", *_format_seed(revision)]
+    flags = ["--gantt", "--steady", *format_seed(revision)]
     schedules = [x.schedule for x in drawings if x.schedule]
     aligned = align_schedules(schedules)
     shared_horizon = aligned[0].horizon
@@ -180,21 +162,21 @@ def draw_gantt_chart(task: Task, report: Report) -> Panel:
     blocks: list[Block] = [Net(drawing)]
     if any(schedule.horizon != shared_horizon for schedule in aligned):
         blocks.append("Not all charts on this page have the same time axis.")
-    command = _format_command("draw", [revision], *flags)
+    command = format_call("draw", [revision], *flags)
     return Panel(blocks=tuple(blocks), figure=drawing, command=command)
 
 
 @lru_cache(maxsize=8)  # Each chart needs the time axes of all others.
 def _draw_steps(revision: Revision, horizon: float | None = None) -> Drawing:
-    model = _load(revision)
+    model = load_revision(revision)
     return draw(model, theme="auto", gantt=True, steady=True, seed=revision.seed, horizon=horizon)
 
 
 def compute_measures(task: Task, report: Report) -> Panel:
     """Solve the model, and show how each value differs from the one before the last edit."""
     (revision,) = task.revisions
-    model = _add_default_measures(_load(revision))
-    result = _solve(model, report, **_read_options(revision)).with_model_notes(model)
+    model = add_default_measures(load_revision(revision))
+    result = _solve(model, report, **read_options(revision)).with_model_notes(model)
     _values, *classes = result.measure_blocks()
     values = _tabulate(result.measures, _name_values(revision), revision.previous)
     notes = list(result.list_notes())
@@ -227,13 +209,13 @@ def compute_measures(task: Task, report: Report) -> Panel:
         blocks.append(Folded("Details", tuple(details)))
     flags = _fix_swept_parameters(model)
     if result.seed is not None:
-        flags += _format_options(task)
+        flags += format_options(task)
     return Panel(
         blocks=tuple(blocks),
         data={"notes": [note.kind for note in notes], "overloaded": queues, "deadlock": deadlock},
         error="\n".join(map(str, failures)),
         estimates=result.measures,
-        command=_format_command("solve", [revision], *flags),
+        command=format_call("solve", [revision], *flags),
     )
 
 
@@ -264,17 +246,11 @@ def _solve(
 
 def _list_queues(model: Model, places: Sequence[str]) -> list[str]:
     """Return the places that something empties. Others only count tokens, such as finished jobs."""
-    return [name for name in places if _list_neighbours(model, name, ArcKind.INPUT)]
+    return [name for name in places if list_neighbours(model, name, ArcKind.INPUT)]
 
 
 def _note_overload(queues: Sequence[str]) -> Note:
     return Note(OVERLOAD.format(name_places([f"`{name}`" for name in queues])))
-
-
-def _list_neighbours(model: Model, place: str, kind: ArcKind) -> list[str]:
-    """Return the transitions that have an arc of this kind to a place."""
-    transitions = model.net.transitions
-    return [t.name for t in transitions for a in t.arcs if (a.place, a.kind) == (place, kind)]
 
 
 def _format_value(estimate: Estimate) -> str:
@@ -327,7 +303,10 @@ def _describe_change(old: Estimate | None, new: Estimate) -> str:
 
 def show_source(task: Task, report: Report) -> Panel:
     """Show the lines that declare a place or a transition."""
-    span = _find_node(task).span
+    node = _find_node(task)
+    if node is None:  # An editor may empty the file for a moment while it saves.
+        return Panel(is_obsolete=not is_empty(load_revision(*task.revisions)))
+    span = node.span
     if span is None:
         return Panel(blocks=("This net has no source text.",))
     first, last = (position(span.source, offset).line for offset in (span.start, span.end))
@@ -338,8 +317,10 @@ def show_source(task: Task, report: Report) -> Panel:
 def measure_node(task: Task, report: Report) -> Panel:
     """Compute a place's mean tokens and their distribution, or a throughput and a utilisation."""
     (revision,) = task.revisions
-    model = _load(revision)
+    model = load_revision(revision)
     node = _find_node(task)
+    if node is None:
+        return Panel()
     tokens = Tokens(node.name)
     if isinstance(node, Place):
         measures = [Measure(name="mean tokens", body=Average(tokens))]
@@ -348,7 +329,7 @@ def measure_node(task: Task, report: Report) -> Panel:
     if isinstance(node, Timed) and node.servers != INFINITE:
         busy = Utilisation(node.name)
         measures.append(Measure(name="utilisation", body=busy, unit="%", unit_factor=0.01))
-    options = {"max_seconds": NODE_SECONDS} | _read_options(revision)
+    options = {"max_seconds": NODE_SECONDS} | read_options(revision)
     result = _solve(replace(model, measures=tuple(measures), properties=()), report, **options)
     estimates = dict(result.measures)
     if (rate := estimates.get("throughput")) and not model.unitless:
@@ -356,25 +337,23 @@ def measure_node(task: Task, report: Report) -> Panel:
         estimates["throughput"] = replace(rate, unit=unit, unit_factor=size)
     values = _tabulate(estimates, _name_values(revision), {})
     if not (isinstance(node, Place) and math.isfinite(estimates["mean tokens"].high)):
-        return Panel(blocks=(values, *_list_caveats(result)))
+        return Panel(blocks=(values, *list_caveats(result)))
     report(Panel(blocks=(values,), progress="computing the distribution"))
     options.setdefault("precision", BAR_PRECISION)
     table = histogram(model, tokens, **options)
-    return Panel(blocks=(values, *table_charts(table), *_list_caveats(result, table)))
+    return Panel(blocks=(values, *table_charts(table), *list_caveats(result, table)))
 
 
-def _find_node(task: Task) -> Place | Transition:
-    net = _load(*task.revisions).net.unfold()
-    for node in (*net.places, *net.transitions):
-        if node.name == task.options:
-            return node
-    raise make_error(AnalysisError, "E0201", f"the net has no place or transition {task.options}")
+def _find_node(task: Task) -> Place | Transition | None:
+    """Return the selected node, unless an edit or a new value has removed it."""
+    net = load_revision(*task.revisions).net.unfold()
+    return next((x for x in (*net.places, *net.transitions) if x.name == task.options), None)
 
 
 def prepare_game(task: Task, report: Report) -> Panel:
     """Describe the token game for the page's script, and set up what answers its moves."""
     (revision,) = task.revisions
-    model = _load(revision)
+    model = load_revision(revision)
     if sum(count_nodes(model.net)) > MAX_WRITTEN_OUT:  # Its diagram does not list all nodes.
         message = f"the token game is limited to {MAX_WRITTEN_OUT:,} places and transitions"
         raise make_error(AnalysisError, "E0705", message, help="use smaller parameter values")
@@ -386,12 +365,12 @@ def prepare_game(task: Task, report: Report) -> Panel:
 def check_properties(task: Task, report: Report) -> Panel:
     """Decide the declared properties for the current parameter values."""
     (revision,) = task.revisions
-    model = _load(revision)
+    model = load_revision(revision)
     # As in `spn solve`, properties get less work if the model has measures too.
     measured = Result(method="", reason="", measures={}) if model.measures else None
     result = add_properties(measured, model, {})
     refuted = [name for name, verdict in result.properties.items() if verdict.counterexample()]
-    command = _format_command("solve", [revision], *_fix_swept_parameters(model))
+    command = format_call("solve", [revision], *_fix_swept_parameters(model))
     return Panel(
         blocks=tuple(result.closing_blocks()), data={"counterexamples": refuted}, command=command
     )
@@ -400,226 +379,9 @@ def check_properties(task: Task, report: Report) -> Panel:
 def prove_guarantees(task: Task, report: Report) -> Panel:
     """Decide what a single mechanism guarantees. A comparison includes this for several."""
     (revision,) = task.revisions
-    model = _load(revision)
+    model = load_revision(revision)
     guarantees = derive_guarantees({model.name: model})
-    return Panel(blocks=tuple(guarantees.blocks), command=_format_command("compare", [revision]))
-
-
-def compare_models(task: Task, report: Report) -> Panel:
-    """Compare all models by one measure, and then by their guarantees."""
-    measure: str = task.options
-    flags = ["--measure", measure] if measure else []
-    command = _format_command("compare", task.revisions, *flags, *_format_options(task))
-
-    def report_measures(table: ResultTable) -> None:
-        report(
-            Panel(
-                blocks=tuple(table.measure_blocks()),
-                command=command,
-                progress="checking guarantees",
-            )
-        )
-
-    table = _compare(task, measure, preview=report_measures)
-    return Panel(blocks=tuple(table.document_blocks()), command=command)
-
-
-def plot_over_parameter(task: Task, report: Report) -> Panel:
-    """Plot a measure of one or several models over the values of a parameter."""
-    options: PlotOptions = task.options
-    required = _complete_limit(task, options)
-    table = _compare(
-        task,
-        options.measure,
-        require=required,
-        grid={options.parameter: list(map(str, parse_values(options.values)))},
-        guarantees=False,
-        progress=lambda done, total: report(Panel(progress=f"{done} of {total} points")),
-    )
-    charts = table_charts(table)
-    flags = ["--over", f"{options.parameter}={options.values}"]
-    if options.measure or not required:
-        flags += ["--measure", table.measure]
-    answer: tuple[str, ...] = ()
-    if required:
-        flags += ["--require", required]
-        answer = table.summary
-    flags += [*_format_options(task), "-o", "plot.svg"]
-    return Panel(
-        blocks=(*answer, *charts, *_list_caveats(table)),
-        figure=Plot(charts),
-        command=_format_command("compare", task.revisions, *flags),
-    )
-
-
-def _complete_limit(task: Task, options: PlotOptions) -> str | None:
-    """Return the condition that the limit of a plot stands for, if there is one."""
-    limit = options.limit.strip()
-    if limit and set(limit).isdisjoint("<>="):
-        message = f"{limit} could be an upper or a lower limit"
-        raise make_error(ModelError, "E0101", message, help=f"write <= {limit} or >= {limit}")
-    if limit.startswith(("<", ">", "=")):
-        first = _add_default_measures(_load(task.revisions[0])).measure_names[0]
-        return f"{options.measure or first} {limit}"
-    return limit or None
-
-
-def _compare(task: Task, measure: str, **options: Any) -> ResultTable:
-    return compare(
-        [load(x.path, lossy=True) if x.lossy else x.path for x in task.revisions],
-        measure=measure or None,
-        params=_select_settings(task.revisions),
-        **_read_options(task.revisions[0]),
-        **options,
-    )
-
-
-def plot_each_model(task: Task, report: Report) -> Panel:
-    """Plot a measure over time or as a distribution, with one chart for each model."""
-    options: PlotOptions = task.options
-    if options.kind == "time" and not options.values:  # All charts get the same time axis.
-        ends = (_choose_end(_load(revision)) for revision in task.revisions)
-        options = replace(options, values=max(ends, key=parse_duration))
-    charts = []
-    tables = []
-    commands = []
-    for revision in task.revisions:
-        table, flags = TABULATORS[options.kind](_load(revision), options, **_read_options(revision))
-        charts.append(replace(table_charts(table)[0], title=revision.argument))
-        tables.append(table)
-        commands.append(_format_command("solve", [revision], *flags, *_format_options(task)))
-    blocks = *charts, *table.summary, *_list_caveats(*tables)
-    return Panel(blocks=blocks, figure=Plot(tuple(charts)), command="; ".join(commands))
-
-
-def _tabulate_over_time(
-    model: Model, options: PlotOptions, **run: Any
-) -> tuple[ResultTable, list[str]]:
-    """Return the values of a measure over time, and the flags of `spn solve` that give them."""
-    model = _add_default_measures(model)
-    until = parse_duration(options.values)
-    (measure,) = (m for m in model.measures if m.name == options.measure)
-    if not has_curve(measure, model):
-        if all(kind == LONG_RUN or isinstance(kind, Delay) for kind in measure_kinds(measure.body)):
-            # A utilisation or a delay has no value at an instant, but it has one up to each time.
-            model = replace(model, measures=(measure,), properties=(), sweeps=())
-            simulate = partial(solve, model, replications=REPLICATIONS, **run)
-            horizons = (until * (k + 1) / HORIZONS for k in range(HORIZONS))
-            rows = tuple(Row({"horizon": time}, simulate(horizon=time)) for time in horizons)
-            note = Note(
-                "This measure has no value at an instant, so each point averages from time 0."
-            )
-            units = {"horizon": choose_time_unit(model, until)}
-            return ResultTable(rows=rows, units=units, notes=(note,)), ["--horizon", options.values]
-        if measure.name in _list_distributions(model):  # Has the event happened by each time?
-            return _tabulate_distribution(model, options, **run)
-    table = transient(model, until, of=measure.name, **run)  # It explains if there is no curve.
-    return table, ["--transient", options.values, "--for", measure.name]
-
-
-def _choose_end(model: Model) -> str:
-    """Return a round time, such as "30 min", by which each token has moved a number of times."""
-    size = len(model.net.transitions) + sum(place.initial for place in model.net.places)
-    run = path(model, LONGEST_TIME, seed=0, max_firings=FIRINGS_IN_CURVE * size)
-    seconds = run.times.max(initial=0) or 1.0
-    unit, factor = choose_time_unit(model, seconds)
-    return with_unit(number(float(round_up(seconds / factor))), unit)
-
-
-def _tabulate_distribution(
-    model: Model, options: PlotOptions, **run: Any
-) -> tuple[ResultTable, list[str]]:
-    """Return the distribution behind a measure, and the flags of `spn solve` that give it."""
-    subject = _list_distributions(model).get(options.measure)
-    if subject is None:
-        message = f"{options.measure} is not the measure of a delay or of staleness"
-        raise make_error(AnalysisError, "E0705", message)
-    if subject == STALENESS:
-        return histogram(model, subject, **run), ["--histogram", subject]
-    return cdf(model, subject, **run), ["--cdf", subject]
-
-
-TABULATORS = {"time": _tabulate_over_time, "distribution": _tabulate_distribution}
-
-
-def _list_distributions(model: Model) -> dict[str, str]:
-    """Return the random quantity of each measure that has one, such as "time from call to answer"."""
-    subjects = {}
-    for measure in model.measures:
-        match atoms(measure.body):
-            case [Delay(starts=starts, ends=ends)]:
-                sides = (" or ".join(map(quote, names)) for names in (starts, ends))
-                subjects[measure.name] = f"time from {' to '.join(sides)}"
-            case [Sojourn(place=place)]:
-                entries = _list_neighbours(model, place, ArcKind.OUTPUT)
-                exits = _list_neighbours(model, place, ArcKind.INPUT)
-                if len(entries) == len(exits) == 1:
-                    subjects[measure.name] = f"time from {quote(*entries)} to {quote(*exits)}"
-            case [Passage(condition=condition, is_about_time=True)]:
-                subjects[measure.name] = f"time until {to_text(condition)}"
-            case [Staleness()]:
-                subjects[measure.name] = STALENESS
-            case _ if measure.name == STALENESS and is_training(model):  # a formula for its mean
-                subjects[STALENESS] = STALENESS
-    return subjects
-
-
-def _list_caveats(*results: Result | ResultTable) -> tuple[Block, ...]:
-    """Return the notes on a plot or a node, except for what the page already says elsewhere."""
-    omitted = *GROWTH_KINDS, NoteKind.MODEL_WARNING
-    notes = merge_notes(n for r in results for n in r.list_notes() if n.kind not in omitted)
-    if len(notes) > 2:  # Each point may have its own.
-        return notes[0], Folded(f"{len(notes) - 1} more notes", notes[1:])
-    return notes
-
-
-@lru_cache(maxsize=4)  # Several panels show the same model.
-def _load(revision: Revision) -> Model:
-    settings = _select_settings([revision])
-    return check_overrides(load(revision.path, params=settings, lossy=revision.lossy or None))
-
-
-def _select_settings(revisions: Sequence[Revision]) -> dict[str, str]:
-    """Return the values set on the page that at least one of these models declares."""
-    if not revisions[0].settings:
-        return {}
-    declared = {name for revision in revisions for name in overridable_names(revision.path)}
-    return {name: value for name, value in revisions[0].settings if name in declared}
-
-
-def _is_empty(model: Model) -> bool:
-    return not any(count_nodes(model.net))
-
-
-def _add_default_measures(model: Model) -> Model:
-    return model if model.properties else with_default_measures(model)
-
-
-def _format_command(name: str, revisions: Sequence[Revision], *flags: str) -> str:
-    words = [name, *(revision.argument for revision in revisions)]
-    for parameter, value in _select_settings(revisions).items():
-        words += ["-p", f"{parameter}={value}"]
-    if revisions[0].lossy:
-        words.append("--lossy")
-    return format_command(*words, *flags)
-
-
-def _format_seed(revision: Revision) -> list[str]:
-    return ["--seed", str(revision.seed)]
-
-
-def _read_options(revision: Revision) -> dict[str, Any]:
-    """Return the keywords of an analysis: the seed, and the options set on the page."""
-    return {"seed": revision.seed} | {name: RUN_OPTIONS[name](text) for name, text in revision.run}
-
-
-def _format_options(task: Task) -> list[str]:
-    """Return the flags that correspond to :func:`_read_options`."""
-    revision = task.revisions[0]
-    flags = _format_seed(revision)
-    for name, text in revision.run:
-        flags += [FLAGS[name], text]
-    return flags
+    return Panel(blocks=tuple(guarantees.blocks), command=format_call("compare", [revision]))
 
 
 def _fix_swept_parameters(model: Model) -> list[str]:
@@ -629,5 +391,5 @@ def _fix_swept_parameters(model: Model) -> list[str]:
     flags = []
     for control in list_controls(None, model):
         if control.name in swept - given:
-            flags += ["-p", f"{control.name}={control.value}{control.suffix}"]
+            flags += ["-p", f"{quote(control.name)}={control.value}{control.suffix}"]
     return flags

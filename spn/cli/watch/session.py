@@ -18,7 +18,7 @@ from typing import Any, Self
 
 import watchfiles
 
-from spn.cli.watch import panels
+from spn.cli.watch import panels, plots
 from spn.cli.watch.controls import Control
 from spn.cli.watch.tasks import DiagramOptions, Panel, PlotOptions, Report, Revision, Summary, Task
 from spn.cli.watch.workers import Worker
@@ -182,22 +182,34 @@ class Session:
             index, name = self._node
             yield self._models[index].make_task("node", panels.measure_node, name)
         revisions = tuple(model.revision for model in self._models)
-        measure = self._plot.measure if self._plot.measure in self._list_measures() else ""
-        plot = replace(self._plot, measure=measure)
+        plot = self._get_plot()
+        measure = plot.measure
         if plotted := self._list_plotted():
-            yield Task("plot", panels.plot_over_parameter, plotted, plot)
-        elif plot.kind in panels.TABULATORS and measure:
+            (control,) = (x for x in self._merge_controls() if x.name == plot.parameter)
+            automatic = ",".join(choice + control.suffix for choice in control.choices)
+            plot = replace(plot, values=plot.values.strip() or automatic)
+            yield Task("plot", plots.plot_over_parameter, plotted, plot)
+        elif plot.kind in ("time", "distribution") and measure:
             omitted = "horizon" if plot.kind == "time" else ""  # That plot has its own last time.
             run = tuple(item for item in self._run.items() if item[0] != omitted)
             plotted = tuple(replace(revision, run=run) for revision in revisions)
-            yield Task("plot", panels.plot_each_model, plotted, plot)
+            yield Task("plot", plots.plot_each_model, plotted, plot)
         if len(revisions) > 1 and all(model.summary.measures for model in self._models):
-            yield Task("comparison", panels.compare_models, revisions, measure)
+            yield Task("comparison", plots.compare_models, revisions, measure)
         for model in self._models:
             if model.summary.has_properties:
                 yield model.make_task("properties", panels.check_properties)
         if len(revisions) == 1 and self._models[0].summary.is_mechanism:
             yield Task("guarantees", panels.prove_guarantees, revisions)
+
+    def _get_plot(self) -> PlotOptions:
+        """Return the chosen plot, without what belongs to a measure or parameter that is gone."""
+        plot = self._plot
+        if plot.measure and plot.measure not in self._list_measures():
+            plot = replace(plot, measure="", limit="")
+        if plot.parameter and not self._list_plotted():
+            plot = PlotOptions(plot.measure)
+        return plot
 
     def _list_plotted(self) -> tuple[Revision, ...]:
         """Return the models that have the plotted parameter, without a value for it."""
@@ -268,6 +280,8 @@ class Session:
             if task in self._plan:
                 self._results[task] = panel
                 models[0].learn_from(panel)
+                if panel.is_obsolete:
+                    self._node = None
                 self._update()
 
     # --- watching files
@@ -331,7 +345,7 @@ class Session:
                 "measures": self._list_measures(),
                 "distributions": self._models[0].summary.distributions,
                 "run": dict(self._run),
-                "plot": asdict(self._plot),
+                "plot": asdict(self._get_plot()),
                 "node": self._node,
                 "game": self._game and self._game[0],
             }

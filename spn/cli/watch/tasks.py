@@ -27,6 +27,8 @@ class Revision:
     ----------
     argument, path : str, Path
         The file as it was named on the command line, and where it was found.
+    given : tuple of (str, str)
+        The values from the command line, which unlike those from the page may name any file.
     saves : int
         How often the file, or a file that it reads, has changed.
     settings : tuple of (str, str)
@@ -42,6 +44,7 @@ class Revision:
     seed: int
     lossy: bool = False
     settings: tuple[tuple[str, str], ...] = ()
+    given: tuple[tuple[str, str], ...] = ()
     saves: int = 0
     run: tuple[tuple[str, str], ...] = ()
     previous: Mapping[str, Estimate] = field(default_factory=dict, compare=False)
@@ -86,6 +89,8 @@ class Panel:
         What answers the moves of the token game. It runs in the server, since a worker may end.
     files : mapping of Path to FileVersion
         The files that the task has read.
+    is_obsolete : bool
+        Whether the selected node, which the panel was to show, no longer exists.
     """
 
     blocks: tuple[Block, ...] = ()
@@ -99,6 +104,7 @@ class Panel:
     estimates: Mapping[str, Estimate] = field(default_factory=dict)
     games: Games | None = None
     files: Mapping[Path, FileVersion] = field(default_factory=dict)
+    is_obsolete: bool = False
 
 
 Report = Callable[[Panel], None]  # receives preliminary results

@@ -136,7 +136,7 @@ class Drawing:
 
         Groups of class ``place`` and ``transition`` carry ``data-name``; those of class ``arc``
         carry ``data-place`` and ``data-transition`` and run in the direction of token flow. Arrays
-        and boxes list all names in ``data-members``. IDs come from
+        and boxes list all names in ``data-members``, in backquotes if they contain a space. IDs come from
         :func:`spn.viz.diagram.scene.format_id`.
         """
         from spn.viz.diagram.svg import to_svg

@@ -128,7 +128,7 @@ class _SpatialIndex:
         first, last = np.searchsorted(
             self.pieces.boxes[self.axis], (region[self.axis] - self.longest, region[self.axis + 2])
         )
-        return first + np.flatnonzero(_boxes_overlap(region, self.pieces.boxes[:, first:last]))
+        return int(first) + np.flatnonzero(_boxes_overlap(region, self.pieces.boxes[:, first:last]))
 
     def collisions(self, block: int, positions: Floats) -> tuple[Ints, Ints]:
         """Return the (position, obstacle) index pairs that collide for a label block.

@@ -17,6 +17,7 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from fractions import Fraction
+from itertools import islice
 
 from spn.core.expr.nodes import Call, Function, Node, Tokens, call, constant, equal, places_of, walk
 from spn.core.expr.symbols import add_all, disjoin
@@ -351,8 +352,8 @@ class Resources:
         server from a pool. Only the jobs that wait are comparable between these two forms.
         """
         tokens = Tokens(place)
-        means = []
-        counts = []
+        means: list[Node] = []
+        counts: list[Node] = []
         for name in self._takers[place]:
             t = self._timed.get(name)
             batch = self._arcs[name].inputs.get(place)
@@ -399,4 +400,4 @@ class Resources:
 def _find_served(rate: Node, place: str) -> list[Node]:
     """Return the term of a rate such as ``min(#queue, 3) * mu`` that counts the jobs in service."""
     minima = (x for x in walk(rate) if isinstance(x, Call) and x.function is Function.MIN)
-    return [x for x in minima if Tokens(place) in x.arguments][:1]
+    return list(islice((x for x in minima if Tokens(place) in x.arguments), 1))

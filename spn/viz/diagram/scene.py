@@ -296,7 +296,9 @@ def _draw_frame(key: Frames, layout: Layout) -> ShapeGroup:
     )
     data = {"name": frame.title}
     if frame.members:
-        data["members"] = " ".join(dict.fromkeys(name for names in frame.members for name in names))
+        data["members"] = _join_names(
+            dict.fromkeys(name for names in frame.members for name in names)
+        )
     return ShapeGroup(f"frame {frame.kind}", tuple(items), data=data)
 
 
@@ -343,7 +345,7 @@ def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool)
         gap = HALO - 1
     items += _label_node(node, box.grow(gap), beside)
     if len(node.members) > 1:
-        data["members"] = " ".join(node.members)
+        data["members"] = _join_names(node.members)
     if node.hottest:
         data["hottest"] = node.hottest
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
@@ -493,3 +495,8 @@ def trim_spline(curve: Sequence[Point], length: float) -> Points:
         else:
             high = t
     return (*points[:-4], *split_curve(points[-4:], low))
+
+
+def _join_names(names: Iterable[str]) -> str:
+    """Separate names by spaces. A name that contains one is put in backquotes."""
+    return " ".join(f"`{name}`" if " " in name else name for name in names)

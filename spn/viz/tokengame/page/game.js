@@ -91,6 +91,12 @@ function duration(seconds, unitless) {
   return `${formatNumber(seconds / factor, 3)} ${unit}`;
 }
 
+/** Returns the places and transitions for which a drawn array or box stands. */
+function listMembers(node) {
+  const members = node.dataset.members?.match(/`[^`]*`|[^ ]+/g) ?? [];
+  return [...new Set([node.dataset.name, ...members.map((name) => name.replaceAll("`", ""))])];
+}
+
 const put = (node, text) => { if (node.textContent !== text) node.textContent = text; };
 const wait = (milliseconds) => new Promise((done) => setTimeout(done, milliseconds));
 
@@ -111,7 +117,7 @@ class Picture {
     svg.setAttribute("role", "group"); // there are buttons in it
     this.nodes = new Map(); // by the name of a place or transition
     for (const node of svg.querySelectorAll(".place, .transition")) {
-      for (const name of [node.dataset.name, ...(node.dataset.members?.split(" ") ?? [])]) this.nodes.set(name, node);
+      for (const name of listMembers(node)) this.nodes.set(name, node);
     }
     this.places = this.group(data.places).map(([node, members]) => {
       const counted = members.filter((i) => node.matches(".place") || !data.places[i].initial);
