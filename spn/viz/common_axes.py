@@ -26,13 +26,20 @@ def choose_common_bins(tables: Sequence[ResultTable]) -> list[int]:
 
 
 def share_axes(tables: Sequence[ResultTable], titles: Sequence[str]) -> tuple[Chart, ...]:
-    """Chart the only measure of each table. Histograms must be of counts, in bins of one width."""
+    """Chart the only measure of each table, with its summary as the note.
+
+    Histograms must be of counts, in bins of one width. A single chart needs no title of its model.
+    """
     charts = [
-        replace(table_charts(_convert_units(table, tables[0]))[0], title=title)
-        for table, title in zip(tables, titles, strict=True)
+        replace(table_charts(_convert_units(table, tables[0]))[0], note=" ".join(table.summary))
+        for table in tables
     ]
     if len(charts) == 1:
         return tuple(charts)
+    charts = [
+        replace(chart, title=title, note=chart.note and f"{title}: {chart.note}")
+        for chart, title in zip(charts, titles, strict=True)
+    ]
     if all(chart.is_binned for chart in charts):
         charts = _align_bins(charts, tables)
     series = [s for chart in charts for s in chart.series]

@@ -393,7 +393,8 @@ function showInspector() {
       find(".command", section).hidden = true;
     }
     // Scrolling at once would move the node away from the second click of a double click.
-    if (state.game === null) setTimeout(scrollToInspector, DOUBLE_CLICK_MS);
+    // Beside an editor, the results are so far below that the buttons of a game would leave the view.
+    if (state.game === null || matchMedia("(min-width: 66rem)").matches) setTimeout(scrollToInspector, DOUBLE_CLICK_MS);
   });
 }
 

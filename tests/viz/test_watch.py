@@ -797,9 +797,15 @@ def test_results_and_the_game_are_in_view_with_three_models(tab, tmp_path, size)
             tab.locator(f"#diagram-{model} g[data-name=up] > .shape").click(force=True)
             expect(tab.locator(f"#diagram-{model} .selected")).to_be_in_viewport(ratio=1)
             expect(tab.locator("#node:not(.outdated) tbody").first).to_be_in_viewport(ratio=1)
+        tab.wait_for_timeout(600)  # The page scrolls to a node only after a possible double click.
         tab.locator("#diagram-0 .start-game").click()
         expect(tab.get_by_role("button", name="Step", exact=True)).to_be_in_viewport(ratio=1)
         expect(tab.locator("#diagram-0 svg")).to_be_in_viewport(ratio=1)
+        if size[0] > 1000:
+            tab.locator("#diagram-0 g[data-name=down] > .shape").click(force=True)
+            expect(tab.locator("#source-title")).to_have_text("down")
+            expect(tab.locator("#node:not(.outdated) tbody").first).to_be_in_viewport(ratio=1)
+            expect(tab.get_by_role("button", name="Step", exact=True)).to_be_in_viewport(ratio=1)
         tab.goto("about:blank")
 
 
@@ -810,7 +816,7 @@ def test_each_model_has_its_own_summary_of_staleness(tab, tmp_path):
         expect(tab.locator("#measures-1:not(.outdated)")).to_contain_text("staleness")
         choose_plot(tab, "as a distribution", "staleness")
         for file in files:
-            expect(tab.locator("#plot .content > p", has_text=f"{file}: ")).to_contain_text("ean")
+            expect(tab.locator("#plot .chart .key", has_text=f"{file}: ")).to_contain_text("ean")
         tab.goto("about:blank")
 
 
@@ -845,7 +851,7 @@ def test_names_that_need_backquotes(page, file):
     expect(page.locator("#plot .command")).to_contain_text("--over")
     set_field(page, "limit", ">= 3")
     needed = next(n for n in range(1, 9) if mean_working(n) >= 3)
-    expect(page.locator("#plot:not(.outdated)")).to_contain_text(f">= 3 is {needed}")
+    expect(page.locator("#plot:not(.outdated)")).to_contain_text(f"is {needed},")
     run_shown_command(page, "plot", file.parent)
     page.locator("#diagram-0 g[data-name^=spare]").press("Enter")
     expect(page.locator("#copies option")).to_have_text(["spare part[1]", "spare part[2]"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from spn.cli.inputs import parse_duration, parse_values
@@ -26,6 +26,7 @@ from spn.core.formatting import number, with_unit
 from spn.core.measure import STALENESS, Delay, Passage, Sojourn, Staleness, atoms
 from spn.core.model import Model
 from spn.core.net.model import ArcKind
+from spn.core.note import Note
 from spn.core.result_table import ResultTable
 from spn.core.training import is_training
 from spn.experiments.cdf import cdf
@@ -124,17 +125,25 @@ def plot_each_model(task: Task, report: Report) -> Panel:
     run = read_options(task.revisions[0])
     tabulate = _tabulate_over_time if options.kind == "time" else _tabulate_distributions
     tabulated = tabulate(models, options, run)
-    charts = share_axes([table for table, _ in tabulated], [x.argument for x in task.revisions])
-    summaries = []
+    tables = [table for table, _ in tabulated]
+    names = [revision.argument for revision in task.revisions]
     commands = []
-    for k, (revision, (table, flags)) in enumerate(zip(task.revisions, tabulated, strict=True), 1):
-        name, suffix = (f"{revision.argument}: ", k) if models[1:] else ("", "")
-        if table.summary:
-            summaries.append(name + " ".join(table.summary))
-        output = "-o", f"plot{suffix}.svg"
+    for k, (revision, (_, flags)) in enumerate(zip(task.revisions, tabulated, strict=True), 1):
+        output = "-o", f"plot{k if names[1:] else ''}.svg"
         commands.append(format_call("solve", [revision], *flags, *format_options(task), *output))
-    blocks = *charts, *summaries, *list_caveats(*(table for table, _ in tabulated))
+    charts = share_axes(tables, names)
+    blocks = *charts, *list_caveats(*_name_own_notes(tables, names))
     return Panel(blocks=blocks, figure=Plot(charts), command="; ".join(commands))
+
+
+def _name_own_notes(tables: Sequence[ResultTable], names: Sequence[str]) -> Iterator[ResultTable]:
+    """Yield tables with only the notes of some others. A note names its model unless all have it."""
+    listed = [list(table.list_notes()) for table in tables]
+    for own, name in zip(listed, names, strict=True):
+        notes = (
+            x if all(x in other for other in listed) else Note(f"{name}: {x}", x.kind) for x in own
+        )
+        yield ResultTable(rows=(), notes=tuple(notes))
 
 
 def _tabulate_over_time(
