@@ -544,6 +544,8 @@ class Estimation:
             yield from diagnosis.check_jump(name, interval, step)
         if not sample.random:  # The other checks concern unlucky draws.
             return
+        for runs in sample.activity:
+            yield from self._one_way.find_imminent(runs)
         yield from self._diagnose_denominators(sample)
         for quantile in self._quantile_samples(sample):
             yield from diagnosis.check_quantile(*quantile)

@@ -43,6 +43,21 @@ def test_growing_pool_is_named(measure, trend):
     assert f"x is still {trend}, because connect" in describe(result)
 
 
+def test_pool_that_starts_large_is_given_time_to_grow():
+    text = POOL.replace("idle order", "idle = 10 order") + "measure x = E(#idle)"
+    result = simulate(text, most=11)
+    assert result.converged and result["x"] == pytest.approx(9, rel=0.02)
+    assert "connect may yet fire" in describe(simulate(text, most=11, max_firings=20_000))
+
+
+@pytest.mark.parametrize(("start", "measure"), [(13, "E(#idle)"), (10, "throughput(release)")])
+def test_pool_that_cannot_change_a_measure_is_not_waited_for(start, measure):
+    result = simulate(
+        POOL.replace("idle order", f"idle = {start} order") + f"measure x = {measure}"
+    )
+    assert result.converged and result.details["firings"] < 1e6
+
+
 def test_delay_in_a_growing_pool_does_not_converge():
     scan = """place j  timed ask : -> j ~ exp(rate = 5)
         timed scan : j -> ~ uniform(0.1, 0.2) scaled 1 + #idle + #busy servers inf"""

@@ -9,14 +9,18 @@ a weighted sum of token counts, its *level*, that the others leave alone: here `
 A one-way transition is a problem for a measure if it has fired since the first batch, if the measure
 varies with its level, and if it can fire again. The first condition asks for runs that are at least
 64 times as long as the change. The second spares the pool's throughput, and the third a full pool.
+
+A pool that starts large may not have grown at all in a short run. If slightly other speeds make such
+a transition fire, the runs continue for a bounded number of firings, so that it gets its chance.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
@@ -25,7 +29,16 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, as_node
 from spn.core.grouping import group_pairs
-from spn.core.net.model import Marking, Net, Timed, count_nodes, with_marking
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    Marking,
+    Net,
+    Timed,
+    count_nodes,
+    find_arc_places,
+    with_marking,
+)
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Counter, Engine
 from spn.simulation.estimators.activity import Activity
@@ -51,6 +64,9 @@ MIN_SLOPE_SCORE = 3.0
 TRIALS = 8  # untimed runs that try to fire a transition again
 TRIAL_FIRINGS = 5000
 MAX_RATE_RATIO = 30.0  # between the transitions of a trial
+MAX_SPEED_RATIO = 3.0  # between the transitions of a trial for one that has never fired
+PATIENCE = 8_000_000  # firings of all runs, about a second, in which that one is waited for
+MAX_WAITING = 8  # families of such transitions that are examined
 PILOT_FIRINGS = 50_000  # in each half of the run of `has_one_way_change`
 MAX_PILOT_TRANSITIONS = 500  # In a larger net, most transitions would look rare in that run.
 
@@ -62,6 +78,7 @@ class OneWayCheck:
         self.facts = facts
         self._weights: dict[tuple[Set[int], Set[int]], dict[tuple[int, ...], Floats]] = {}
         self._may_continue: dict[tuple[tuple[int, ...], float], bool] = {}  # by level
+        self._imminent: dict[Set[int], list[tuple[int, frozenset[str]]]] = {}  # by the fired ones
 
     def find_problems(
         self, runs: Sequence[Activity], functions: Mapping[str, Function], *, disagree: bool = False
@@ -101,6 +118,19 @@ class OneWayCheck:
                         f"it; {RUN_LONGER}"
                     )
                     yield Problem(Severity.UNSAMPLED, message, frozenset([name]), math.inf)
+
+    def find_imminent(self, runs: Sequence[Activity]) -> Iterator[Problem]:
+        """Yield a problem for each one-way transition that a short run may only just have missed."""
+        total = self.facts.pool(np.sum([run.firings for run in runs], axis=0))
+        firings = sum(run.firings.sum() for run in runs)
+        if total.all() or firings >= PATIENCE:
+            return
+        fired = frozenset(np.flatnonzero(total).tolist())
+        if fired not in self._imminent:
+            self._imminent[fired] = list(_list_imminent(self.facts, fired, runs[0]))
+        for i, measures in self._imminent[fired]:
+            message = f"{self.facts.family_name(i)} may yet fire, and nothing would undo it"
+            yield Problem(Severity.UNSAMPLED, f"{message}; {RUN_LONGER}", measures)
 
     def _find_effect(
         self, function: Function, runs: Sequence[Activity], levels: Sequence[Floats]
@@ -178,19 +208,50 @@ def _find_levels(facts: NetFacts, fired: Set[int], rare: Set[int]) -> dict[tuple
     return levels
 
 
+def _list_imminent(
+    facts: NetFacts, fired: Set[int], run: Activity
+) -> Iterator[tuple[int, frozenset[str]]]:
+    """Yield the one-way transitions that were nearly enabled, and the measures of their levels."""
+    net = facts.net
+    marking = tuple(map(int, run.marking))
+    supplied = {p.name for p, tokens in zip(net.places, marking, strict=True) if tokens}
+    supplied.update(*(find_arc_places(net.transitions[i], OUTPUT) for i in fired))
+    # Those with a running clock, such as rare failures, are left to the rule for events.
+    waiting = (
+        i
+        for i, t in enumerate(net.transitions)
+        if i not in fired and not run.counters[Counter.CLOCK_TIME, i]
+        if find_arc_places(t, INPUT) <= supplied
+    )
+    for family in [*group_pairs((facts.families[i], i) for i in waiting).values()][:MAX_WAITING]:
+        for members, weights in _find_levels(facts, {*fired, *family}, set(family)).items():
+            measures = facts.measuring(
+                *(("place", net.places[p].name) for p in weights.nonzero()[0])
+            )
+            if measures and _can_fire(facts, members, marking, partial(_with_speeds, net)):
+                yield members[0], measures
+
+
 def _can_fire_again(
     facts: NetFacts, members: Sequence[int], fired: Set[int], marking: Marking
 ) -> bool:
-    """Return whether one of `members` fires in a run from a marking, with other delays.
+    """Return whether one of `members` fires in a run from a marking, with quite different delays."""
+    return _can_fire(facts, members, marking, partial(_with_rates, facts.net, fired))
+
+
+def _can_fire(
+    facts: NetFacts, members: Sequence[int], marking: Marking, vary: Callable[[Floats], Net]
+) -> bool:
+    """Return whether one of `members` fires from a marking in any of several variants of the net.
 
     Each trial favours other transitions, so one of them soon sets a record that is rare in the net.
+    `vary` gets a favour between 0 and 1 for each transition.
     """
     if facts.graph.potentially_firable(marking).isdisjoint(members):
         return False
     favours = np.random.default_rng(0).random((TRIALS // 2, facts.families.max() + 1))
     for trial, favour in enumerate([*favours, *(1 - favours)]):
-        rates = MAX_RATE_RATIO ** favour[facts.families]
-        net = with_marking(_with_rates(facts.net, rates, fired), marking)
+        net = with_marking(vary(favour[facts.families]), marking)
         with suppress(SpnError):  # The delays may be what keeps the net from an invalid marking.
             run = _start_run(net, trial)
             run.run(TRIAL_FIRINGS, math.inf)
@@ -204,8 +265,19 @@ def _start_run(net: Net, seed: int) -> Engine:
     return Simulator(net, [], seed, control).trajectory(0)
 
 
-def _with_rates(net: Net, rates: Floats, fired: Set[int]) -> Net:
-    """Give the timed transitions that have `fired` these constant rates, and stop the others."""
+def _with_speeds(net: Net, favours: Floats) -> Net:
+    """Make the timed transitions a little faster or slower."""
+    factors = MAX_SPEED_RATIO ** (favours - 0.5)
+    transitions = (
+        replace(t, speed=t.speed * as_node(factor)) if isinstance(t, Timed) else t
+        for t, factor in zip(net.transitions, factors.tolist(), strict=True)
+    )
+    return replace(net, transitions=tuple(transitions))
+
+
+def _with_rates(net: Net, fired: Set[int], favours: Floats) -> Net:
+    """Give the timed transitions that have `fired` constant rates, and stop the others."""
+    rates = MAX_RATE_RATIO**favours
     transitions = list(untimed_net(net).transitions)
     for i, t in enumerate(transitions):
         if isinstance(t, Timed):
