@@ -63,7 +63,10 @@ def test_report_is_escaped_self_contained_and_reproducible(document, report):
 
 def test_tooltips_and_legend(tab, report):
     tab.goto(report.as_uri())
-    assert tab.locator(".targets-0 title").nth(1).text_content() == "plain: rate [1/s] = 0.42857 at slots = 2"
+    assert (
+        tab.locator(".targets-0 title").nth(1).text_content()
+        == "plain: rate [1/s] = 0.42857 at slots = 2"
+    )
     tab.hover(".targets-0 use")
     tab.click(".legend-0")
     assert not tab.is_visible(".series-0") and tab.is_visible(".series-1")

@@ -42,7 +42,7 @@ PRECISION: Final = 0.05  # relative half-width that two known digits imply
 # and a large net gets more for each transition.
 MAX_FIRINGS: Final = 20_000_000
 FIRINGS_PER_TRANSITION: Final = 10_000
-MIN_FIRINGS: Final = 200_000  # A shorter run saves little time, and leaves many labels marked.
+MIN_FIRINGS: Final = 1_000_000  # They take about 0.1 s, and halve the number of marked labels.
 # Copies differ if they are this many half-widths apart. Noise spreads 64 equal ones over about 2.4.
 SEPARATION: Final = 3.0
 ROUNDING: Final = 1e-9  # error of an exact value, relative to the highest one or to 1
