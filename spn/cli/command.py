@@ -27,8 +27,8 @@ from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_
 from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import OPEN_QUESTION, DataError, Diagnostic, ModelError, make_error, suggest
-from spn.core.files import check_output, write
 from spn.core.note import Note
+from spn.core.outputs import check_output, write
 from spn.core.shell import format_command
 from spn.solvers.auto.methods import METHODS
 

@@ -13,8 +13,8 @@ from spn.cli.command import Lossy, Method, ModelCommand, ModelFile, Precision, S
 from spn.cli.inputs import model_file, parse_duration
 from spn.cli.terminal import echo, print_note, status
 from spn.core.errors import DataError, make_error
-from spn.core.files import write
 from spn.core.output_kinds import is_diagram
+from spn.core.outputs import write
 
 MAX_EXPANDED = 16  # workers; with more, the overview is drawn without building the net
 MIN_LEGIBLE_SIZE = 5  # points; of names in a diagram that is scaled down

@@ -14,8 +14,9 @@ from spn.cli.command import ModelCommand, ModelFiles, flag
 from spn.cli.inputs import model_files
 from spn.cli.terminal import echo, print_data, print_diagnostics, print_error, print_note
 from spn.core.errors import DataError, ModelError, SpnError, make_error
-from spn.core.files import create_output, decode_text
+from spn.core.files import decode_text
 from spn.core.formatting import count
+from spn.core.outputs import create_output
 
 
 @dataclass(kw_only=True)

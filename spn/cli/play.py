@@ -11,7 +11,7 @@ from spn.cli.command import Lossy, ModelCommand, ModelFile, Seed, option
 from spn.cli.inputs import model_file
 from spn.cli.terminal import echo
 from spn.cli.watch import PAGE_SEED, PageCommand
-from spn.core.files import write
+from spn.core.outputs import write
 from spn.simulation.streams import fresh_seed
 
 

@@ -25,8 +25,8 @@ from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, make_error
-from spn.core.files import check_output
 from spn.core.output_kinds import OutputKind
+from spn.core.outputs import check_output
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.result import Prediction

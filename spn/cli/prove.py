@@ -9,7 +9,7 @@ from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, option
 from spn.cli.inputs import parse_assignments, parse_names, usage_error
 from spn.cli.terminal import print_blocks, print_json, print_note, status
-from spn.core.files import write
+from spn.core.outputs import write
 
 
 @dataclass(kw_only=True)

@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from spn.core.errors import DataError, Diagnostic, make_error
-from spn.core.files import StrPath, write
+from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
+from spn.core.outputs import write
 from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
 from spn.simulation.checkpoint import access_error
 from spn.simulation.corrections import Writer, newer_file_error

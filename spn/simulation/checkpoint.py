@@ -24,10 +24,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, make_error
-from spn.core.files import StrPath, replace_atomically
+from spn.core.files import StrPath
 from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.model import Model
+from spn.core.outputs import replace_atomically
 from spn.core.provenance import digest
 from spn.simulation.corrections import Writer, newer_file_error
 from spn.simulation.engines.snapshot import Snapshot

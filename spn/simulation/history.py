@@ -18,12 +18,13 @@ import numpy as np
 from spn.core.arrays import Floats, Ints
 from spn.core.errors import AnalysisError, DataError, SpnError, make_error
 from spn.core.escapes import escape_cell
-from spn.core.files import StrPath, create_output, import_pyarrow
+from spn.core.files import StrPath, import_pyarrow
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net
 from spn.core.output_kinds import OutputKind
+from spn.core.outputs import create_output
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory

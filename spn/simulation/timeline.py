@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 from spn.core.compiled import CompiledNet
 from spn.core.errors import AnalysisError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import constant, places_of
-from spn.core.files import StrPath, create_output
+from spn.core.files import StrPath
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
@@ -43,6 +43,7 @@ from spn.core.net.model import (
 from spn.core.net.semantics import count_supplied_clocks, fire, rules, running_clocks
 from spn.core.net.token_clocks import list_renewals
 from spn.core.output_kinds import OutputKind
+from spn.core.outputs import create_output
 from spn.simulation.common_random_numbers import synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory

@@ -11,8 +11,9 @@ import numpy as np
 
 from spn.core.arrays import Ints
 from spn.core.escapes import escape_cell
-from spn.core.files import create_output, import_pyarrow
+from spn.core.files import import_pyarrow
 from spn.core.output_kinds import OutputKind
+from spn.core.outputs import create_output
 from spn.traces.records import NO_TIME, Collective, Kind, Layer, Trace
 
 COLUMNS: Final = (

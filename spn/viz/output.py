@@ -7,8 +7,9 @@ from pathlib import Path
 
 from spn.core.display import format_json
 from spn.core.errors import ModelError, make_error
-from spn.core.files import StrPath, check_output, write
+from spn.core.files import StrPath
 from spn.core.output_kinds import OutputKind, seal
+from spn.core.outputs import check_output, write
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.io.loading import ModelSource, load_if_path

@@ -33,11 +33,12 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, make_error, suggest
 from spn.core.expr.dimensions import NUMBER, TIME
-from spn.core.files import StrPath, write
+from spn.core.files import StrPath
 from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.note import GROWTH_KINDS
+from spn.core.outputs import write
 from spn.core.result import MIN_SHORTFALL, ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import NO_RESULT, Axis, Chart, Series

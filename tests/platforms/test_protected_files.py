@@ -12,7 +12,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
-from spn.core import files
+from spn.core import files, outputs
 from spn.core.output_kinds import find_kind
 from tests.marks import posix_only
 
@@ -228,14 +228,14 @@ def test_a_file_in_a_read_only_folder_is_written_whole_or_not_at_all(monkeypatch
     Path("a.txt").write_text("old")
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     try:
-        with pytest.raises(spn.SpnError), files.create_output("a.txt") as draft:
+        with pytest.raises(spn.SpnError), outputs.create_output("a.txt") as draft:
             draft.write_text("new" * 100)
             resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert Path("a.txt").read_text() == "old"
     for text in ("longer", "x"):
-        with files.create_output("a.txt") as draft:
+        with outputs.create_output("a.txt") as draft:
             draft.write_text(text)
         assert Path("a.txt").read_text() == text
 
@@ -244,7 +244,7 @@ def test_a_file_in_a_read_only_folder_is_written_whole_or_not_at_all(monkeypatch
 def test_a_terminated_process_leaves_no_draft():
     script = (
         "import os, signal\n"
-        "from spn.core.files import create_output\n"
+        "from spn.core.outputs import create_output\n"
         "with create_output('d.csv') as a, create_output('b.csv') as b:\n"
         "    a.write_text('half')\n"
         "    signal.raise_signal(signal.SIGTERM)\n"

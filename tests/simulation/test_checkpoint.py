@@ -15,8 +15,8 @@ import pytest
 
 import spn
 from spn.core.errors import DataError, SpnError
-from spn.core.files import replace_atomically
 from spn.core.model import Model
+from spn.core.outputs import replace_atomically
 from spn.core.result import Result
 from spn.simulation import checkpoint, record
 from spn.simulation.progress import Progress

@@ -12,7 +12,6 @@ from pathlib import Path
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, make_error
 from spn.core.expr.nodes import ONE, Exact, constant, exact
-from spn.core.files import write
 from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.model import Model
@@ -27,6 +26,7 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.output_kinds import seal
+from spn.core.outputs import write
 from spn.core.source import Span
 from spn.structural.token_identity import find_distinct_tokens
 

@@ -24,10 +24,10 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Scaled
 from spn.core.distributions.phases import Phases
 from spn.core.escapes import show_on_one_line
-from spn.core.files import write
 from spn.core.formatting import quantity
 from spn.core.model import Parameter, declare_sample_size
 from spn.core.output_kinds import seal
+from spn.core.outputs import write
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.io.sources import open_source

@@ -12,11 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from spn.core.errors import AnalysisError, ModelError, closest_match, make_error, require
-from spn.core.files import StrPath, write
+from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net.model import Net, count_nodes
+from spn.core.outputs import write
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.source.outline import Outline
 from spn.viz.diagram.dot import to_graphviz

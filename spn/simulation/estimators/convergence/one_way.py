@@ -20,7 +20,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 
 import numpy as np
 
@@ -96,13 +96,18 @@ class OneWayCheck:
         if key not in self._weights:
             self._weights[key] = _find_levels(facts, fired, rare) if rare else {}
 
+        # A long net that is still filling has hundreds of such transitions, and as many measures.
+        evaluate = cache(partial(_evaluate_batches, runs, functions))
+        moving: set[str] = set()
         for members, weights in self._weights[key].items():
-            levels = [np.array([weights @ x for x in run.token_changes]) for run in runs]
+            levels = [np.array(run.token_changes) @ weights for run in runs]
             if all(level[0] == level[-1] for level in levels):
                 continue
-            affected = sorted(facts.affected(*facts.graph.elements(members)))
-            effects = {name: self._find_effect(functions[name], runs, levels) for name in affected}
-            if not any(effects.values()):
+            affected = sorted(facts.affected(*facts.graph.elements(members)) - moving)
+            if not affected:
+                continue
+            effects = self._find_effects(np.array(list(map(evaluate, affected))), levels)
+            if not effects.any():
                 continue
             ends = {(members, level[-1]): run for level, run in zip(levels, runs, strict=True)}
             for state in ends.keys() - self._may_continue.keys():
@@ -110,8 +115,9 @@ class OneWayCheck:
                 self._may_continue[state] = _can_fire_again(facts, members, fired, marking)
             if not (disagree or any(self._may_continue[state] for state in ends)):
                 continue
-            for name, effect in effects.items():
+            for name, effect in zip(affected, effects.tolist(), strict=True):
                 if effect:
+                    moving.add(name)
                     message = (
                         f"{name} is still {'rising' if effect > 0 else 'falling'}, because "
                         f"{facts.family_name(members[0])} fires now and then, and nothing undoes "
@@ -132,22 +138,28 @@ class OneWayCheck:
             message = f"{self.facts.family_name(i)} may yet fire, and nothing would undo it"
             yield Problem(Severity.UNSAMPLED, f"{message}; {RUN_LONGER}", measures)
 
-    def _find_effect(
-        self, function: Function, runs: Sequence[Activity], levels: Sequence[Floats]
-    ) -> float:
-        """Regress a measure on the levels of the batches; return 0 if the slope does not matter."""
-        # The first batch also holds every other effect of the initial marking.
-        values = np.array([function(row[1:] / row[0]) for run in runs for row in run.rows[1:]])
+    def _find_effects(self, values: Floats, levels: Sequence[Floats]) -> Floats:
+        """Regress each row of `values` on the levels of the batches; return the slopes that matter."""
         is_defined = np.isfinite(values)
-        values = values[is_defined]
-        level = np.concatenate([level[1:] for level in levels])[is_defined]
-        if len(level) <= 2 or not np.ptp(level):
-            return 0.0
-        level -= level.mean()
-        slope = float(level @ values / (level @ level))
-        error = np.std(values - slope * level, ddof=2) / math.sqrt(level @ level)
-        is_large = abs(slope) * np.ptp(level) > self.facts.negligible * abs(values.mean())
-        return slope if is_large and abs(slope) > MIN_SLOPE_SCORE * error else 0.0
+        n = is_defined.sum(axis=1)
+        x = np.where(is_defined, np.concatenate([level[1:] for level in levels]), 0.0)
+        y = np.where(is_defined, values, 0.0)
+        with np.errstate(divide="ignore", invalid="ignore"):  # A level may never have varied.
+            mean = y.sum(axis=1) / n
+            x = (x - (x.sum(axis=1) / n)[:, None]) * is_defined
+            y = (y - mean[:, None]) * is_defined
+            squares = (x * x).sum(axis=1)
+            slope = (x * y).sum(axis=1) / squares
+            error = np.sqrt(((y - slope[:, None] * x) ** 2).sum(axis=1) / (n - 2) / squares)
+            is_large = abs(slope) * np.ptp(x, axis=1) > self.facts.negligible * abs(mean)
+            return np.where((n > 2) & is_large & (abs(slope) > MIN_SLOPE_SCORE * error), slope, 0.0)
+
+
+def _evaluate_batches(
+    runs: Sequence[Activity], functions: Mapping[str, Function], name: str
+) -> list[float]:
+    """Return a measure in each batch but the first, which holds all effects of the initial marking."""
+    return [functions[name](row[1:] / row[0]) for run in runs for row in run.rows[1:]]
 
 
 def has_one_way_change(net: Net) -> bool:
