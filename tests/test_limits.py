@@ -42,6 +42,7 @@ ROWS = {
     "points of a comparison": ["cli.inputs.MAX_POINTS", "experiments.sweep.MAX_POINTS"],
     "points of a `sweep`": ["lang.studies.MAX_POINTS"],
     "points of a curve": ["experiments.transient.MAX_POINTS"],
+    "replications": ["simulation.options.MAX_REPLICATIONS"],
     "numbers of workers": ["sgd.prediction.plans.MAX_SIZES"],
     "vanishing": ["statespace.vanishing.LARGEST_LOOP"],
     "time in": ["simulation.timeline.FURTHEST"],

@@ -14,6 +14,8 @@ from spn.core.immutable import immutable
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.streams import EngineChoice
 
+MAX_REPLICATIONS = 10_000_000
+
 
 @immutable(kw_only=True)
 class SimulationOptions:
@@ -80,5 +82,7 @@ def check_options(options: SimulationOptions) -> None:
     require(0 < options.confidence < 1, "confidence", "between 0 and 1", options.confidence)
     require(options.seed >= 0, "seed", "a non-negative integer", options.seed)
     require(replications is None or replications >= 2, "replications", "at least 2", replications)
+    is_feasible = replications is None or replications <= MAX_REPLICATIONS
+    require(is_feasible, "replications", f"at most {MAX_REPLICATIONS:,}", replications)
     end = options.horizon or math.inf
     require(warmup is None or 0 <= warmup < end, "warmup", "between 0 and the horizon", warmup)

@@ -546,6 +546,7 @@ class Estimation:
             return
         for runs in sample.activity:
             yield from self._one_way.find_imminent(runs)
+            yield from self._one_way.find_leaks(runs)
         yield from self._diagnose_denominators(sample)
         for quantile in self._quantile_samples(sample):
             yield from diagnosis.check_quantile(*quantile)

@@ -58,6 +58,31 @@ def test_pool_that_cannot_change_a_measure_is_not_waited_for(start, measure):
     assert result.converged and result.details["firings"] < 1e6
 
 
+# Ten users need a connection for half of their time. In the end, `left` + 1 connections remain.
+LEAK = """place free = 20, busy, idle = 10, fin
+    timed think : idle, free -> busy ~ exp(mean = 1) servers inf
+    timed work : busy -> fin ~ exp(mean = 1) servers inf
+    immediate ok : fin -> idle, free weight {odds}
+    immediate leak : fin -> idle weight 1 when #free + #busy > {left}
+    measure x = throughput(work)"""
+
+
+def test_leak_behind_spare_capacity_is_followed_to_its_end():
+    # Thinking needs a connection too, so each of the three is a cycle of two seconds.
+    result = simulate(LEAK.format(odds=5000, left=2))
+    assert result.converged and result["x"] == pytest.approx(1.5, rel=0.02)
+
+
+def test_leak_that_has_never_fired_is_named():
+    result = simulate(LEAK.format(odds=10**12, left=2), max_firings=1e6)
+    assert not result.converged and "differently once leak" in describe(result)
+
+
+def test_leak_that_leaves_enough_is_not_waited_for():
+    result = simulate(LEAK.format(odds=10**12, left=12))
+    assert result.converged and result["x"] == pytest.approx(5, rel=0.02)
+
+
 def test_delay_in_a_growing_pool_does_not_converge():
     scan = """place j  timed ask : -> j ~ exp(rate = 5)
         timed scan : j -> ~ uniform(0.1, 0.2) scaled 1 + #idle + #busy servers inf"""

@@ -12,35 +12,23 @@ varies with its level, and if it can fire again. The first condition asks for ru
 
 A pool that starts large may not have grown at all in a short run. If slightly other speeds make such
 a transition fire, the runs continue for a bounded number of firings, so that it gets its chance.
+
+A leak has no effect until the spare capacity is used up. A trial therefore hastens it to its end, and
+the runs continue if the net behaves differently there.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import cache, partial
 
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.distributions.exponential import Exponential
-from spn.core.errors import SpnError
-from spn.core.expr.nodes import Binary, BinaryOp, as_node
 from spn.core.grouping import group_pairs
-from spn.core.net.model import (
-    INPUT,
-    OUTPUT,
-    Marking,
-    Net,
-    Timed,
-    count_nodes,
-    find_arc_places,
-    with_marking,
-)
-from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Counter, Engine
+from spn.core.net.model import INPUT, OUTPUT, Net, count_nodes, find_arc_places
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,
@@ -49,9 +37,13 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.trials import (
+    can_fire_again,
+    can_fire_soon,
+    ends_elsewhere,
+    start_run,
+)
 from spn.simulation.estimators.intervals import Function
-from spn.simulation.streams import Simulator
-from spn.statespace.properties import untimed_net
 from spn.structural.algebra import StepBudget, StepLimitError, kernel, product
 from spn.structural.incidence import incidence
 from spn.structural.semiflows import Limits, extreme_rays
@@ -61,11 +53,7 @@ FADING = 0.5  # of its mean rate; a transition that is slower after the warm-up 
 ALGEBRA_SECONDS = 0.1  # nominal; enough for some thousands of transitions
 # Standard errors of the slope of a measure against a level. A false alarm only doubles the run.
 MIN_SLOPE_SCORE = 3.0
-TRIALS = 8  # untimed runs that try to fire a transition again
-TRIAL_FIRINGS = 5000
-MAX_RATE_RATIO = 30.0  # between the transitions of a trial
-MAX_SPEED_RATIO = 3.0  # between the transitions of a trial for one that has never fired
-PATIENCE = 8_000_000  # firings of all runs, about a second, in which that one is waited for
+PATIENCE = 8_000_000  # firings of all runs, about a second, in which one that has never fired is waited for
 MAX_WAITING = 8  # families of such transitions that are examined
 PILOT_FIRINGS = 50_000  # in each half of the run of `has_one_way_change`
 MAX_PILOT_TRANSITIONS = 500  # In a larger net, most transitions would look rare in that run.
@@ -79,6 +67,8 @@ class OneWayCheck:
         self._weights: dict[tuple[Set[int], Set[int]], dict[tuple[int, ...], Floats]] = {}
         self._may_continue: dict[tuple[tuple[int, ...], float], bool] = {}  # by level
         self._imminent: dict[Set[int], list[tuple[int, frozenset[str]]]] = {}  # by the fired ones
+        self._leaks: dict[tuple[Set[int], Set[int]], list[tuple[int, ...]]] = {}
+        self._is_draining: dict[tuple[tuple[int, ...], float], bool] = {}  # by level
 
     def find_problems(
         self, runs: Sequence[Activity], functions: Mapping[str, Function], *, disagree: bool = False
@@ -112,7 +102,7 @@ class OneWayCheck:
             ends = {(members, level[-1]): run for level, run in zip(levels, runs, strict=True)}
             for state in ends.keys() - self._may_continue.keys():
                 marking = tuple(map(int, ends[state].marking))
-                self._may_continue[state] = _can_fire_again(facts, members, fired, marking)
+                self._may_continue[state] = can_fire_again(facts, members, fired, marking)
             if not (disagree or any(self._may_continue[state] for state in ends)):
                 continue
             for name, effect in zip(affected, effects.tolist(), strict=True):
@@ -137,6 +127,35 @@ class OneWayCheck:
         for i, measures in self._imminent[fired]:
             message = f"{self.facts.family_name(i)} may yet fire, and nothing would undo it"
             yield Problem(Severity.UNSAMPLED, f"{message}; {RUN_LONGER}", measures)
+
+    def find_leaks(self, runs: Sequence[Activity]) -> Iterator[Problem]:
+        """Yield a problem for each one-way transition that is still using up something needed."""
+        facts = self.facts
+        total = np.sum([run.firings for run in runs], axis=0)
+        counters = np.sum([run.counters for run in runs], axis=0)
+        late_share = sum(run.duration for run in runs) / sum(run.end for run in runs)
+        fired, rare = _classify(facts, total, counters[Counter.FIRINGS], late_share)
+        # These have had a chance, and so are certain to fire one day. A timeout may never expire.
+        chances = counters[Counter.OFFERS] + counters[Counter.CLOCK_TIME] * facts.is_memoryless
+        everything = frozenset(range(len(total)))
+        unusual = rare | (everything - fired)
+        key = unusual, unusual & (fired | frozenset(np.flatnonzero(chances).tolist()))
+        if key not in self._leaks:
+            levels = _find_levels(facts, everything, unusual) if key[1] else {}
+            self._leaks[key] = [x for x in levels if not key[1].isdisjoint(x)][:MAX_WAITING]
+        for members in self._leaks[key]:
+            if not (measures := facts.affected(*facts.graph.elements(members))):
+                continue
+            slowest = min(runs, key=lambda run: run.firings[list(members)].sum())
+            state = members, float(slowest.firings[list(members)].sum())
+            if state not in self._is_draining:
+                self._is_draining[state] = ends_elsewhere(facts, members, slowest)
+            if self._is_draining[state]:
+                message = (
+                    f"the net will behave differently once {facts.family_name(members[0])}, which "
+                    f"nothing undoes, has fired often enough; {RUN_LONGER}"
+                )
+                yield Problem(Severity.UNSAMPLED, message, measures, math.inf)
 
     def _find_effects(self, values: Floats, levels: Sequence[Floats]) -> Floats:
         """Regress each row of `values` on the levels of the batches; return the slopes that matter."""
@@ -167,14 +186,14 @@ def has_one_way_change(net: Net) -> bool:
     if count_nodes(net)[1] > MAX_PILOT_TRANSITIONS:
         return False
     facts = NetFacts(net.unfold(), (), precision=0.0)
-    run = _start_run(facts.net, 0)
+    run = start_run(facts.net, 0)
     run.run(PILOT_FIRINGS, math.inf)
     early = run.counters()[Counter.FIRINGS].copy()
     run.run(PILOT_FIRINGS, math.inf)
     total = run.counters()[Counter.FIRINGS]
     fired, rare = _classify(facts, total, total - early, 0.5)
     one_way = _find_levels(facts, fired, rare)
-    return any(_can_fire_again(facts, members, fired, run.marking) for members in one_way)
+    return any(can_fire_again(facts, members, fired, run.marking) for members in one_way)
 
 
 def _classify(
@@ -240,60 +259,5 @@ def _list_imminent(
             measures = facts.measuring(
                 *(("place", net.places[p].name) for p in weights.nonzero()[0])
             )
-            if measures and _can_fire(facts, members, marking, partial(_with_speeds, net)):
+            if measures and can_fire_soon(facts, members, marking):
                 yield members[0], measures
-
-
-def _can_fire_again(
-    facts: NetFacts, members: Sequence[int], fired: Set[int], marking: Marking
-) -> bool:
-    """Return whether one of `members` fires in a run from a marking, with quite different delays."""
-    return _can_fire(facts, members, marking, partial(_with_rates, facts.net, fired))
-
-
-def _can_fire(
-    facts: NetFacts, members: Sequence[int], marking: Marking, vary: Callable[[Floats], Net]
-) -> bool:
-    """Return whether one of `members` fires from a marking in any of several variants of the net.
-
-    Each trial favours other transitions, so one of them soon sets a record that is rare in the net.
-    `vary` gets a favour between 0 and 1 for each transition.
-    """
-    if facts.graph.potentially_firable(marking).isdisjoint(members):
-        return False
-    favours = np.random.default_rng(0).random((TRIALS // 2, facts.families.max() + 1))
-    for trial, favour in enumerate([*favours, *(1 - favours)]):
-        net = with_marking(vary(favour[facts.families]), marking)
-        with suppress(SpnError):  # The delays may be what keeps the net from an invalid marking.
-            run = _start_run(net, trial)
-            run.run(TRIAL_FIRINGS, math.inf)
-            if run.counters()[Counter.FIRINGS, list(members)].any():
-                return True
-    return False
-
-
-def _start_run(net: Net, seed: int) -> Engine:
-    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-    return Simulator(net, [], seed, control).trajectory(0)
-
-
-def _with_speeds(net: Net, favours: Floats) -> Net:
-    """Make the timed transitions a little faster or slower."""
-    factors = MAX_SPEED_RATIO ** (favours - 0.5)
-    transitions = (
-        replace(t, speed=t.speed * as_node(factor)) if isinstance(t, Timed) else t
-        for t, factor in zip(net.transitions, factors.tolist(), strict=True)
-    )
-    return replace(net, transitions=tuple(transitions))
-
-
-def _with_rates(net: Net, fired: Set[int], favours: Floats) -> Net:
-    """Give the timed transitions that have `fired` constant rates, and stop the others."""
-    rates = MAX_RATE_RATIO**favours
-    transitions = list(untimed_net(net).transitions)
-    for i, t in enumerate(transitions):
-        if isinstance(t, Timed):
-            speed = Binary(BinaryOp.GT, t.speed, as_node(0)) if i in fired else as_node(0)
-            delay = Exponential(rate=float(rates[i]))
-            transitions[i] = replace(t, distribution=delay, speed=speed, servers=1, transfer=None)
-    return replace(net, transitions=tuple(transitions))
