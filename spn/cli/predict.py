@@ -26,7 +26,7 @@ from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, make_error
 from spn.core.output_kinds import OutputKind
-from spn.core.outputs import check_output
+from spn.core.outputs import check_output, check_text_output
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.result import Prediction
@@ -208,7 +208,9 @@ def _check_output(path: str) -> None:
 
     if path.lower().endswith(".json"):
         check_output(path, OutputKind.TIMELINE)
-    elif not path.endswith(".spn"):
+    elif path.endswith(".spn"):
+        check_text_output(path)
+    else:
         output_format(path)
 
 

@@ -1,7 +1,7 @@
 """Recognition of the files that spn has written, which are the only ones that it may replace.
 
-Most formats are recognised by a part that spn always writes in the same way. Models and prose have
-no such part, and people edit them. They get a *seal*, a last line with a checksum of the rest.
+Most formats are recognised by a part that spn always writes in the same way. People edit models and
+prose, so these get a *seal*, a last line with a checksum of the rest.
 """
 
 from __future__ import annotations
@@ -14,14 +14,16 @@ from enum import StrEnum
 from pathlib import Path
 
 HEAD = 1 << 16  # bytes in which a signature is looked for
-_SEAL = re.compile(rb"Written by spn \(checksum ([0-9a-f ]+)\)\.(?: -->)?\s*\Z")
+_SEAL = re.compile(rb"Written by spn \(checksum ([0-9a-f][0-9a-f ]*)\)\.")
+# Every result has a table, and the model of a prediction has this heading.
+_RESULT_TEXT = re.compile(rb"\n[-| :]*---[-| :]*\r?\n|as configured by spn predict")
 
 
 class OutputKind(StrEnum):
     """What a file holds. The values complete the sentence "It is not …"."""
 
     RESULT = "a table of results from spn"
-    TEXT = "an unchanged model or text from spn"
+    TEXT = "an output of spn with a matching checksum"
     EXPORT = "a net that spn has exported"
     PICTURE = "a diagram or plot from spn"
     PAGE = "a page from spn"
@@ -61,12 +63,18 @@ def find_kind(path: Path) -> OutputKind | None:
     """Return the kind of output that a file is, or None if it is somebody's own work."""
     try:
         head = _read_head(path).replace(b"\r\n", b"\n")
-        for kind, signature in _SIGNATURES:
-            if re.match(signature, head, re.DOTALL):
-                return kind
-        return OutputKind.TEXT if read_seal(path) else None
+        kind = next((k for k, start in _SIGNATURES if re.match(start, head, re.DOTALL)), None)
+        # Other outputs may quote a seal, as a report does with the text of its model.
+        if kind in (None, OutputKind.EXPORT) and _find_seal(path):
+            return (kind or OutputKind.TEXT) if read_seal(path) else None
+        return kind
     except (OSError, EOFError, ImportError, ValueError, zlib.error):
         return None
+
+
+def may_be_result(path: Path) -> bool:
+    """Return whether a text could hold just a result, which the same result would replace safely."""
+    return path.is_file() and bool(_RESULT_TEXT.search(_read_head(path)))
 
 
 def is_diagram(path: Path) -> bool:
@@ -109,12 +117,15 @@ def seal(text: str, comment: str = "{}", companions: Iterable[str] = ()) -> str:
 
 def read_seal(path: Path) -> list[str]:
     """Return the checksums in the seal of a file, or none if it has been edited or has no seal."""
-    if not path.is_file():
+    if not (path.is_file() and (checksums := _find_seal(path))):
         return []
+    text, _, _ = path.read_bytes().rstrip().rpartition(b"\n")
+    return checksums if checksums[0] == checksum(text) else []
+
+
+def _find_seal(path: Path) -> list[str]:
+    """Return the checksums in the last seal near the end of a file."""
     with path.open("rb") as file:
         file.seek(max(0, file.seek(0, os.SEEK_END) - HEAD))
-        if not (match := _SEAL.search(file.read())):
-            return []
-    text, _, _ = path.read_bytes().rstrip().rpartition(b"\n")
-    checksums = match[1].decode().split()
-    return checksums if checksums[:1] == [checksum(text)] else []
+        seals: list[bytes] = _SEAL.findall(file.read())
+    return seals[-1].decode().split() if seals else []

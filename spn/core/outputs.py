@@ -15,7 +15,7 @@ from typing import Any
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.files import StrPath, was_read
-from spn.core.output_kinds import OutputKind, checksum, find_kind, read_seal
+from spn.core.output_kinds import OutputKind, checksum, find_kind, may_be_result, read_seal
 
 STREAMS = ("/dev/std", "/dev/fd/")  # These look like files if the shell has redirected them.
 KEEP_ADVICE = "give another path, or delete the file if you no longer need it"
@@ -37,6 +37,11 @@ def check_output(path: StrPath, kind: OutputKind | None = None) -> None:
         _check_unread(target)
         if find_kind(target) is not kind:
             raise _write_error(path, f"it exists, and is not {kind}", KEEP_ADVICE)
+
+
+def check_text_output(path: StrPath) -> None:
+    """Call :func:`check_output` for a sealed text, as far as that is possible without its content."""
+    check_output(path, None if may_be_result(Path(path)) else OutputKind.TEXT)
 
 
 def _has_content(path: Path) -> bool:
@@ -89,8 +94,11 @@ def _check_companion(file: Path, content: bytes, main: Path) -> bool:
     if checksums := read_seal(main):
         is_unchanged = checksum(earlier) in checksums
     else:  # The formats of Markov chains have no comments. Their main file is written last.
-        is_chain = find_kind(main) is OutputKind.EXPORT
-        is_unchanged = is_chain and file.stat().st_mtime <= main.stat().st_mtime
+        chains = {main, main.with_suffix(".tra"), main.with_suffix(".mtx")}  # They share the .sta.
+        is_unchanged = any(
+            find_kind(chain) is OutputKind.EXPORT and file.stat().st_mtime <= chain.stat().st_mtime
+            for chain in chains
+        )
     if not is_unchanged:
         reason = f"it belongs beside {main.name}, but a different file of that name exists"
         raise _write_error(file, reason, f"move or delete {file.name}, or give another output")

@@ -9,14 +9,13 @@ from spn.core.display import format_json
 from spn.core.errors import ModelError, make_error
 from spn.core.files import StrPath
 from spn.core.output_kinds import OutputKind, seal
-from spn.core.outputs import check_output, write
+from spn.core.outputs import check_output, check_text_output, write
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.io.loading import ModelSource, load_if_path
 
 DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")
-# Texts are examined only when they are written, since one without a seal may hold just the result.
 _KINDS = {
     **dict.fromkeys(("json", "csv", "tex"), OutputKind.RESULT),
     **dict.fromkeys(IMAGE_FORMATS, OutputKind.PICTURE),
@@ -31,7 +30,10 @@ def output_format(path: StrPath, *, plottable: bool = True) -> str:
     if suffix not in formats:
         message = f"cannot write this result as {path}"
         raise make_error(ModelError, "E0913", message, help=f"formats: {', '.join(formats)}")
-    check_output(path, _KINDS.get(suffix))
+    if suffix in _KINDS:
+        check_output(path, _KINDS[suffix])
+    else:
+        check_text_output(path)
     return suffix
 
 

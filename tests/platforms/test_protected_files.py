@@ -143,6 +143,8 @@ def test_the_data_of_a_fit_are_recorded_as_read():
         ("export m.spn -p n={} -o q.prism", "q.prism"),
         ("export m.spn -p n={} -o q.prism", "q.props"),
         ("export m.spn -p n={} -o q.tra", "q.lab"),
+        ("export m.spn -p n={} -o q.pnml", "q.pnml"),
+        ("export m.spn -p n={} -o q.pnpro", "q.pnpro"),
         ("solve m.spn -p n={} -o q.md", "q.md"),
     ],
 )
@@ -164,6 +166,22 @@ def test_a_file_that_was_not_named_is_kept(output, own):
     with pytest.raises(spn.SpnError, match=own):
         spn.export("m.spn", output)
     assert read_folder() == before
+
+
+def test_both_forms_of_a_chain_can_be_exported():
+    for n in (2, 3):
+        assert run(f"export m.spn -p n={n} -o q.tra") == run(f"export m.spn -p n={n} -o q.mtx") == 0
+
+
+def test_notes_are_refused_before_the_work(capsys):
+    Path("notes.md").write_text("ask Kim about the switch\n")
+    assert run("solve m.spn -o notes.md") == 2
+    assert not capsys.readouterr().out
+
+
+def test_a_report_that_quotes_a_seal_is_replaced():
+    assert run("export m.spn -o q.spn") == 0
+    assert run("solve q.spn -o r.html") == run("solve q.spn -o r.html --method simulate") == 0
 
 
 def test_changed_measures_replace_the_properties():

@@ -495,6 +495,7 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     )
     return ExportedModel(
         files={"": text},
+        comment="<!-- {} -->",
         warnings=(*omission_warnings(model, NAME), *rename_warnings(names, NAME)),
         losses=(
             *clock_losses(net, NAME),

@@ -49,7 +49,6 @@ _SIGNS = {
     BinaryOp.GE: "\u2265",
     BinaryOp.AND: "\u2227",
     BinaryOp.OR: "\u2228",
-    BinaryOp.MOD: "%",
     BinaryOp.POW: "pow",
 }
 _E = 2.718281828459045
@@ -204,6 +203,8 @@ def value(node: Node, names: Mapping[str, str]) -> Any:
                 "op": "floor",
                 "exp": {"op": "/", "left": value(a, names), "right": value(b, names)},
             }
+        case Binary(op=BinaryOp.MOD, left=a, right=b):  # Storm takes -2 % 2 for 2.
+            return value(a - b * (a // b), names)
         case Binary(op=op, left=a, right=b):
             return _binary(op, value(a, names), value(b, names))
         case Conditional(test=c, then=a, otherwise=b):

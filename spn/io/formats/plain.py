@@ -41,7 +41,7 @@ class ExportedModel:
     files: Mapping[str, str]
     warnings: tuple[Diagnostic, ...] = ()
     losses: tuple[Diagnostic, ...] = ()
-    comment: str = ""  # such as "// {}", in a format that people edit as text
+    comment: str = ""  # such as "// {}", in a format that people edit
 
     def save(self, path: Path) -> list[Path]:
         """Write the main file to a path and the others beside it, and return all paths."""

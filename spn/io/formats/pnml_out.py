@@ -95,6 +95,7 @@ def write(model: Model, points: NetPoints | None = None) -> ExportedModel:
     return ExportedModel(
         files={"": "\n".join(lines)},
         warnings=tuple(warnings),
+        comment="<!-- {} -->",
         losses=(
             *describe_loss(
                 NAME, "timing or weight", [t for t in net.transitions if _rate(t) is None]

@@ -148,7 +148,7 @@ def _by_function(op: BinaryOp, a: str, b: str) -> str:
         case BinaryOp.IDIV:
             return f"floor({a} / {b})"
         case BinaryOp.MOD:
-            return f"mod({a}, {b})"
+            return f"({a} - {b} * floor({a} / {b}))"  # Storm takes mod(-2, 2) for 2.
     return f"pow({a}, {b})"
 
 

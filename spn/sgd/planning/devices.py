@@ -64,8 +64,8 @@ def _match_recordings(recorded: Sequence[str], clusters: list[Cluster]) -> list[
         )
     raise make_job_error(
         f"{_name_difference(clusters)}, and a time holds only for the device that was timed",
-        help="give one time for each cluster with the same batch, as in -p compute=400ms,160ms, or "
-        "a folder of `spn record` from each kind of device, or only the model's config.json",
+        help=f"give -p compute with {len(clusters)} times for the same batch, one for each cluster and "
+        "separated by commas, or a folder of `spn record` from each kind of device, or only the model's config.json",
     )
 
 
