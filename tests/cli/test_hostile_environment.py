@@ -91,7 +91,7 @@ def test_inputs_are_never_overwritten(command: str, spn: Run) -> None:
     Path("link.spn").symlink_to("mm1k.spn")
     before = Path("mm1k.spn").read_text(), Path("steps.csv").read_text()
     done = spn(*command.split())
-    assert done.code == 2 and command.rsplit(maxsplit=1)[-1] in done.err
+    assert done.code == 2 and Path(command.rsplit(maxsplit=1)[-1]).name in done.err
     assert (Path("mm1k.spn").read_text(), Path("steps.csv").read_text()) == before
 
 

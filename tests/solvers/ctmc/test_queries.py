@@ -256,7 +256,7 @@ EXPONENTIAL += (
     "servers inf "
 )
 EXPONENTIAL += (
-    "place e = 1, f, g immediate now : e -> f timed later : f -> g ~ exp(rate = 1) timed back : "
+    "place e = 2, f, g immediate now : e -> f timed later : f -> g ~ exp(rate = 1) timed back : "
     "g -> e ~ exp(rate = 1) "
 )
 
