@@ -536,7 +536,8 @@ class Estimation:
     def _diagnose(self, sample: Outcome) -> Iterator[Problem]:
         """Yield all problems. Among equally severe ones, the result reports the first."""
         yield from self.settling_problems
-        yield from self._diagnose_long_runs(sample, must_forget_start=sample.disagree)
+        problems = list(self._diagnose_long_runs(sample, must_forget_start=sample.disagree))
+        yield from problems
         yield from self._diagnose_replications(sample)
         for name, term, step in self.jumps:
             with np.errstate(invalid="ignore"):  # Passage times can be infinite.
@@ -544,9 +545,12 @@ class Estimation:
             yield from diagnosis.check_jump(name, interval, step)
         if not sample.random:  # The other checks concern unlucky draws.
             return
-        for runs in sample.activity:
-            yield from self._one_way.find_imminent(runs)
-            yield from self._one_way.find_leaks(runs)
+        # Trials add nothing for a measure that another rule already holds back.
+        held = {name for p in problems if p.severity >= Severity.UNSAMPLED for name in p.measures}
+        for runs in sample.activity if self.functions.keys() - held else ():
+            for problem in (*self._one_way.find_imminent(runs), *self._one_way.find_leaks(runs)):
+                if measures := problem.measures - held:
+                    yield replace(problem, measures=measures)
         yield from self._diagnose_denominators(sample)
         for quantile in self._quantile_samples(sample):
             yield from diagnosis.check_quantile(*quantile)
