@@ -1,4 +1,4 @@
-"""Keeping users' text from being run by a spreadsheet or a terminal."""
+"""Escaping of users' text, so that spreadsheets and terminals do not interpret it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]"
 
 
 def escape_cell(value: T) -> T | str:
-    """Put an apostrophe before a text that a spreadsheet would take for a formula."""
+    """Prefix an apostrophe to a string that a spreadsheet would read as a formula."""
     if isinstance(value, str) and _FORMULA.match(value) and not _NUMBER.fullmatch(value):
         return f"'{value}"
     return value
@@ -32,5 +32,5 @@ def show_controls(text: str) -> str:
 
 
 def show_on_one_line(text: str) -> str:
-    """Do the same as :func:`show_controls`, but also to tabs and line feeds."""
+    """Replace control characters as :func:`show_controls` does, and also tabs and line feeds."""
     return text if text.isprintable() else show_controls(text).replace("\n", "␊").replace("\t", "␉")

@@ -105,7 +105,9 @@ class _DaskWorkers:
 
     def __call__(self) -> int:
         if time.monotonic() - self.refreshed_at > 1.0:
-            known, self.threads, versions = self.threads, {}, {}
+            known = self.threads
+            self.threads = {}
+            versions = {}
             with suppress(Exception):  # The scheduler or a worker is unreachable.
                 self.threads = self.client.nthreads()
                 if new := [address for address in self.threads if address not in known]:

@@ -28,7 +28,7 @@ def choose_common_bins(tables: Sequence[ResultTable]) -> list[int]:
 def share_axes(tables: Sequence[ResultTable], titles: Sequence[str]) -> tuple[Chart, ...]:
     """Chart the only measure of each table, with its summary as the note.
 
-    Histograms must be of counts, in bins of one width. A single chart needs no title of its model.
+    Histograms must be of counts, in bins of one width. Titles are used only for several charts.
     """
     charts = [
         replace(table_charts(_convert_units(table, tables[0]))[0], note=" ".join(table.summary))
@@ -43,13 +43,13 @@ def share_axes(tables: Sequence[ResultTable], titles: Sequence[str]) -> tuple[Ch
     if all(chart.is_binned for chart in charts):
         charts = _align_bins(charts, tables)
     series = [s for chart in charts for s in chart.series]
-    x = charts[0].x
-    if not charts[0].is_binned:
-        x = _span(x, [x for s in series for x in s.x])
-    y = _span(charts[0].y, [0.0, *(y for s in series for y in chain(s.y, s.low, s.high))])
-    if any(chart.y.low is None for chart in charts) and not charts[0].is_binned:  # not from 0
-        y = _span(y, [y for s in series for y in chain(s.y, s.low, s.high)])
-    return tuple(replace(chart, x=x, y=y) for chart in charts)
+    is_binned = charts[0].is_binned
+    heights = [y for s in series for y in chain(s.y, s.low, s.high)]
+    if is_binned or all(chart.y.low is not None for chart in charts):
+        heights.append(0.0)  # Bars, and curves whose own axes start at zero, keep that baseline.
+    y_axis = _span(charts[0].y, heights)
+    x_axis = charts[0].x if is_binned else _span(charts[0].x, [x for s in series for x in s.x])
+    return tuple(replace(chart, x=x_axis, y=y_axis) for chart in charts)
 
 
 def _convert_units(table: ResultTable, first: ResultTable) -> ResultTable:
@@ -68,9 +68,10 @@ def _convert_units(table: ResultTable, first: ResultTable) -> ResultTable:
 
 
 def _span(axis: Axis, values: Sequence[float]) -> Axis:
-    """Return a linear axis that covers the finite ones among some values."""
+    """Return a linear axis that covers all finite values, with a margin."""
     finite = list(filter(math.isfinite, values)) or [0.0]
-    low, high = min(finite), max(finite)
+    low = min(finite)
+    high = max(finite)
     margin = HEADROOM * ((high - low) or abs(high) or 1.0)
     return Axis(title=axis.title, low=low - margin if low else 0.0, high=high + margin)
 

@@ -22,9 +22,8 @@ SHOWN_SHARE = 0.999  # The axis ends where every curve has reached this share.
 LIMIT_COLOUR = 6
 MEETS_COLOUR = 2
 ANSWER_COLOUR = 4
-MAX_LINEAR_REACH = (
-    12  # times as far as a limit; a linear axis would hide the limit of a longer curve
-)
+# A curve that reaches further than this multiple of a limit would hide it on a linear axis.
+MAX_LINEAR_REACH = 12
 
 
 def list_maps(table: ResultTable) -> list[Chart]:

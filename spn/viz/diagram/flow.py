@@ -167,9 +167,8 @@ def _follow_jobs(diagram: Diagram) -> dict[int, list[int]]:
         partners = predecessors[line.transition] - {place}
         if line.kind is ArcKind.INPUT and partners:
             is_needed = place in marked and partners - marked
-            if (is_needed and is_on_cycle(place, successors.__getitem__)) or is_behind_takers(
-                place
-            ):
+            is_lent = is_needed and is_on_cycle(place, successors.__getitem__)
+            if is_lent or is_behind_takers(place):
                 resources.add(place)
     for heads in successors.values():
         heads[:] = (head for head in heads if head not in resources)
