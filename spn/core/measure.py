@@ -28,7 +28,8 @@ from spn.core.expr.nodes import (
     reject_numbers,
     walk,
 )
-from spn.core.immutable import immutable
+from spn.core.immutable import ADDED, immutable
+from spn.core.net.arms import group_alternatives
 from spn.core.net.enabling import express_entries
 from spn.core.net.folding import Unfoldable
 from spn.core.net.model import (
@@ -194,17 +195,31 @@ class Passage(Atom):
 @reject_numbers
 @immutable(enforced=True)
 class Delay(Atom):
-    """Long-run delay of a job, from a firing of one of the ``starts`` to one of the ``ends``.
+    """Delay of a job, from a firing of one of the ``starts`` to one of the ``ends``.
 
     The default statistic is the mean. ``within`` selects P(delay <= within), and ``quantile``
     selects a quantile. :mod:`spn.routes.jobs` explains how jobs are followed.
+
+    With ``is_longest``, the statistic is that of the longest delay within a horizon.
+
+    A simulation sets ``has_horizon``, for the jobs that start within it. It then also replaces
+    :class:`Sojourn` by a delay with a ``place``, whose jobs are the stays of tokens there.
     """
 
     starts: tuple[str, ...]
     ends: tuple[str, ...]
     quantile: Exact | None = None
     within: Exact | None = None
+    is_longest: bool = field(default=False, metadata=ADDED)
+    has_horizon: bool = field(default=False, metadata=ADDED)
+    place: str = field(default="", metadata=ADDED)
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
+
+    def describe(self) -> str:
+        """Return words such as "the time from arrive to finish"."""
+        if self.place:
+            return f"the time in {self.place}"
+        return f"the {'longest ' * self.is_longest}time from {self.describe_ends()}"
 
     def describe_ends(self) -> str:
         """Return the words that follow "time from", such as "arrive to finish[*] or give_up"."""
@@ -363,9 +378,24 @@ class ReadRate:
     is_discarded: bool
 
 
+@immutable(enforced=True)
+class JobCount:
+    """The jobs of some delays that start within a horizon; 1 if only the longest counts."""
+
+    starts: tuple[str, ...]
+    ends: tuple[str, ...]
+    is_longest: bool
+    place: str
+
+
+def count_jobs(delay: Delay) -> JobCount:
+    """Return the reward by which the total of a delay over a horizon is divided."""
+    return JobCount(delay.starts, delay.ends, delay.is_longest, delay.place)
+
+
 # The rewards that only a simulation can compute, by following each gradient.
 StampReward = GradientRate | ReadRate | Staleness
-Reward = TimeAverage | FiringRate | RunningClocks | LinkRate | Special | StampReward
+Reward = TimeAverage | FiringRate | RunningClocks | LinkRate | JobCount | Special | StampReward
 
 
 @immutable()
@@ -402,6 +432,8 @@ def ratio(atom: Atom, net: Net) -> Ratio:
             return Ratio((GradientRate(v),), (GradientRate(),))
         case Discarded():
             return Ratio((ReadRate(True),), (ReadRate(True), ReadRate(False)))
+        case Delay(has_horizon=True):
+            return Ratio((atom,), (count_jobs(atom),))
         case Horizon() | Passage() | Delay() | Quantile() | Staleness():
             return Ratio((atom,))
     raise TypeError(f"not a measure: {atom!r}")
@@ -574,6 +606,9 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
                 problems.append(
                     Diagnostic(code="E0209", message=f"measure {m.name}: {name}", span=m.span)
                 )
+            elif name in group_alternatives(net) and kind != "place":
+                message = f"measure {m.name}: {name} takes from one of several places, so it cannot be `given`"
+                problems.append(Diagnostic(code="E0440", message=message, span=m.span))
             elif name not in declared[kind]:
                 message = (
                     f"measure {m.name} refers to the {kind} {name}, which the net does not have"

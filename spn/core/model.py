@@ -9,6 +9,7 @@ from dataclasses import field, replace
 from itertools import tee
 from typing import Any
 
+from spn.core.arm_measures import cover_arms
 from spn.core.display import NotebookDisplay
 from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, make_error
@@ -20,6 +21,7 @@ from spn.core.formatting import join_names, quantity
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
+from spn.core.net.arms import group_alternatives
 from spn.core.net.folding import Unfoldable
 from spn.core.net.model import Net, describe_size
 from spn.core.note import Note
@@ -190,6 +192,10 @@ class Model(NotebookDisplay):
     _original: tuple[object, ...] = field(default=(), compare=False, repr=False)
 
     def __post_init__(self) -> None:
+        if arms := isinstance(self.net, Net) and group_alternatives(self.net.compact):
+            measures = tuple(replace(m, body=cover_arms(m.body, arms)) for m in self.measures)
+            if measures != self.measures:
+                object.__setattr__(self, "measures", measures)
         # Copies made by dataclasses.replace inherit this, which reveals their edits.
         if self.definition is None or not self._original:
             original = (self.net, self.measures) if self.definition else ()
@@ -363,14 +369,15 @@ def with_default_measures(model: Model) -> Model:
     tokens = (
         Measure(name=f"E(#{quote(p.name)})", body=Average(Tokens(p.name))) for p in model.net.places
     )
+    statements = {arm: name for name, x in group_alternatives(model.net).items() for arm in x}
     throughputs = (
         Measure(
-            name=f"throughput({quote(t.name)})",
-            body=Throughput(t.name),
+            name=f"throughput({quote(name)})",
+            body=Throughput(name),
             dimension=rate,
             unit=base_unit(rate),
         )
-        for t in model.net.transitions
+        for name in dict.fromkeys(statements.get(t.name, t.name) for t in model.net.transitions)
     )
     return replace(model, measures=(*tokens, *throughputs))
 

@@ -28,7 +28,7 @@ class NoteKind(StrEnum):
 
     REMARK = auto()  # anything without a kind of its own
     MODEL_WARNING = auto()  # a warning about the model or its given values
-    CLOCK_DEFAULT = auto()  # A default decides whether a clock starts afresh within an instant.
+    CLOCK_DEFAULT = auto()  # A default restarted a clock; only in results that 0.7.0 has stored.
     UNUSED_OPTION = auto()  # The method ignored an option.
     PROPERTY = auto()  # A property fails, is undecided or rests on an assumption.
     FAILED_MEASURE = auto()  # A measure could not be computed.
@@ -39,7 +39,7 @@ class NoteKind(StrEnum):
     NOT_CONVERGED = auto()  # Some measures missed the requested accuracy.
     SHORT_RUN = auto()  # A simulation has not sampled some behaviour of the net.
     OTHER_EXITS = auto()  # A delay is that of only those jobs that reach its end.
-    UNFINISHED_JOBS = auto()  # A delay leaves out the jobs that have not finished at the horizon.
+    UNFINISHED_JOBS = auto()  # Some jobs that start within the horizon never end.
     DISCARDS = auto()  # Some gradients are never applied.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
     ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.
@@ -75,7 +75,7 @@ class Note:
         In a prediction, the fraction of the step time that is at stake, if that is known.
     shares : tuple of float
         For ``OTHER_EXITS``, the fraction of the jobs that reach the end; for ``UNFINISHED_JOBS``,
-        that of the jobs left out; and for ``DISCARDS``, that of the discarded gradients. A table has
+        that of the endless jobs; and for ``DISCARDS``, that of the discarded gradients. A table has
         one for each point. Their range replaces ``{shares}`` in the message.
     scope : str
         In a table, the points that it concerns; empty if it concerns all of them.

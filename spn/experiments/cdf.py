@@ -149,7 +149,13 @@ def _choose_end(query: Delay | Passage, text: str, evaluate: Callable[..., Resul
     """Return a time a little beyond a high percentile, or raise AnalysisError if there is none."""
     for percentile in END_PERCENTILES:
         quantile = replace(query, quantile=Fraction(percentile, 100))
-        result = evaluate({text: quantile}, precision=END_PRECISION, absolute=None)
+        try:
+            result = evaluate({text: quantile}, precision=END_PRECISION, absolute=None)
+        except AnalysisError as error:
+            # Over a horizon, a high percentile can be that of jobs which never end.
+            if error.diagnostics[0].code != "E0628" or percentile == END_PERCENTILES[-1]:
+                raise
+            continue
         if result.interrupted:
             raise KeyboardInterrupt
         if 0 < result[text] < math.inf:

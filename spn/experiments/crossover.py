@@ -27,7 +27,7 @@ from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.experiments.paired import significant_difference
 from spn.experiments.requirements import find_least_margin, read_margin
 from spn.experiments.runner import Context, Point, run
-from spn.experiments.sizing import describe_nearest, describe_unfinished, name_requirements
+from spn.experiments.sizing import describe_nearest, name_requirements
 from spn.lang.overrides import Params
 from spn.solvers import Solver
 
@@ -204,7 +204,6 @@ def add_thresholds(
                 sentences.append("That range lies between two rows of the table.")
         else:
             sentences.append(f"{subject} {_describe_scan(table, rows, over)}.")
-        sentences += describe_unfinished([row for row in solved.values() if row.meets])
     if not crossings and all(row.meets is False for row in table):
         sentences = [describe_nearest(table)]
     table = replace(table, summary=(*sentences, *table.summary))

@@ -14,6 +14,7 @@ from spn.core.errors import Diagnostic, require
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result import NOT_CONVERGED, Estimate, Result
+from spn.routes.jobs.delays import bound_delays
 from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
 from spn.simulation.control import Control
 from spn.simulation.estimators.base import PRECISION
@@ -52,6 +53,11 @@ class PairedSimulation(Solver):
     def check(self, model: Model) -> list[Diagnostic]:
         """Accept every net, including those with correlated work."""
         return self._check(model)
+
+    def solve(self, model: Model) -> Result:
+        """See :meth:`spn.solvers.Solver.solve`."""
+        model.net.unfold()
+        return super().solve(bound_delays(model))
 
     def _check(self, model: Model) -> list[Diagnostic]:
         return Simulation().check(model)

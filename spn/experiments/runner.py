@@ -444,7 +444,8 @@ def _examine(entry: Entry, point: Point, model: Model, path: StrPath) -> str:
     if point.solve:  # It may have added measures, such as those of a requirement.
         with suppress(SpnError):
             model = replace(point, measures=list(entry.result.measures)).load()
-    entry.writer.check_meaning(model, path)
+    options = entry.result.provenance.options if entry.result.provenance else {}
+    entry.writer.check_meaning(model, path, has_horizon=bool(options.get("horizon")))
     return entry.writer.find_doubt(model, entry.result)
 
 

@@ -13,9 +13,9 @@ from dataclasses import replace
 from itertools import combinations, groupby
 
 from spn.core.expr.text import name as quote
-from spn.core.formatting import count, join_names, percent, with_unit
+from spn.core.formatting import count, join_names, with_unit
 from spn.core.grouping import group_pairs
-from spn.core.note import GROWTH_KINDS, NoteKind
+from spn.core.note import GROWTH_KINDS
 from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.core.shell import join_command
 from spn.experiments.leaders import EXTREMES, leaders
@@ -44,7 +44,7 @@ def add_answer(table: ResultTable, sizes: Sequence[str], signs: Sequence[int]) -
     # A value that the model has rejected was never converted to a number.
     valid = (row for row in table if all(isinstance(row[n], int | float) for n in sizes))
     answer, sentences = _find_answer(replace(table, rows=tuple(valid)), sizes, signs)
-    sentences += [*describe_unfinished(answer), *_describe_undecided(table)]
+    sentences += _describe_undecided(table)
     table = replace(table, summary=(*sentences, *table.summary))
     return table.annotate(answer=[dict(row.coordinates) for row in answer])
 
@@ -259,21 +259,6 @@ def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:
             part += f" ({_format_measure(table, best[0], table.measure)})"
         parts.append(part)
     return f"{_introduce(len(meeting), goal)}, `{table.measure}` is {', and '.join(parts)}."
-
-
-def describe_unfinished(answer: Sequence[Row]) -> Iterator[str]:
-    """Qualify an answer that rests on the delays of only those jobs that finish before a horizon.
-
-    An understaffed clinic would otherwise pass unremarked, since its last patients never count.
-    """
-    notes = (note for row in answer if row.result for note in row.result.notes)
-    shares = (note.shares[0] for note in notes if note.kind is NoteKind.UNFINISHED_JOBS)
-    if (share := max(shares, default=0)) >= NOTABLE_SHARE:
-        yield (
-            f"That may be too optimistic: up to {percent(share, 2)} of the jobs are unfinished at "
-            "the horizon, and their delays are not counted. To count them, stop the arrivals in "
-            "the model, and set a horizon by which all jobs have finished."
-        )
 
 
 def _describe_undecided(table: ResultTable) -> Iterator[str]:

@@ -24,13 +24,8 @@ from cython.cimports.spn.kernels.common import TIME_SLICE, Index, Status, wall_t
 from cython.cimports.spn.kernels.state import Firing, Simulation
 from cython.cimports.spn.kernels.tables import RewardType
 
-from spn.kernels.clocks import (
-    expire_clock,
-    interrupt_clocks,
-    next_expired,
-    restore_ties,
-    update_timed,
-)
+from spn.kernels.clock_owners import interrupt_clocks, update_timed
+from spn.kernels.clocks import expire_clock, next_expired, restore_ties
 from spn.kernels.direct_method import choose_by_rate, draw_next_time, update_rate
 from spn.kernels.event_queue import heap_discard
 from spn.kernels.firing import move_tokens
@@ -47,6 +42,7 @@ from spn.kernels.propagation import (
 )
 from spn.kernels.rewards import add_impulses, update_average
 from spn.kernels.speed_groups import update_group_rates
+from spn.kernels.timers import enter_line, update_timers
 from spn.kernels.tokens import match_tokens
 
 
@@ -88,6 +84,8 @@ def initialise(sim: pointer[Simulation]) -> void:
     sim.state.initialised = True
     for k in range(sim.net.size.token_places):
         match_tokens(sim, k, sim.context.marking[sim.net.token_places[k].place])
+    for k in range(sim.net.size.timer_places):
+        enter_line(sim, k, 1)
     for gate in range(sim.net.size.gates):
         update_gate(sim, gate)
     for t in range(sim.net.size.transitions):
@@ -246,6 +244,8 @@ def update_tangible(
         if sim.state.spent:
             heap_discard(sim.queue, sim.state.spent - 1)
             sim.state.spent = 0
+        if sim.state.n_stale_timers > 0:
+            update_timers(sim)
         if sim.state.n_stale_components > 0 and sim.status == Status.RUNNING:
             update_group_rates(sim)
     for reward in averages[:n_averages]:

@@ -5,6 +5,9 @@ takes only about 30 ns, so jobs are entries of a pool rather than Python objects
 from 1, and an entry is reused when no token refers to it. A token that stands for several jobs
 refers to a linked list in the same pool. Initial tokens, and those from other entries, are jobs
 that are not measured.
+
+In a *tracked* place, tokens have clocks of their own, and the simulator reports which token leaves.
+That token leaves a gap in the queue, so that the cost does not grow with the length of the queue.
 """
 
 from typing import Any
@@ -20,6 +23,7 @@ from cython import (
     exceptval,
     final,
     inline,
+    p_char,
     pointer,
     sizeof,
     void,
@@ -28,7 +32,16 @@ from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.stdlib import free
 from cython.cimports.libc.string import memmove, memset
 from cython.cimports.spn.kernels.common import Index
-from cython.cimports.spn.kernels.state import Buffer, Firing, Job, JobQueue, JobToken, Pick, Stream
+from cython.cimports.spn.kernels.state import (
+    Buffer,
+    Departure,
+    Firing,
+    Job,
+    JobQueue,
+    JobToken,
+    Pick,
+    Stream,
+)
 from cython.cimports.spn.kernels.tables import ArcType
 
 from spn.kernels.event_queue import elapsed
@@ -67,7 +80,7 @@ def append_token(queue: pointer[JobQueue], job: Index, entered: int64_t) -> Inde
             queue.first = 0
         elif not resize_buffer(address(queue.buffer), end):
             raise MemoryError
-    get_tokens(queue)[queue.size] = JobToken(job, entered)
+    get_tokens(queue)[queue.size] = JobToken(job, entered, 0)
     queue.size += 1
     return 0
 
@@ -91,6 +104,24 @@ def remove_job(queue: pointer[JobQueue], position: Index) -> Index:
     return job
 
 
+@cfunc
+@exceptval(check=False)
+def find_serial(queue: pointer[JobQueue], serial: int64_t) -> Index:
+    """Return the position of a token in a tracked place, by binary search."""
+    tokens = get_tokens(queue)
+    low: Index = 0
+    high: Index = min(queue.size - 1, serial - tokens.serial)
+    if tokens[high].serial == serial:  # as it is unless gaps have been closed
+        return high
+    while low < high:
+        middle: Index = (low + high) // 2
+        if tokens[middle].serial < serial:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
 @final
 @cclass
 class JobPlace:
@@ -99,16 +130,56 @@ class JobPlace:
     index: Index
     queue: JobQueue
     n_dropped: int64_t  # with Pick.NUMBER, the tokens that have preceded the first of the queue
-    vacated: list[int]  # the positions of the departed tokens whose clocks may still continue
+    vacated: JobQueue  # `job` is the position of a taken token whose clocks may still continue
     vacated_after: int64_t  # the firing that took them
+    next_serial: int64_t  # 0 unless it is tracked
+    n_gaps: Index
+    next_departure: Index
 
     def __init__(self, index: Index) -> None:
         self.index = index
-        self.vacated = []
-        self.vacated_after = -1
 
     def __dealloc__(self) -> None:
         free(self.queue.buffer.data)
+        free(self.vacated.buffer.data)
+
+    @cfunc
+    @exceptval(check=False)
+    def trim(self) -> void:
+        """Drop the gaps at both ends, and all others once they outnumber the tokens."""
+        queue = address(self.queue)
+        while queue.size > 0 and get_tokens(queue).job == 0:
+            remove_job(queue, 0)
+            self.n_gaps -= 1
+        while queue.size > 0 and get_tokens(queue)[queue.size - 1].job == 0:
+            queue.size -= 1
+            self.n_gaps -= 1
+        if 2 * self.n_gaps > queue.size:
+            self.close_gaps()
+
+    @cfunc
+    @exceptval(check=False)
+    def close_gaps(self) -> void:
+        """Move the tokens together."""
+        tokens = get_tokens(address(self.queue))
+        size: Index = 0
+        for position in range(self.queue.size):
+            if tokens[position].job != 0:
+                tokens[size] = tokens[position]
+                size += 1
+        self.queue.size = size
+        self.n_gaps = 0
+
+    @cfunc
+    @exceptval(check=False)
+    def skip_tokens(self, count: Index, is_newest: bint) -> Index:
+        """Return the position of the token that would leave after `count` others."""
+        tokens = get_tokens(address(self.queue))
+        position: Index = self.queue.size - 1 if is_newest else 0
+        while count > 0 or tokens[position].job == 0:
+            count -= tokens[position].job != 0
+            position += -1 if is_newest else 1
+        return position
 
 
 @final
@@ -116,21 +187,23 @@ class JobPlace:
 class JobArc:
     """An arc at a job place. ``count`` is -1 if the multiplicity depends on the marking.
 
-    An input arc `is_random` if it takes random tokens. It `leaves_clocks` if the clocks of its token
-    continue if the same firing puts a token into the place.
+    An input arc takes the oldest tokens, unless it `is_random` or `is_newest`. It `leaves_clocks` if the
+    clocks of its token continue if the same firing puts a token into the place.
     """
 
     place: JobPlace
     count: int64_t
     is_random: bint
+    is_newest: bint
     leaves_clocks: bint
 
     def __init__(
-        self, place: JobPlace, count: int64_t, is_random: bint = False, leaves_clocks: bint = False
+        self, place: JobPlace, count: int64_t, is_random: bint, is_newest: bint, leaves_clocks: bint
     ) -> None:
         self.place = place
         self.count = count
         self.is_random = is_random
+        self.is_newest = is_newest
         self.leaves_clocks = leaves_clocks
 
 
@@ -139,7 +212,8 @@ class JobArc:
 class JobRule:
     """What the firing of one transition does to jobs.
 
-    A transition that `is_fork` or `is_decision` has that part in a quorum.
+    A transition that `is_fork` or `is_decision` has that part in a quorum. With `is_stay`, a job is
+    the stay of one token in the only job place.
     """
 
     inputs: list[JobArc]
@@ -149,19 +223,27 @@ class JobRule:
     is_last: bint
     is_fork: bint
     is_decision: bint
+    is_stay: bint
     pick: Pick
 
     def __init__(self, arcs: Any, roles: Any, pick: Pick) -> None:
         self.inputs, self.flushes, self.outputs = arcs
-        self.is_first, self.is_last, self.is_fork, self.is_decision = roles
+        self.is_first, self.is_last, self.is_fork, self.is_decision, self.is_stay = roles
         self.pick = pick
 
 
 @final
 @cclass
 class JobObserver(Observer):
-    """Moves the jobs of one trajectory. ``words`` is the state of its own random stream."""
+    """Moves the jobs of one trajectory. ``words`` is the state of its own random stream.
 
+    `places` maps each JobPlace to the result of ``list_serials`` if it is tracked, and else to None.
+    The jobs that start while ``is_measuring`` is False are followed, but not measured.
+    """
+
+    is_measuring = declare(bint, visibility="public")
+    departures: bytes
+    first_departure: Index  # the first that is not of an earlier firing
     stream: Stream
     pool: Buffer
     first_unused: Index
@@ -179,15 +261,27 @@ class JobObserver(Observer):
         super().__init__(tables, marking, rules)
         self.stream = stream_from_words(words)
         self.create_job()  # Entry 0 stands for no job.
-        for place in places:
-            for _ in range(self.context.marking[place.index]):
+        self.is_measuring = True
+        for place, serials in places.items():
+            place.queue.size = place.n_dropped = place.n_gaps = 0
+            place.vacated_after = -1
+            place.next_serial = serials[len(serials) - 1] if serials else 0
+            for k in range(self.context.marking[place.index]):
                 append_token(address(place.queue), self.create_job(), 0)
+                if place.next_serial:
+                    get_tokens(address(place.queue))[k].serial = serials[k]
 
     def __dealloc__(self) -> None:
         free(self.pool.data)
         free(self.taken.buffer.data)
         free(self.jobs.buffer.data)
         free(self.delays.data)
+
+    def follow_with(self, log: bytes, departures: bytes) -> None:
+        """Follow some firings, given their ``Departure`` records."""
+        self.departures = departures
+        self.first_departure = 0
+        self.follow(log)
 
     def take_delays(self) -> bytes:
         """Return the delays of the jobs that have finished since the last call, as doubles."""
@@ -290,6 +384,9 @@ class JobObserver(Observer):
             self.take_tokens(cast(JobArc, rule.inputs[0]), rank, firing)
         elif len(rule.inputs) > 1:
             self.join(rule, rank, firing)
+        if rule.is_stay:
+            self.count_stays(rule, firing)
+            return
         self.collect_jobs(0, self.taken.size)
         if len(rule.flushes) > 0:
             self.flush(rule, firing)
@@ -303,6 +400,26 @@ class JobObserver(Observer):
             if rule.is_first or rule.is_last or self.jobs.size == 0:
                 self.start_jobs(rule, firing)
             self.put_jobs(rule, firing)
+        self.discard_taken(0)
+        self.jobs.size = 0
+
+    @cfunc
+    def count_stays(self, rule: JobRule, firing: pointer[Firing]) -> void:
+        """End the stays of the taken tokens that are not put back, and begin those of new tokens."""
+        arc: JobArc
+        for arc in rule.flushes:
+            self.take_all(arc)
+        n_given: int64_t = 0
+        for arc in rule.outputs:
+            n_given = self.count_tokens(arc, ArcType.OUTPUT, firing)
+        n_taken = self.taken.size
+        self.collect_jobs(0, max(0, n_taken - n_given))
+        self.finish_jobs(firing)
+        for k in range(n_given):
+            if k >= n_taken:
+                append_token(address(self.taken), self.start_job(self.is_measuring, firing), 0)
+            position: Index = n_taken - 1 - k if k < n_taken else k
+            self.put_token(arc.place, get_tokens(address(self.taken))[position].job)
         self.discard_taken(0)
         self.jobs.size = 0
 
@@ -347,11 +464,63 @@ class JobObserver(Observer):
     def take_tokens(self, arc: JobArc, rank: Index, firing: pointer[Firing]) -> void:
         """Take the tokens of the clock that has `rank` older ones, or else random tokens."""
         count = self.count_tokens(arc, ArcType.INPUT, firing)
-        position: Index = min(rank * count, arc.place.queue.size - count)
+        if arc.place.next_serial:
+            self.take_tracked(arc, count, rank * count)
+            return
+        position: Index = arc.place.queue.size - count
+        if not arc.is_newest:
+            position = min(rank * count, position)
         for _ in range(count):
             if arc.is_random:
                 position = random_index(address(self.stream), arc.place.queue.size)
             self.take_token(arc, position)
+
+    @cfunc
+    @exceptval(-1, check=False)
+    def take_tracked(self, arc: JobArc, count: Index, rank: Index) -> Index:
+        """Take the tokens that have departed. The rest are put back, and have `rank` before them."""
+        place = arc.place
+        records = cast(pointer[Departure], cast(p_char, self.departures))
+        end: Index = len(self.departures) // sizeof(Departure)
+        if place.vacated_after != self.firings:
+            place.vacated_after = self.firings
+            place.vacated.size = 0
+            place.trim()
+            while (
+                self.first_departure < end and records[self.first_departure].firing < self.firings
+            ):
+                self.first_departure += 1
+            place.next_departure = self.first_departure
+        for _ in range(count):
+            position: Index = -1
+            while position < 0 and place.next_departure < end:
+                record = records + place.next_departure
+                if record.firing != self.firings:
+                    break
+                place.next_departure += 1
+                if record.place == place.index:
+                    position = find_serial(address(place.queue), record.serial)
+            if position < 0:
+                n_left: Index = place.queue.size - place.n_gaps
+                if arc.is_random:
+                    rank = random_index(address(self.stream), n_left)
+                position = place.skip_tokens(min(rank, n_left - 1), arc.is_newest)
+            token = get_tokens(address(place.queue)) + position
+            append_token(address(self.taken), token.job, 0)
+            append_token(address(place.vacated), position, 0)
+            token.job = 0
+            place.n_gaps += 1
+        return 0
+
+    @cfunc
+    @exceptval(-1, check=False)
+    def take_all(self, arc: JobArc) -> Index:
+        """Move all tokens from the place of an arc to ``taken``."""
+        if arc.place.next_serial:
+            return self.take_tracked(arc, arc.place.queue.size - arc.place.n_gaps, 0)
+        while arc.place.queue.size > 0:
+            self.take_token(arc, 0)
+        return 0
 
     @cfunc
     @inline
@@ -361,20 +530,28 @@ class JobObserver(Observer):
         if arc.leaves_clocks:
             if arc.place.vacated_after != self.firings:
                 arc.place.vacated_after = self.firings
-                del arc.place.vacated[:]
-            arc.place.vacated.append(position)
+                arc.place.vacated.size = 0
+            append_token(address(arc.place.vacated), position, 0)
         return append_token(address(self.taken), remove_job(address(arc.place.queue), position), 0)
 
     @cfunc
     def join(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> void:
         """Take the same jobs from several places, or raise MixedJobsError."""
         arc: JobArc
+        for arc in rule.inputs:
+            if arc.place.n_gaps > 0:
+                arc.place.close_gaps()
         common = self.find_common_job(rule, rank, firing)
         if common > 0:
             self.get_job(common).references += 1
             append_token(address(self.taken), common, 0)
             for arc in rule.inputs:
-                for _ in range(self.count_tokens(arc, ArcType.INPUT, firing)):
+                count = self.count_tokens(arc, ArcType.INPUT, firing)
+                if arc.place.next_serial:
+                    self.take_tracked(arc, count, 0)
+                    self.check_parts(firing)
+                    continue
+                for _ in range(count):
                     position = self.find_token(arc, common, 1)
                     if arc.leaves_clocks and position > 0:  # The run has stopped the oldest clock.
                         raise MixedJobsError(firing.transition)
@@ -444,7 +621,7 @@ class JobObserver(Observer):
 
         The parts of an initial job cannot be recognised, so jobs that are not measured are alike.
         """
-        wanted = JobToken(job, 0)
+        wanted = JobToken(job, 0, 0)
         tokens = get_tokens(address(arc.place.queue))
         n_found: Index = 0
         for position in range(arc.place.queue.size):
@@ -469,8 +646,7 @@ class JobObserver(Observer):
         n_tokens = self.taken.size
         n_jobs = self.jobs.size
         for arc in rule.flushes:
-            while arc.place.queue.size > 0:
-                self.take_token(arc, 0)
+            self.take_all(arc)
         self.collect_jobs(n_tokens, self.taken.size)
         if rule.is_decision or n_jobs in (0, self.jobs.size):
             return
@@ -537,14 +713,21 @@ class JobObserver(Observer):
             n_jobs = min(n_jobs, 1)
         self.discard_taken(0)
         self.jobs.size = 0
-        if rule.is_first:
-            self.n_started += n_jobs
         for _ in range(n_jobs):
-            number = self.create_job()
-            self.get_job(number).start = firing.instant
-            self.get_job(number).is_measured = rule.is_first
+            number = self.start_job(rule.is_first and self.is_measuring, firing)
             append_token(address(self.taken), number, 0)
             append_token(address(self.jobs), number, 0)
+
+    @cfunc
+    @inline
+    @exceptval(-1, check=False)
+    def start_job(self, is_measured: bint, firing: pointer[Firing]) -> Index:
+        """Return the number of a new job."""
+        number = self.create_job()
+        self.get_job(number).start = firing.instant
+        self.get_job(number).is_measured = is_measured
+        self.n_started += is_measured
+        return number
 
     @cfunc
     @inline
@@ -573,10 +756,21 @@ class JobObserver(Observer):
     def put_token(self, place: JobPlace, job: Index) -> Index:
         """Add a token at the end, unless a self-loop puts it back with its clocks."""
         self.get_job(job).references += 1
-        append_token(address(place.queue), job, self.firings)
-        if place.vacated_after == self.firings and len(place.vacated) > 0:
-            position: Index = place.vacated.pop()
-            token = get_tokens(address(place.queue)) + position
-            memmove(token + 1, token, (place.queue.size - 1 - position) * sizeof(JobToken))
-            token[0] = JobToken(job, self.firings)
+        queue = address(place.queue)
+        position: Index = queue.size
+        if place.vacated_after == self.firings and place.vacated.size > 0:
+            place.vacated.size -= 1
+            position = get_tokens(address(place.vacated))[place.vacated.size].job
+            if place.next_serial:
+                get_tokens(queue)[position].job = job
+                place.n_gaps -= 1
+                return 0
+        append_token(queue, job, self.firings)
+        token = get_tokens(queue) + position
+        if position < queue.size - 1:
+            memmove(token + 1, token, (queue.size - 1 - position) * sizeof(JobToken))
+            token[0] = JobToken(job, self.firings, 0)
+        if place.next_serial:
+            token.serial = place.next_serial
+            place.next_serial += 1
         return 0

@@ -43,6 +43,7 @@ from spn.kernels.net import NetTables, load_table, new_context
 from spn.kernels.rewards import integral_at, read_reward
 from spn.kernels.sampling import stream_from_words
 from spn.kernels.snapshots import allocate_simulation, load_state, save_state, state_size
+from spn.kernels.tokens import token_row
 
 
 @cfunc
@@ -93,6 +94,7 @@ class Trajectory:
         free(self.sim.pool.data)
         free(self.sim.log.data)
         free(self.sim.departures.data)
+        free(self.sim.calls.data)
 
     def run(self, max_firings: int64_t, horizon: double) -> int:
         """Continue for at most one time slice, and return the status."""
@@ -204,6 +206,17 @@ class Trajectory:
         self.sim.logs_departures = True
         self.sim.departures.size = 0
         return self.sim.departures.data[:size] if size else b""
+
+    def list_serials(self, k: Index) -> list[int]:
+        """Return the serial numbers in token place ``k``, the oldest first, and then the next one."""
+        sim = address(self.sim)
+        tokens = sim.token_lists + k
+        row = token_row(sim, tokens, 0)
+        serials = []
+        while row.newer != 0:
+            row = token_row(sim, tokens, row.newer)
+            serials.append(row.serial)
+        return [*serials, tokens.arrivals + 1]
 
     def clock_origins(self, transitions: Any) -> set[int]:
         """Return the firing numbers that future log entries of some transitions can name."""

@@ -22,6 +22,7 @@ from cython.cimports.spn.kernels.common import Index
 from cython.cimports.spn.kernels.state import (
     TIED,
     UNGATED,
+    ArmState,
     Buffer,
     Event,
     Flag,
@@ -32,6 +33,7 @@ from cython.cimports.spn.kernels.state import (
     RankSet,
     RankWord,
     Simulation,
+    TimerState,
     TokenList,
     TransitionState,
     Watcher,
@@ -96,6 +98,9 @@ def allocate_simulation(sim: pointer[Simulation], arena: Arena, direct: bint) ->
     sim.token_lists = cast(
         pointer[TokenList], new_region(sim, arena, size.token_places, sizeof(TokenList))
     )
+    sim.timers = cast(pointer[TimerState], new_region(sim, arena, size.timers, sizeof(TimerState)))
+    sim.arms = cast(pointer[ArmState], new_region(sim, arena, size.timer_places, sizeof(ArmState)))
+    sim.stale_timers = new_work_list(sim, arena, size.timers, address(state.n_stale_timers))
     sim.heads.events = cast(pointer[Event], new_region(sim, arena, size.queues, sizeof(Event)))
     sim.heads.positions = cast(p_int, new_region(sim, arena, size.token_places, sizeof(cython.int)))
     sim.heads.size = address(state.n_heads)

@@ -41,19 +41,45 @@ cdef struct Clock:
     bint delayed  # it is a transfer that waits for its latency
     int token  # its owner in a token place, or 0
 
-cdef struct Token:  # row i of a token place, followed by a TokenClock for each per-token transition
+# Row i of a token place has a Token, a TokenClock for each per-token transition and each timer, and
+# then a Ticket for each timer.
+cdef struct Token:
     int listed  # the token at position i
     int position, older, newer  # of token i
     int64_t entered  # Progress.token_moves when token i arrived
+    int64_t serial  # TokenList.arrivals then
 
 cdef struct TokenClock:
     int slot  # 1 + the slot of the token's running clock, or 0
     bint is_suspended
     Clock suspended
 
+cdef struct Ticket:  # a token's position in the line of a timer; see spn.kernels.timers
+    int64_t turn  # counted from 1; 0 if the token is not yet in the line
+    int64_t stopped_at  # TimerState.updates when its clock was suspended
+    double factor  # of the arm in which the clock ran last
+    bint is_handed_on  # the clock was suspended only because the token moved
+
 cdef struct TokenList:  # see spn.kernels.tokens
-    Index offset, row_size  # bytes in Simulation.pool
+    Index offset, row_size, first_ticket  # bytes in Simulation.pool, and in a row
     Index n_rows, n_present, n_departed
+    int64_t arrivals
+
+cdef struct TimerState:
+    int64_t turns  # given out so far
+    int64_t updates
+    int64_t valid_from  # Clocks that were suspended in earlier updates have been reset.
+
+cdef struct ArmState:
+    Index offset  # of the heap of its waiting tokens, in bytes into Simulation.pool
+    int capacity, n_waiting
+    int64_t room  # the clocks that its arcs and guard allow
+    int64_t n_called  # tokens whose clocks start at the end of this update
+    int64_t last_turn  # at least that of each running clock
+
+cdef struct Call:  # a token whose clock is about to start
+    int place  # a timer place
+    int token
 
 cdef struct Clocks:  # a view of one transition's part of the clock pool
     Clock* running
@@ -133,7 +159,7 @@ cdef struct Progress:
     double next_time
     int spent  # 1 + the transition whose expired event is still queued, or 0
     int n_events, n_enabled_sets, n_undefined, n_stale_timed, n_stale_averages, n_stale_components
-    int n_heads
+    int n_heads, n_stale_timers
 
 cdef struct Buffer:
     char* data
@@ -160,6 +186,7 @@ cdef struct Job:  # a job, or one link in the list of a batch; see spn.kernels.j
 cdef struct JobToken:
     Index job  # a job, or the first link of a batch
     int64_t entered  # the firing that brought it to its place
+    int64_t serial  # as Token.serial, if the simulator reports the departures from its place
 
 cdef struct JobQueue:  # `size` tokens in order of arrival, from number `first` of a buffer
     Buffer buffer
@@ -176,6 +203,7 @@ cdef struct Departure:  # an individual token with an ageing clock that a firing
     int64_t place
     int64_t firing  # counted from 1
     int64_t position  # in the list of the place, from 0
+    int64_t serial
 
 cdef struct Tape:  # values of a leaf that Python has drawn in advance
     double* values
@@ -191,7 +219,7 @@ cdef struct Simulation:
 
     TransitionState* transitions
     Integral* rewards
-    WorkList stale_timed, stale_averages, stale_components
+    WorkList stale_timed, stale_averages, stale_components, stale_timers
     Watcher* watchers
     int* n_watchers  # by shared place
     int* watcher_positions  # by condition
@@ -203,6 +231,8 @@ cdef struct Simulation:
     Heap queue
     Buffer pool
     TokenList* token_lists
+    TimerState* timers
+    ArmState* arms  # by timer place
     Heap heads  # the non-empty queues, by the entry of their oldest token
     GroupState* groups
     Event* member_events
@@ -234,9 +264,10 @@ cdef struct Simulation:
     int64_t max_clocks
     uint64_t steps
     double slice_start
+    Buffer calls
     Choice* choices
     int* ties
-    Buffer[32] regions  # the memory that a saved state consists of, apart from the pool
+    Buffer[40] regions  # the memory that a saved state consists of, apart from the pool
     int n_regions
     Index fixed_size
 

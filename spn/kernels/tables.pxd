@@ -106,7 +106,7 @@ cdef struct Transition:  # At 256 bytes it is indexed by a shift. A larger one c
     Quantity speed
     char can_tie  # some values of its work have a positive probability
     # rarely used
-    int interrupter  # if it takes from contested places, or takes tokens that own clocks
+    int interrupter  # if it takes from contested places, or moves tokens that own clocks
     int n_private  # conditions on unshared places
     Span changed_shared  # shared places
     Span resets
@@ -121,13 +121,32 @@ cdef struct Transition:  # At 256 bytes it is indexed by a shift. A larger one c
     Quantity weight
     # individual tokens
     int token_place  # whose tokens own its clocks
-    int token_column  # position in TokenPlace.per_token
+    int token_column  # position in TokenPlace.per_token, which its timer_places continue
     Span moved_tokens  # token places
     Span queues  # the token places whose oldest token decides whether it is its turn
 
 cdef struct Interrupter:  # a transition that can stop the clocks of others directly after its firing
     Span renewals  # the transitions that it resets for its own token only
     Span contested  # the contested places from which it takes tokens
+    Span handovers
+
+cdef struct Handover:  # the tokens that a firing moves out of, into or between timer places
+    int source
+    int target
+    bint starts_again  # their clocks end
+    bint requeues  # so does that of the token whose clock has expired, which is put back
+
+cdef struct Timer:  # see spn.core.net.timers
+    Span arms  # a slice of Net.timer_places
+    int64_t servers
+    bint keeps_work
+    bint passes_on  # the clock of a token that leaves goes to the next
+
+cdef struct TimerPlace:  # one place of one timer
+    int timer
+    int token_place
+    int column  # as Transition.token_column
+    int arm  # a transition, unless tokens only keep their clocks here
 
 cdef struct Demand:  # what each clock of a transition needs of a contested place
     int transition
@@ -139,9 +158,10 @@ cdef struct ContestedPlace:  # its tokens may be taken from clocks, and replaced
 
 cdef struct TokenPlace:  # a place whose tokens are told apart
     int place
-    bint fifo
+    bint fifo, lifo
     bint keeps_clocks  # the token that a self-loop puts back is the one that it took
     Span per_token  # transitions
+    Span timer_places
     Span takers  # the immediate transitions that have it among their `queues`
 
 cdef struct SharedPlace:  # a place with too many dependents to copy them into each transition
@@ -176,7 +196,7 @@ cdef struct Reward:
 
 cdef struct NetSize:
     int places, transitions, conditions, programs, leaves, rewards, links, groups, components
-    int shared_places, watchers, gates, joints, columns, token_places, queues
+    int shared_places, watchers, gates, joints, columns, token_places, queues, timers, timer_places
     int stack  # values that any program needs
     int arcs  # of any one transition
 
@@ -201,6 +221,9 @@ cdef struct Net:
     SharedPlace* shared_places
     Gate* gates
     TokenPlace* token_places
+    Timer* timers
+    TimerPlace* timer_places
+    Handover* handovers
     Interrupter* interrupters
     ContestedPlace* contested_places
     Demand* demands
@@ -222,6 +245,9 @@ ctypedef fused Record:
     SharedPlace
     Gate
     TokenPlace
+    Timer
+    TimerPlace
+    Handover
     Interrupter
     ContestedPlace
     Demand

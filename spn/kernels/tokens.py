@@ -13,6 +13,7 @@ from cython.cimports.spn.kernels.state import (
     Departure,
     Instant,
     Simulation,
+    Ticket,
     Token,
     TokenClock,
     TokenList,
@@ -40,7 +41,7 @@ def token_row(sim: pointer[Simulation], tokens: pointer[TokenList], row: Index) 
 @nogil
 @exceptval(check=False)
 def token_clock(sim: pointer[Simulation], t: Index, token: Index) -> pointer[TokenClock]:
-    """Return a token's entry for the per-token transition ``t``."""
+    """Return a token's entry for ``t``, which is per-token or the arm of a timer."""
     transition = sim.net.transitions + t
     row = token_row(sim, sim.token_lists + transition.token_place, token)
     return cast(pointer[TokenClock], row + 1) + transition.token_column
@@ -127,9 +128,15 @@ def match_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> void:
     tokens = sim.token_lists + k
     if count >= tokens.n_rows and not reserve_tokens(sim, k, count):
         return
+    # Tokens that leave together keep their order, unless they are chosen at random.
+    older: Index = 0
+    if place.lifo:
+        older = token_row(sim, tokens, 0).older
+        for _ in range(tokens.n_present - count):
+            older = token_row(sim, tokens, older).older
     while tokens.n_present > count:
-        if place.fifo:
-            remove_token(sim, tokens, token_row(sim, tokens, 0).newer)
+        if place.fifo or place.lifo or count == 0:
+            remove_token(sim, tokens, token_row(sim, tokens, older).newer)
         else:
             remove_token(sim, tokens, choose_token(sim, tokens))
     while tokens.n_present < count:
@@ -157,7 +164,7 @@ def remove_token(sim: pointer[Simulation], tokens: pointer[TokenList], token: In
     row = token_row(sim, tokens, token)
     place = sim.net.token_places + (tokens - sim.token_lists)
     if sim.logs_departures and place.keeps_clocks:
-        departure = Departure(place.place, sim.state.firings, row.position - 1)
+        departure = Departure(place.place, sim.state.firings, row.position - 1, row.serial)
         if not append_bytes(address(sim.departures), address(departure), sizeof(Departure)):
             sim.status = Status.OUT_OF_MEMORY
     token_row(sim, tokens, row.older).newer = row.newer
@@ -183,6 +190,8 @@ def add_token(sim: pointer[Simulation], tokens: pointer[TokenList], keeps_clocks
         row.older = token_row(sim, tokens, 0).older
         row.newer = 0
         row.entered = sim.state.token_moves
+        tokens.arrivals += 1
+        row.serial = tokens.arrivals
     if tokens.n_departed > 0:
         tokens.n_departed -= 1
     token_row(sim, tokens, row.older).newer = token
@@ -195,7 +204,8 @@ def add_token(sim: pointer[Simulation], tokens: pointer[TokenList], keeps_clocks
 def reserve_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> bint:
     """Move the rows of a token place to a larger region at the end of the pool."""
     tokens = sim.token_lists + k
-    per_token = sim.net.token_places[k].per_token
+    n_timers = span_size(sim.net.token_places[k].timer_places)
+    n_columns = span_size(sim.net.token_places[k].per_token) + n_timers
     if count > sim.max_clocks:
         sim.status = Status.TOO_MANY_TOKENS
         sim.culprit = sim.net.token_places[k].place
@@ -203,7 +213,8 @@ def reserve_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> bint:
         return False
     offset = sim.pool.size
     n_rows: Index = max(count + 1, 2 * tokens.n_rows)
-    tokens.row_size = sizeof(Token) + span_size(per_token) * sizeof(TokenClock)
+    tokens.first_ticket = sizeof(Token) + n_columns * sizeof(TokenClock)
+    tokens.row_size = tokens.first_ticket + n_timers * sizeof(Ticket)
     if not resize_buffer(address(sim.pool), offset + n_rows * tokens.row_size):
         sim.status = Status.OUT_OF_MEMORY
         return False

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from spn.core.errors import Diagnostic, Severity
 from spn.core.grouping import group_pairs
 from spn.core.net.model import Acceptance
+from spn.core.net.names import get_statement
 from spn.core.source import Source
 from spn.lang.evaluate import Frame
 from spn.lang.names import Names
@@ -18,6 +19,7 @@ from spn.lang.syntax import ast
 ACCEPTABLE = (
     "W0201",
     *(f"W{number:04}" for number in range(301, 311)),
+    "W0314",
     *(f"W{number:04}" for number in range(320, 324)),
 )
 
@@ -31,7 +33,9 @@ def check_acceptance(statement: ast.Accept, scope: Scope, report: Report) -> Non
         report.error("E0237", message, statement.code.span, help=help)
     elif code not in ACCEPTABLE:
         message = f"{code} is not the code of a warning about places or transitions"
-        help = "the warnings that can be accepted are W0201, W0301 to W0310, and W0320 to W0323"
+        help = (
+            "the warnings that can be accepted are W0201, W0301 to W0310, W0314, and W0320 to W0323"
+        )
         report.error("E0237", message, statement.code.span, help=help)
     for target in statement.targets:
         scope.find(_get_kind(target, scope), target, report, stars=True)
@@ -62,7 +66,11 @@ def drop_accepted(
 ) -> list[Diagnostic]:
     """Return the warnings that are not accepted for any of their nodes."""
     accepted = {(x.code, node) for x in acceptances for node in x.nodes}
-    return [w for w in warnings if accepted.isdisjoint((w.code, node) for node in w.nodes)]
+    return [w for w in warnings if accepted.isdisjoint(_list_subjects(w))]
+
+
+def _list_subjects(warning: Diagnostic) -> list[tuple[str, str]]:
+    return [(warning.code, x) for node in warning.nodes for x in (node, get_statement(node))]
 
 
 def warn_unmatched(
@@ -72,7 +80,7 @@ def warn_unmatched(
 
     In a loop or a component, one copy of the statement is enough to justify it.
     """
-    raised = {(w.code, node) for w in warnings for node in w.nodes}
+    raised = {subject for w in warnings for subject in _list_subjects(w)}
     own = (x for x in acceptances if x.span.source is source)
     for (code, span), copies in group_pairs(((x.code, x.span), x) for x in own).items():
         if raised.isdisjoint((code, node) for x in copies for node in x.nodes):

@@ -13,9 +13,11 @@ from collections.abc import Iterable
 from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property, reduce
+from itertools import chain
 from typing import Any, Self
 
 from spn.core import budget
+from spn.core.arm_measures import cover_arms
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import Diagnostic, ModelError
@@ -37,6 +39,7 @@ from spn.core.measure import (
     expressions_in,
 )
 from spn.core.model import Model, Property, Sweep
+from spn.core.net.arms import ArmClauses, ArmExpansion
 from spn.core.net.check import check as check_net
 from spn.core.net.components import map_expressions
 from spn.core.net.enabling import whenever_enabled
@@ -56,12 +59,14 @@ from spn.core.net.model import (
     Transfer,
     Transition,
 )
+from spn.core.net.names import get_statement
+from spn.core.note import Note
 from spn.core.source import Source, Span
 from spn.lang.acceptances import drop_accepted, warn_unmatched
 from spn.lang.check import display_unit
 from spn.lang.distributions import Distributions, Resolver
 from spn.lang.evaluate import Frame, ModelTooLargeError
-from spn.lang.expand import Element, ExpandedArc, Expander, Wiring
+from spn.lang.expand import Element, ExpandedArc, Expander, Wiring, declares_timer
 from spn.lang.include import Reader
 from spn.lang.lower import Lowering
 from spn.lang.overrides import Params, convert_values, names
@@ -74,12 +79,14 @@ from spn.lang.syntax.parse import parse
 from spn.lang.template import check_file
 from spn.lang.unused import warn_isolated
 from spn.structural.lint.checks import SourceHints, check_dead_nodes, lint_net
-from spn.structural.restarts import note_clock_defaults, reset_restarted_clocks
+from spn.structural.lint.timers import check_timers
+from spn.structural.restarts import reset_restarted_clocks
 
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
 MAX_DEPTH = 150
 STALENESS_DOC = "Mean number of other updates between a read and the update with its gradient."
+UNIT_RATE = Exponential(rate=1.0)
 QUERIES = (ast.Measure, ast.Expect, ast.Property, ast.Sweep)
 
 
@@ -148,6 +155,8 @@ class Builder:
         self.explicit_servers: set[str] = set()  # transitions with an explicit server count
         self.varying: set[str] = set()  # places whose initial tokens are computed
         self._restored: dict[str, set[str]] = {}  # places, by the transition that resets them
+        self._arm_clauses: dict[str, ArmClauses] = {}  # of the timed transitions
+        self._has_timers = False
 
     def run(self) -> Self:
         """Expand and evaluate all valid statements. A folded run may end early to split a class."""
@@ -159,6 +168,8 @@ class Builder:
                 return self
             elements = self.expander.elements
             self._add_all(x for x in elements if not isinstance(x.statement, QUERIES))
+            if self._has_timers:
+                self._expand_arms()
             if self._restored:
                 self.transitions = reset_restarted_clocks(
                     self.places, self.transitions, self._restored
@@ -186,6 +197,21 @@ class Builder:
                 self._add(element)
             except EvaluationError:
                 self.report.has_skipped = True
+
+    def _expand_arms(self) -> None:
+        """Replace statements by their arms, in the net and wherever the file names transitions."""
+        self.evaluator.names.verify()
+        if self.report.errors:  # A missing transition would cause further errors.
+            return
+        expansion = ArmExpansion(self.transitions, self._arm_clauses)
+        self.transitions = expansion.transitions
+        self.report.errors += deduplicate(expansion.errors)
+        self.evaluator.names.arms = expansion.arms
+        self.explicit_servers |= {t.name for t in self.transitions if getattr(t, "timer", "")}
+        self._restored = {
+            arm: places for t, places in self._restored.items() for arm in expansion.list_arms([t])
+        }
+        self.expander.name_arms(expansion.list_arms)
 
     def _prepare_gradients(self) -> None:
         """Prepare the measures about gradients, and add the mean staleness if the roles give it."""
@@ -384,9 +410,7 @@ class Builder:
     def _add_property(self, p: ast.Property) -> None:
         what = f"property {quoted(p.name.text)}"
         if p.given:
-            self.restricted[p.name.text] = self.evaluator.names.resolve(
-                Kind.TRANSITION, p.given, self.frame
-            )
+            self.restricted[p.name.text] = self.evaluator.names.resolve_given(p.given, self.frame)
         parts = p.arguments
         if p.claim.text == "invariant" and isinstance(parts[0], ast.Binary):
             parts = (parts[0].left, parts[0].right)
@@ -434,7 +458,7 @@ class Builder:
                 "E0409", f"{what} is too large once the measures it uses are written out", node.span
             )
             raise EvaluationError
-        return body
+        return cover_arms(body, self.evaluator.names.arms) if self._has_timers else body
 
     def _extent(self, node: Node) -> tuple[int, int]:
         """Return the node count and depth of an expression after inlining measures."""
@@ -463,15 +487,24 @@ class Builder:
         if s.distribution is None:
             self.transitions.append(Immediate(**common))
             return
-        distribution, speed = self._distribution(
-            s.distribution, what, self._clause(wiring, "speed", what)
-        )
+        if declares_timer(s):
+            if self.evaluator.partition:  # A timer may serve the tokens of several replicas.
+                raise NotSymmetricError
+            self._has_timers = True
+        distribution, clauses = self._delay(s.distribution, wiring, what)
+        self._arm_clauses[name] = clauses
+        speed = clauses.speed if clauses.rate is ONE else clauses.rate
+        if clauses.rate is not ONE and clauses.speed != ONE:
+            speed = Binary(BinaryOp.MUL, clauses.rate, clauses.speed, span=s.distribution.span)
         scale = self._clause(wiring, "scaled", what)
         if scale is not ONE and constant(scale) == 0:
             distribution = Deterministic(value=Fraction(0))
             scale = ONE
-        for clause, _ in wiring.clauses.get("memory", ()):
-            common.update(memory=Memory(clause.names[0].text), states_memory=True)
+        for clause, frame in wiring.clauses.get("memory", ()):
+            word, *places = clause.names
+            found = (self.evaluator.names.resolve_all(Kind.PLACE, x, frame) for x in places)
+            kept_in = tuple(dict.fromkeys(chain.from_iterable(found)))
+            common.update(memory=Memory(word.text), states_memory=True, kept_in=kept_in)
         self.transitions.append(
             Timed(
                 distribution=distribution,
@@ -484,14 +517,26 @@ class Builder:
             )
         )
 
-    def _distribution(self, node: ast.Expr, what: str, speed: Node) -> tuple[Distribution, Node]:
-        """Return the distribution and speed, moving a marking-dependent rate into the speed."""
-        rate = self.distributions.rate(node, what)
-        if rate is None:
-            distribution = self.distributions.build(node, f"the distribution of {what}")
-            return self.distributions.count_use(distribution), speed
-        return Exponential(rate=1.0), rate if speed == ONE else Binary(
-            BinaryOp.MUL, rate, speed, span=node.span
+    def _delay(self, node: ast.Expr, wiring: Wiring, what: str) -> tuple[Distribution, ArmClauses]:
+        """Return the distribution, which is Exp(1) if its rate depends on the marking."""
+        speed = self._clause(wiring, "speed", what)
+        distribution: Distribution = UNIT_RATE
+        owner = ""
+        rate = None
+        if isinstance(node, ast.ClockOf):
+            owner = self.evaluator.names.resolve(Kind.TRANSITION, node.owner, self.frame)
+        elif (rate := self.distributions.rate(node, what)) is None:
+            built = self.distributions.build(node, f"the distribution of {what}")
+            distribution = self.distributions.count_use(built)
+        alternatives = None
+        if wiring.alternatives is not None:
+            alternatives = tuple(self._arc(arc, what) for arc in wiring.alternatives)
+        return distribution, ArmClauses(
+            alternatives=alternatives,
+            clock_of=owner,
+            stated=wiring.clauses.keys(),
+            rate=ONE if rate is None else rate,
+            speed=speed,
         )
 
     def _arc(self, arc: ExpandedArc, what: str) -> Arc:
@@ -550,6 +595,8 @@ class Builder:
             deduplicate(d for d in check_net(net) if d.code.startswith("E04"))
         )
         self._check_atoms(net)
+        if not self.report.errors:
+            self.report.errors += deduplicate(check_timers(net))
         if self.report.errors:
             raise ModelError(*sorted(self.report.errors, key=self._position))
         return Model(
@@ -607,18 +654,18 @@ class Builder:
         # The tests examine the bundled nets. Only a deadlock can result from their parameters.
         is_examined = net.folding and self.source.template.has_bundled_net
         lint = check_dead_nodes if is_examined else lint_net
-        hints = SourceHints(servers=self.explicit_servers, varying=varying)
+        hints = SourceHints(servers=self.explicit_servers, varying=varying, restored=self._restored)
         found = [
             *warn_isolated(self.file, net),
             *self.source.template.warnings,
             *lint(net, hints),
             *self.distributions.warnings,
         ]
-        notes = () if is_examined else note_clock_defaults(net, self._restored)
+        notes: tuple[Note, ...] = ()
         if gradients := self.evaluator.gradients:
             statement = self.scope.derived_measure
             found += gradients.list_warnings(self.measures, statement.span if statement else None)
-            notes += gradients.note_discards(self.measures)
+            notes = gradients.note_discards(self.measures)
         warnings = drop_accepted(found, net.acceptances)
         # With other values, such as a single client, an accepted warning may rightly be absent.
         if not is_examined and not self.source.given:
@@ -650,6 +697,7 @@ class Builder:
 
     def _check_utilisation(self, target: str, span: Span | None, net: Net) -> None:
         t = next((t for t in net.transitions if t.name == target), None)
+        target = get_statement(target)
         help = f"E of its tokens or throughput({quoted(target)}) may be meant"
         if isinstance(t, Immediate):
             self.report.error(

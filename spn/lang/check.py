@@ -169,7 +169,7 @@ class Checker(QueryChecker):
         if place.capacity is not None:
             self.quantity(place.capacity, NUMBER, Context(f"the capacity of {name}"))
         if place.order is not None and place.order.text not in set(Order):
-            self.report.error("E0207", "order must be fifo or random", place.order.span)
+            self.report.error("E0207", "order must be fifo, lifo or random", place.order.span)
 
     def _measure(self, m: ast.Measure) -> None:
         inferred = self.infer(m.body, Context(f"measure {quoted(m.name.text)}", measures=True))
@@ -240,7 +240,10 @@ class Checker(QueryChecker):
                 self.quantity(factor, NUMBER, Context(f"a multiplicity of {name}", markings=True))
         for link in t.over:
             self.scope.use(Kind.LINK, link, self.report, stars=True)
-        if t.distribution is not None:
+        self._alternatives(t, is_join=is_join)
+        if isinstance(t.distribution, ast.ClockOf):
+            self._shared_clock(t, t.distribution.owner)
+        elif t.distribution is not None:
             expected = self.dimension(DATA if t.over else TIME)
             check_distribution(
                 self,
@@ -250,6 +253,29 @@ class Checker(QueryChecker):
                 rates=True,
             )
         self._clauses(t, may_be_transfer=is_join or bool(t.over))
+
+    def _alternatives(self, t: ast.Transition, *, is_join: bool) -> None:
+        arcs = [arc for arc in t.arcs if arc.choice]
+        if not arcs:
+            return
+        span = arcs[0].span.to(arcs[-1].span)
+        if is_join:
+            message = "`join` cannot add a choice of places"
+            self.report.error("E0236", message, span, help="declare a transition with `clock of`")
+        elif t.distribution is None:
+            message = "only a timed transition can take its token from one of several places"
+            self.report.error("E0440", message, span, help="write one transition for each place")
+        elif arcs[-1].choice > 1:
+            message = f"{quoted(t.name.text)} has two choices of places, but a clock has one token"
+            self.report.error("E0440", message, span, help="to take from any of them, write `or`")
+
+    def _shared_clock(self, t: ast.Transition, owner: ast.Name) -> None:
+        self.scope.use(Kind.TRANSITION, owner, self.report)
+        for clause in (c for c in t.clauses if c.word in ("servers", "memory", "scaled")):
+            message = (
+                f"{quoted(t.name.text)} has the `{clause.word}` of {owner.text}, with its clocks"
+            )
+            self.report.error("E0440", message, clause.span, help=f"state it on {owner.text} only")
 
     def _clauses(self, t: ast.Transition, *, may_be_transfer: bool) -> None:
         seen: set[str] = set()
@@ -287,7 +313,12 @@ class Checker(QueryChecker):
                     message = f"{quoted(target.text)} is immediate: it has no clock to reset"
                     self.report.error("E0207", message, target.span)
         elif clause.word == "memory":
-            word = clause.names[0]
+            word, *places = clause.names
+            for place in places:
+                self.scope.use(Kind.PLACE, place, self.report, stars=True)
+            if places and word.text == Memory.RESTART:
+                message = "`memory restart` keeps no clock, so it has no places"
+                self.report.error("E0207", message, clause.span, help="write `memory resume in …`")
             if word.text not in set(Memory):
                 help = suggest_closest(word.text, list(Memory))
                 self.report.error(

@@ -7,14 +7,14 @@ expressions are evaluated. The syntax tree is not copied.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import NamedTuple
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
 
 from spn.core import budget
 from spn.core.expr.nodes import as_node
 from spn.core.net.folding import ReplicaClass
-from spn.core.net.model import FLUSH, OUTPUT, Acceptance, ArcKind, Instance, Roles
+from spn.core.net.model import FLUSH, OUTPUT, ROLES, Acceptance, ArcKind, Instance, Roles
 from spn.core.source import Span, position
 from spn.lang import joint
 from spn.lang.acceptances import resolve_acceptances
@@ -57,10 +57,20 @@ class Wiring:
     """What a transition and its ``join`` statements say together."""
 
     arcs: list[ExpandedArc] = field(default_factory=list)
+    alternatives: list[ExpandedArc] | None = None  # the arcs of `a or b`
     links: list[str] = field(default_factory=list)
     resets: list[str] = field(default_factory=list)
     restored: set[str] = field(default_factory=set)  # the places of the instances that it resets
     clauses: dict[str, list[tuple[ast.Clause, Frame]]] = field(default_factory=dict)
+
+
+def declares_timer(s: ast.Transition) -> bool:
+    """Return whether a statement has ``a or b``, ``clock of`` or ``memory … in``."""
+    return (
+        isinstance(s.distribution, ast.ClockOf)
+        or any(arc.choice for arc in s.arcs)
+        or any(clause.word == "memory" and clause.names[1:] for clause in s.clauses)
+    )
 
 
 class Expander:
@@ -99,6 +109,13 @@ class Expander:
                     self._joins[name].append((join, inner))
             except EvaluationError:
                 self.report.has_skipped = True
+
+    def name_arms(self, list_arms: Callable[[Sequence[str]], tuple[str, ...]]) -> None:
+        """Replace the transitions with ``or`` by their arms, in the roles and the instances."""
+        words = (word for word in ROLES if word not in ("size", "gradient", "signal"))
+        named: dict[str, Any] = {word: list_arms(getattr(self.roles, word)) for word in words}
+        self.roles = replace(self.roles, **named)
+        self.instances = [replace(x, transitions=list_arms(x.transitions)) for x in self.instances]
 
     # --- declarations
 
@@ -280,8 +297,11 @@ class Expander:
 
     def _add_wiring(self, wiring: Wiring, s: ast.Transition | ast.Join, frame: Frame) -> None:
         for arc in s.arcs:
+            arcs = wiring.arcs
+            if arc.choice:
+                arcs = wiring.alternatives = wiring.alternatives or []
             for place in self.names.resolve_all(PLACE, arc.place, frame):
-                wiring.arcs.append(ExpandedArc(arc.kind, place, arc.factors, frame, arc.span))
+                arcs.append(ExpandedArc(arc.kind, place, arc.factors, frame, arc.span))
         for link in s.over:
             wiring.links += self.names.resolve_all(Kind.LINK, link, frame)
         for clause in s.clauses:
@@ -330,7 +350,11 @@ class Expander:
     def _check_join(self, join: ast.Join, transition: ast.Transition) -> None:
         name = quoted(transition.name.text)
         needs_link = join.over or any(c.word in TRANSFER_ONLY for c in join.clauses)
-        if needs_link and not transition.over:
+        if any(arc.choice for arc in transition.arcs):
+            help = "write the arcs in the transition itself, or use one transition for each place"
+            message = f"{name} takes from one of several places, so nothing can join it"
+            self.report.error("E0236", message, join.span, help=help)
+        elif needs_link and not transition.over:
             self.report.error("E0236", f"{name} is no transfer, so it cannot use a link", join.span)
         elif transition.distribution is None and any(c.word == "speed" for c in join.clauses):
             self.report.error("E0236", f"{name} is immediate, so it has no speed", join.span)

@@ -203,9 +203,7 @@ class Lowering(Evaluator):
         if isinstance(argument.value, ast.Until | ast.FromTo):
             return self._passage(node, argument.value, level, frame)
         value = self._tree(argument.value, frame)
-        given = (
-            self.names.resolve(Kind.TRANSITION, argument.given, frame) if argument.given else None
-        )
+        given = self.names.resolve_given(argument.given, frame) if argument.given else None
         if level is None:
             return Average(value, given, span=node.span)
         return Quantile(level, value, given, span=node.span)
@@ -239,7 +237,7 @@ class Lowering(Evaluator):
         if isinstance(time, ast.FromTo):
             starts = self._resolve_alternatives(time.starts, frame)
             ends = self._resolve_alternatives(time.ends, frame)
-            query: Node = Delay(starts, ends, level, within, span=node.span)
+            query: Node = Delay(starts, ends, level, within, time.is_longest, span=node.span)
         else:
             query = Passage(self._tree(time.condition, frame), within, level, span=node.span)
         return Binary(BinaryOp.SUB, ONE, query, span=node.span) if time.op is BinaryOp.GT else query
@@ -251,7 +249,8 @@ class Lowering(Evaluator):
             has_wildcard = any(type(i) is ast.Star for step in name.path for i in step.indices)
             if has_wildcard and self.partition:  # A job can end at any replica, not only at one.
                 raise NotSymmetricError
-            found += self.names.resolve_all(Kind.TRANSITION, name, frame)
+            for transition in self.names.resolve_all(Kind.TRANSITION, name, frame):
+                found += self.names.arms.get(transition, [transition])
         if not found:
             raise InvalidValueError(
                 "E0430", f"no transition matches {names[0].span.text}", names[0].span

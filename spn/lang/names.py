@@ -66,6 +66,8 @@ class Names:
     chosen : dict or None
         Within a measure, an index such as the 1 in ``worker[1]`` may name the representative of its
         class. This holds the index chosen for each class.
+    arms : dict
+        The arms of each transition with ``or``, once the net is complete.
     """
 
     def __init__(self, evaluator: Evaluator) -> None:
@@ -75,6 +77,7 @@ class Names:
         self.families: dict[tuple[Kind, str], Family] = {}
         self.owners: dict[str, ReplicaClass] = {}
         self.chosen: dict[ReplicaClass, int] | None = None
+        self.arms: dict[str, list[str]] = {}
         self._pending: list[tuple[Kind, str, Span, Frame]] = []
 
     def declare(
@@ -107,6 +110,18 @@ class Names:
     def resolve(self, kind: Kind, name: ast.Name, frame: Frame) -> str:
         """Return the full name for a reference without wildcards."""
         return self.resolve_all(kind, name, frame)[0]
+
+    def resolve_given(self, name: ast.Name, frame: Frame) -> str:
+        """Return the full name of the transition in ``… | t``."""
+        transition = self.resolve(Kind.TRANSITION, name, frame)
+        if transition in self.arms:
+            message = (
+                f"{quoted(transition)} takes from one of several places, so it cannot follow `|`"
+            )
+            help = "write one transition for each place, and connect them with `clock of`"
+            self.report.error("E0440", message, name.span, help=help)
+            raise EvaluationError
+        return transition
 
     def find_distribution(self, node: ast.Expr, frame: Frame) -> str | None:
         """Return the full name of a ``dist``, or None if the expression does not name one."""

@@ -130,7 +130,7 @@ def open_checkpoint(
     else:
         stored, checkpoint.record = _decode(checkpoint.path, content)
         _check_identity(checkpoint.path, stored, of)
-        stored.writer.check_meaning(model, path)
+        stored.writer.check_meaning(model, path, has_horizon=bool(options.get("horizon")))
         if (stored.writer, stored.numpy) != (of.writer, of.numpy):
             checkpoint.upgraded_from = f"spn {stored.version} and NumPy {stored.numpy}"
             for track in checkpoint.record.tracks.values():

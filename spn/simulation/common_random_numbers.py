@@ -22,16 +22,17 @@ from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import atoms
+from spn.core.measure import atoms, follows_gradients
 from spn.core.model import Model
 from spn.core.net.model import timed_transitions
+from spn.routes.jobs.delays import bound_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine
-from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
-from spn.simulation.estimators.transient import LONG_RUN, is_quantile, measure_kinds
+from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
+from spn.simulation.estimators.transient import JOBS, LONG_RUN, is_quantile, measure_kinds
 from spn.simulation.streams import EngineChoice, Simulator
 
 # Numbers are inverted in growing blocks, which is cheap for short and long runs alike.
@@ -129,34 +130,42 @@ def describe_replications(estimation: Estimation, sample: Outcome) -> dict[str, 
     return details
 
 
-class PairedEstimation(AverageEstimation):
+class PairedEstimation(HorizonDelayEstimation):
     """Estimates averages over a horizon, and keeps what differences between models need."""
 
     simulator: SynchronisedSimulator
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
-        return SynchronisedSimulator(self.model.net, self.rewards, self.options.seed, self.control)
+        return SynchronisedSimulator(
+            self.model.net, self._averages, self.options.seed, self.control
+        )
 
     def _count_repeats(self, max_firings: int = SHORT_TRAJECTORY) -> int:
         return 1  # Differences pair single trajectories.
+
+    def _fill_group(self) -> int:
+        return 1
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         # Later stages of a sequential procedure rely on the checks of the first.
         return [] if self.simulator.first else super()._diagnose_replications(sample)
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
+        assert isinstance(sample, Sample)
         return {
-            **describe_replications(self, sample),
+            **describe_replications(self, self._select_rewards(sample)),
             "firings": self.control.firings,
             "interrupted": self.control.interrupted,
         }
 
 
 def check_time_averages(model: Model) -> None:
-    """Raise AnalysisError E0624 unless all measures are time averages."""
-    for m in model.measures:
+    """Raise AnalysisError E0624 unless all measures are averages over time or jobs."""
+    # One log cannot follow both gradients and jobs.
+    kinds = {LONG_RUN} if any(map(follows_gradients, model.measures)) else {LONG_RUN, JOBS}
+    for m in bound_delays(model).measures:
         has_quantile = any(map(is_quantile, atoms(m.body)))
-        if has_quantile or any(kind != LONG_RUN for kind in measure_kinds(m.body)):
+        if has_quantile or not kinds.issuperset(measure_kinds(m.body)):
             message = (
                 f"measure {m.name} is not a time average; differences are estimated only for time "
                 "averages"

@@ -16,6 +16,8 @@ from spn.core.measure import (
     Delay,
     Horizon,
     Passage,
+    Sojourn,
+    atoms,
     find_self_loop_measures,
     follows_gradients,
     list_atoms,
@@ -27,6 +29,7 @@ from spn.core.result import Result
 from spn.core.version import __version__
 from spn.routes.jobs.delays import find_quorum_measures
 from spn.simulation.estimators.convergence.one_way import has_one_way_change
+from spn.structural.token_identity import list_essential_timers
 
 
 @immutable()
@@ -35,6 +38,7 @@ class NewMeaning:
 
     description: str
     affects: Callable[[Model], object]
+    needs_horizon: bool = False
 
 
 @immutable()
@@ -84,6 +88,19 @@ CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
     NewCheck("a slow drift could pass for the long run", _may_have_drifted),
     NewCheck("some measures that failed can now be computed", lambda _, result: result.failures),
     NewMeaning("the replies of a quorum now count as one job", find_quorum_measures),
+    NewMeaning(
+        "a service now belongs to one job if the tokens of its place have timeouts",
+        lambda model: any(timer.is_implicit for timer in list_essential_timers(model.net.compact)),
+    ),
+    NewMeaning(
+        "over a horizon, a delay now covers every job that started",
+        lambda model: any(
+            isinstance(atom, Delay | Sojourn)
+            for m in model.measures
+            for atom in atoms(m.compact.body)
+        ),
+        needs_horizon=True,
+    ),
 )
 
 
@@ -104,12 +121,16 @@ class Writer:
         """Interpret stored values. Up to 0.7.0, files had no revision."""
         return cls(version, (2 if version == "0.7.0" else 0) if revision is None else revision)
 
-    def check_meaning(self, model: Model, path: StrPath) -> None:
+    def check_meaning(self, model: Model, path: StrPath, *, has_horizon: bool) -> None:
         """Raise DataError if the model meant something else to this writer of a file."""
         if self.revision > len(CORRECTIONS):
             raise newer_file_error(path, f"by spn {self.version}")
         for correction in CORRECTIONS[self.revision :]:
-            if isinstance(correction, NewMeaning) and correction.affects(model):
+            if not isinstance(correction, NewMeaning) or (
+                correction.needs_horizon and not has_horizon
+            ):
+                continue
+            if correction.affects(model):
                 raise make_error(
                     DataError,
                     "E0723",

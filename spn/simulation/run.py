@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
 from functools import partial
@@ -19,25 +19,16 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import AnalysisError, SpnError, make_error, require, suggest_closest
 from spn.core.failures import attribute_errors, drop_measures, find_unsupported, with_failures
-from spn.core.formatting import join_names
 from spn.core.immutable import immutable, is_unset
 from spn.core.keywords import strict_keywords
-from spn.core.measure import (
-    Delay,
-    Quantile,
-    Reward,
-    Sojourn,
-    atoms,
-    follows_gradients,
-    list_rewards,
-)
+from spn.core.measure import Delay, Quantile, Reward, follows_gradients, list_rewards
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
 from spn.core.note import Note, merge_notes
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
-from spn.routes.jobs.delays import expand_mean_delays
+from spn.routes.jobs.delays import bound_delays, expand_mean_delays
 from spn.simulation.checkpoint import open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
@@ -45,12 +36,14 @@ from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.barriers import count_inputs
 from spn.simulation.estimators.base import PRECISION, Estimation, StoppingRule, no_estimate_error
 from spn.simulation.estimators.delays import TokenDelayEstimation
+from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
 from spn.simulation.estimators.staleness import StalenessEstimation, find_quantile_levels
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
+    JOBS,
     LONG_RUN,
     TIMES,
     MeasureKind,
@@ -117,7 +110,8 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
     replications : int, optional
         Use exactly this many independent replications. They need not meet the default precision.
     horizon : float, optional
-        Estimate averages from `warmup` to this time, in seconds, instead of long-run averages.
+        Estimate averages from `warmup` to this time, in seconds, instead of long-run averages. Delays
+        are those of all jobs that start in this time.
     warmup : float, optional
         Simulated seconds to discard. For long-run averages the default is chosen by MSER-5,
         and replications also discard the firings that the convergence checks require.
@@ -212,10 +206,7 @@ def _read_options(
     **given: Any,
 ) -> tuple[SimulationOptions, list[Note]]:
     """Check the statistical options, and return them with their defaults and any notes."""
-    notes = [
-        *shadowing_notes(validate_model(model), given),
-        *map(Note, _find_window_notes(get_folded(model) or model, given["horizon"])),
-    ]
+    notes = shadowing_notes(validate_model(model), given)
     whole = {name: given[name] for name in ("seed", "replications")}
     real = {name: value for name, value in given.items() if name not in whole}
     check_types(whole=whole, real=real | {"confidence": confidence})
@@ -315,8 +306,9 @@ def _prepare(model: Model, options: SimulationOptions) -> Model:
     if options.horizon is None and (folded := get_folded(model)):
         model = reduce_to_tokens(model) or copy_replicas(folded) or model
     model.net.unfold()
-    model = substitute_constant_averages(expand_mean_delays(model))
-    return wrap_cyclic_counters(model)
+    if options.horizon is None:
+        return wrap_cyclic_counters(substitute_constant_averages(expand_mean_delays(model)))
+    return bound_delays(wrap_cyclic_counters(substitute_constant_averages(model)))
 
 
 def _estimate_each_kind(
@@ -413,24 +405,6 @@ def _may_use_recursion(options: SimulationOptions, engine: EngineChoice) -> bool
     return engine == "auto" and all(x is None for x in own_plan)
 
 
-def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:
-    """Yield a note if the ends of a `horizon` bias a measure."""
-    if horizon is None:
-        return
-    # A mean delay for which Little's law does not hold is that of the finished jobs instead.
-    delays = [
-        m.name
-        for m, expanded in zip(model.measures, expand_mean_delays(model).measures, strict=True)
-        if m.body != expanded.body or any(isinstance(a, Sojourn) for a in atoms(m.body))
-    ]
-    if delays:
-        yield (
-            f"{join_names(delays)}: over a horizon, a mean delay is the total time of all tokens, "
-            "per arrival; this is biased by the tokens that are present at the start or the end, "
-            "unless the horizon is much longer than the delay"
-        )
-
-
 def resolve_seed(requested: int | None, checkpoint: str | PathLike[str] | None) -> int:
     """Return the requested seed, else the seed in the checkpoint, else a new one."""
     seed = read_seed(checkpoint) if requested is None and checkpoint is not None else requested
@@ -472,6 +446,8 @@ def _estimation_class(kind: MeasureKind, model: Model, until: object) -> type[Es
         return StalenessEstimation
     if kind == LONG_RUN and isinstance(until, ShortRuns):
         return ShortRunEstimation
+    if kind == JOBS:
+        return HorizonDelayEstimation
     if isinstance(kind, str):
         return TransientEstimation if kind == TIMES else AverageEstimation
     if isinstance(kind, Quantile):

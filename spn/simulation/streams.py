@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
+from dataclasses import replace
 from typing import Any, ClassVar, Literal, TypeVar
 
 import numpy as np
@@ -15,9 +16,11 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Reward
 from spn.core.net.model import Marking, Net, with_marking
 from spn.routes.gradients.flow import explain_obstacle, trace_gradients
+from spn.routes.jobs.route import JobRoute
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle, slower
+from spn.simulation.engines.jobs import needs_clocks
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.stamps import StampRewards
@@ -99,6 +102,15 @@ class Simulator:
         """Return a simulator for the same net with another initial marking."""
         net = with_marking(self.net, marking)
         return Simulator(net, self.rewards, self.seed, self.control, self.engine, self.stamps)
+
+    def follow_jobs(self, routes: Iterable[JobRoute]) -> None:
+        """Make the trajectories record what the observers of the jobs on some routes need."""
+        if not self.compiled.has_stamps:
+            self.compiled = replace(self.compiled, has_stamps=True)
+        pairs = ((route, t) for route in routes for t in self.net.transitions)
+        if any(needs_clocks(route, self.compiled, t) for route, t in pairs):
+            self.clock_rates = None  # the direct method has no clocks to follow
+            self.method = "event queue (jobs are followed through several servers)"
 
     def trajectory(self, stream: int) -> Engine:
         """Create the trajectory for a random stream."""

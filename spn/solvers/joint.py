@@ -9,8 +9,13 @@ from spn.core.formatting import join_names
 from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, place_index
+from spn.core.net.names import name_arrays
 from spn.structural.replicas.lumping import drop_hidden_order
-from spn.structural.token_identity import find_distinct_tokens, find_shared_queue
+from spn.structural.token_identity import (
+    find_distinct_tokens,
+    find_shared_queue,
+    list_essential_timers,
+)
 
 CODE = "E0684"
 
@@ -21,6 +26,12 @@ def check_independence(model: Model) -> list[Diagnostic]:
     If only one column of a row is used, each sample comes from a new row. The samples are then
     independent, and every method may use the marginal distribution.
     """
+    if timer := next(iter(list_essential_timers(model.net)), None):
+        names = name_arrays(timer.places)
+        message = (
+            f"each clock of {timer.name} belongs to a token in {names}: that requires simulation"
+        )
+        return [Diagnostic(code="E0685", message=message, span=timer.first.span, help="simulate")]
     if clocked := find_distinct_tokens(model.net):
         message = (
             f"each token in {clocked.place.name} has its own clock of "

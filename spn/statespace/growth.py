@@ -114,7 +114,7 @@ def _never_waits(name: str, net: Net, growing: Collection[str]) -> bool:
     return any(
         t.guard is None and all(arc.place in allowed.get(arc.kind, ()) for arc in t.arcs)
         for t in net.transitions
-        if t.name == name
+        if t.name == name and not getattr(t, "timer", "")  # An arm shares its servers.
     )
 
 

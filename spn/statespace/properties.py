@@ -206,6 +206,8 @@ def untimed_net(net: Net) -> Net:
             scale=as_node(1),
             memory=Memory.RESTART,
             resets=(),
+            timer="",
+            kept_in=(),
             transfer=transfer,
         )
 

@@ -75,7 +75,7 @@ def _list_edges(net: Net) -> dict[str, list[_Edge]] | None:
     for t in net.transitions:
         if (
             t.resets
-            or (isinstance(t, Timed) and t.transfer)
+            or (isinstance(t, Timed) and (t.transfer or t.timer or t.kept_in))
             or not all(map(constant, list_expressions(t)))
         ):
             return None

@@ -50,6 +50,7 @@ from spn.core.net.model import (
     place_index,
     transition_index,
 )
+from spn.core.net.timers import index_arms
 from spn.structural.algebra import StepLimitError
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
@@ -285,6 +286,8 @@ def _conflicts(program: _Program, net: Net) -> None:
                 if first != k:
                     program.equals({("x", k): other.value, ("x", first): -t.weight.value}, 0.0)
             continue
+        if _shares_work(net, t):
+            continue
         first = alike.setdefault((condition(net, t), t.servers), k)
         if first != k:
             program.equals({("u", k): 1.0, ("u", first): -1.0}, 0.0)
@@ -311,9 +314,17 @@ def _clocks(program: _Program, net: Net, k: int, t: Timed, bounds: tuple[int | N
         )
     for p, (a, _) in constant_inputs.items():
         program.below({u: a, ("M", p): -1.0}, 0.0)
+    if _shares_work(net, t):
+        return
     if _only_inputs(net, t):
         _add_clock_lower_bound(program, u, constant_inputs, max_clocks)
     _little(program, net, k, t)
+
+
+def _shares_work(net: Net, t: Timed) -> bool:
+    """Return whether work can begin, end or wait for a server outside the place of a transition."""
+    timer = index_arms(net).get(t.name)
+    return timer is not None and not timer.is_implicit
 
 
 def _add_clock_lower_bound(
@@ -369,7 +380,8 @@ def keeps_work(net: Net, t: Timed) -> bool:
     """
     memoryless = t.distribution.family == "exp" and t.memory is not Memory.REPEAT
     resumes = t.memory is Memory.RESUME and t.servers != INFINITE and not is_reset(net, t)
-    return t.transfer is None and (memoryless or resumes or not _is_preemptible(net, t))
+    is_complete = memoryless or resumes or not _is_preemptible(net, t)
+    return t.transfer is None and is_complete and not _shares_work(net, t)
 
 
 def _never_short(net: Net, t: Timed) -> bool:
@@ -379,7 +391,8 @@ def _never_short(net: Net, t: Timed) -> bool:
         and t.memory is not Memory.REPEAT
         and (t.transfer is None or t.transfer.latency == 0)
     )
-    return t.distribution.family == "det" or exponential or not _is_preemptible(net, t)
+    is_whole = t.distribution.family == "det" or exponential or not _is_preemptible(net, t)
+    return is_whole and not _shares_work(net, t)
 
 
 def _vanishing(program: _Program, net: Net, t: Immediate, bounds: tuple[int | None, ...]) -> None:

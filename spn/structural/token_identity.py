@@ -3,27 +3,60 @@
 from __future__ import annotations
 
 from spn.core.expr.nodes import tokens
+from spn.core.expr.symbols import add_all, disjoin
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.interruptions import count_inputs
-from spn.core.net.model import INPUT, Net, Timed, Transition, cached_by_net
+from spn.core.net.model import INFINITE, INPUT, Immediate, Net, Timed, Transition, cached_by_net
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
-from spn.core.net.token_clocks import ClockedPlace, find_identity_places
+from spn.core.net.timers import Timer, find_timer_places, find_timers
+from spn.core.net.token_clocks import ClockedPlace, find_identity_places, group_by_arc, is_ageing
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.incidence import constant
 from spn.structural.proof import prove
 
-OWN_PLACES = (
-    "let an immediate transition move the jobs in service to a place of their own, or for one "
-    'timeout over queue and service, see "Deadline in a queue" in the cookbook'
-)
 
-
+@cached_by_net
 def find_distinct_tokens(net: Net) -> ClockedPlace | None:
-    """Return a place that may hold several tokens which must be told apart, or None.
+    """Return a place whose tokens must be told apart, or take their clocks along, or else None.
 
     Methods whose states do not say which token has which clock must decline such a net.
     """
+    if timers := list_essential_timers(net):
+        return next(p for p in find_timer_places(net) if p.place.name == timers[0].places[0])
     return next((p for p in find_identity_places(net) if may_exceed(net, p.place.name, 1)), None)
+
+
+@cached_by_net
+def list_essential_timers(net: Net) -> list[Timer]:
+    """Return the timers whose arms may behave differently from ordinary transitions."""
+    return [
+        timer
+        for timer in find_timers(net)
+        if (may_exceed(net, timer.places[0], 1) if timer.is_implicit else is_ageing(timer.first))
+        or timer.name in find_shared_servers(net)
+    ]
+
+
+@cached_by_net
+def find_shared_servers(net: Net) -> list[str]:
+    """Name the timers in which the tokens of several places may wait for the same servers.
+
+    A marking does not say which arms have the servers, so a graph of markings allows too many firings.
+    """
+    return [
+        timer.name
+        for timer in find_timers(net)
+        if len(timer.arms) > 1
+        and (servers := timer.first.servers) != INFINITE
+        and prove(net, add_all(map(tokens, timer.arms)) <= servers) is None
+    ]
+
+
+def is_drained(net: Net, place: str) -> bool:
+    """Return whether immediate transitions are proved to empty a place before time passes."""
+    takers = [t for t in group_by_arc(net)[INPUT, place] if isinstance(t, Immediate)]
+    is_vanishing = disjoin(enabling_condition(t, net) for t in takers)
+    return bool(takers) and prove(net, (tokens(place) <= 0) | is_vanishing) is not None
 
 
 @cached_by_net

@@ -295,7 +295,9 @@ class _Reader:
             self.name(arc.place, (Space.PLACE,), region)
         for clause in s.clauses:
             self.expressions((clause.value,), region)
-            if clause.word == "resets":
+            if clause.word == "memory":
+                self.each(clause.names[1:], (Space.PLACE,), region)
+            elif clause.word == "resets":
                 self.each(clause.names, (Space.TRANSITION, Space.INSTANCE), region)
 
     def use(self, s: ast.Use, region: Region) -> None:
@@ -427,6 +429,8 @@ class _Reader:
                     self.name(node, (Space.VALUE,) if not node.path else _ANY, region)
             case ast.Marking(place=place):
                 self.name(place, (Space.PLACE,), region)
+            case ast.ClockOf(owner=owner):
+                self.name(owner, (Space.TRANSITION,), region)
             case ast.FromTo(starts=starts, ends=ends, bound=bound):
                 self.each((*starts, *ends), (Space.TRANSITION,), region)
                 if bound is not None:

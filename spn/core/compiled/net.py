@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import cached_property
 
 from spn.core.compiled.clocks import Clockwork, SpeedGroup, clockwork, groups
@@ -12,6 +13,7 @@ from spn.core.measure import LinkRate, Reward, StampReward
 from spn.core.net.interruptions import Interruption, list_interruptions
 from spn.core.net.model import Net
 from spn.core.net.queues import find_fifo_inputs, has_shared_queue
+from spn.core.net.timers import find_timer_places, is_timed_by_token
 from spn.core.net.token_clocks import (
     ClockedPlace,
     find_clocked_places,
@@ -58,6 +60,9 @@ class CompiledNet:
         is_order_seen = self.has_stamps and len(set(find_fifo_inputs(self.net).values())) > 1
         if is_order_seen or has_shared_queue(self.net):
             places |= {p.place.name: p for p in find_queue_places(self.net)}
+        for clocked in find_timer_places(self.net):
+            name = clocked.place.name
+            places[name] = replace(clocked, is_queue=name in places and places[name].is_queue)
         return list(places.values())
 
     @cached_property
@@ -71,7 +76,9 @@ class CompiledNet:
         return [
             x
             for x in list_interruptions(self.net)
-            if x.transition.name not in owned and (self.has_stamps or is_ageing(x.transition))
+            if x.transition.name not in owned
+            and not is_timed_by_token(self.net, x.transition, x.place)
+            and (self.has_stamps or is_ageing(x.transition))
         ]
 
     @cached_property

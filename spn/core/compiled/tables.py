@@ -49,7 +49,8 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.net.queues import find_fifo_inputs
-from spn.core.net.token_clocks import ClockedPlace, list_renewals
+from spn.core.net.timers import find_timers, list_handovers, owned_input, split_resets
+from spn.core.net.token_clocks import ClockedPlace
 from spn.kernels import ArcType, Op, RewardType, Sampler
 
 Record = dict[str, Any]
@@ -150,6 +151,7 @@ class Tables:
         self._add_programs()
         shared, watchers = self._add_conditions(immediates)
         self._add_token_places(token_places)
+        self._add_timers()
         self._add_demands(interruptions)
         self._add_dependents(shared, immediates)
         counted = "transitions conditions programs leaves rewards groups components gates"
@@ -159,6 +161,8 @@ class Tables:
             "shared_places": len(shared),
             "watchers": watchers,
             "token_places": len(self.token_places),
+            "timers": len(self.timers),
+            "timer_places": len(self.timer_places),
             "queues": len(self._queues),
             "joints": len(clockwork.joint),
             "columns": len(self._columns),
@@ -457,6 +461,8 @@ class Tables:
                 {
                     "place": self._places[clocked.place.name],
                     "fifo": clocked.place.order is Order.FIFO,
+                    "lifo": clocked.place.order is Order.LIFO,
+                    "timer_places": EMPTY,
                     "takers": _append(self.indices, self._takers[clocked.place.name]),
                     "keeps_clocks": bool(clocked.ageing),
                     "per_token": _append(self.indices, per_token),
@@ -464,6 +470,40 @@ class Tables:
             )
             for column, i in enumerate(per_token):
                 self.transitions[i].update(token_place=k, token_column=column)
+
+    def _add_timers(self) -> None:
+        """Give each timer a column in the rows of its token places, after the per-token ones."""
+        self.timers: list[Record] = []
+        self.timer_places: list[Record] = []
+        self.handovers: list[Record] = []
+        self._timer_places: dict[tuple[int, str], int] = {}  # by timer and place
+        members = defaultdict[int, list[int]](list)  # by token place
+        for number, timer in enumerate(find_timers(self._net)):
+            begin = len(self.timer_places)
+            for place in timer.places:
+                k, per_token = self._token_places[place]
+                arm = self._transitions[timer.arms[place].name] if place in timer.arms else -1
+                column = len(per_token) + len(members[k])
+                if arm >= 0:
+                    self.transitions[arm].update(
+                        token_place=k, token_column=column, single_clock=False
+                    )
+                self._timer_places[number, place] = len(self.timer_places)
+                members[k].append(len(self.timer_places))
+                self.timer_places.append(
+                    {"timer": number, "token_place": k, "column": column, "arm": arm}
+                )
+            first = self.transitions[self._transitions[timer.first.name]]
+            self.timers.append(
+                {
+                    "arms": {"begin": begin, "end": begin + len(timer.arms)},
+                    "servers": first["servers"],
+                    "keeps_work": first["keeps_work"],
+                    "passes_on": timer.passes_on,
+                }
+            )
+        for k, own in members.items():
+            self.token_places[k]["timer_places"] = _append(self.indices, own)
 
     def _add_demands(self, interruptions: Sequence[Interruption]) -> None:
         """List what clocks need of each contested place, and the transitions that take from it."""
@@ -487,8 +527,18 @@ class Tables:
 
     def _add_interrupter(self, t: Transition, renewals: Sequence[int]) -> int:
         """Add the clocks that a firing stops at once, and return the index of the new row."""
+        handovers = (
+            {
+                "source": self._timer_places.get((x.timer, x.source), -1),
+                "target": self._timer_places.get((x.timer, x.target), -1),
+                "starts_again": x.starts_again,
+                "requeues": x.starts_again and x.source == x.target == owned_input(self._net, t),
+            }
+            for x in list_handovers(self._net).get(t.name, ())
+        )
         self.interrupters.append(
             {
+                "handovers": _append(self.handovers, handovers),
                 "renewals": _append(self.indices, renewals),
                 "contested": _append(self.indices, self._contested[t.name]),
             }
@@ -498,11 +548,11 @@ class Tables:
     def _add_dependents(self, shared: dict[str, int], immediates: Sequence[int]) -> None:
         on_increase, on_decrease = self._enabling_places(immediates)
         for i, (t, record) in enumerate(zip(self._net.transitions, self.transitions, strict=True)):
-            resets = [self._transitions[name] for name in t.resets]
-            renewals = []
-            if resets and record["token_place"] >= 0:
-                renewals = [self._transitions[name] for name in list_renewals(self._net, t)]
-                resets = [k for k in resets if k not in renewals]
+            resets: list[int] = []
+            renewals: list[int] = []
+            if t.resets:
+                names = split_resets(self._net, t, owns_token=record["token_place"] >= 0)
+                resets, renewals = ([self._transitions[name] for name in x] for x in names)
             readers: list[tuple[str, int]] = []
             changed_shared = []
             enables = False
@@ -518,12 +568,13 @@ class Tables:
             readers += [("timed", k) for k in (i, *resets) if self.transitions[k]["ordinal"] >= 0]
             interrupts = t.name in self._contested
             if self._token_places:
-                names = self._token_places.keys() & {arc.place for arc in t.arcs}
-                moved = sorted(self._token_places[name] for name in names)
+                places = self._token_places.keys() & {arc.place for arc in t.arcs}
+                moved = sorted(self._token_places[name] for name in places)
                 record["moved_tokens"] = _append(self.indices, (k for k, _ in moved))
                 readers += [("timed", u) for _, per_token in moved for u in per_token]
-                taken = names & find_arc_places(t, INPUT, FLUSH)
+                taken = places & find_arc_places(t, INPUT, FLUSH)
                 interrupts |= any(self._token_places[name][1] for name in taken)
+                interrupts |= t.name in list_handovers(self._net)
             if interrupts:
                 record["interrupter"] = self._add_interrupter(t, renewals)
             dependents = self._dependents(readers)

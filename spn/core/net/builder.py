@@ -12,6 +12,7 @@ from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import ModelError, SpnError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, Operand, as_node, exact
+from spn.core.net.arms import ArmClauses, ArmExpansion
 from spn.core.net.check import check
 from spn.core.net.model import (
     INFINITE,
@@ -60,6 +61,7 @@ class NetBuilder:
         self._places: list[Place] = []
         self._links: list[Link] = []
         self._transitions: list[Transition] = []
+        self._arm_clauses: dict[str, ArmClauses] = {}
 
     def place(
         self,
@@ -80,16 +82,16 @@ class NetBuilder:
             Initial token count.
         capacity : int, optional
             Maximum token count. Transitions that would exceed it are disabled.
-        order : {"fifo", "random"}, optional
-            Whether transitions remove the oldest tokens or random ones. By default they remove
-            random ones, with a warning if that affects the clocks of individual tokens.
+        order : {"fifo", "lifo", "random"}, optional
+            Whether transitions remove the oldest tokens, the newest or random ones. By default they
+            remove random ones, with a warning if that affects the clocks of individual tokens.
         doc : str, optional
             Description.
         """
         what = f"place {_name('place', name)}"
         limit = None if capacity is None else _count(f"the capacity of {what}", capacity)
         if order not in (None, *Order):
-            raise _value_error(f"the order of {what} is {order!r}", "use fifo or random")
+            raise _value_error(f"the order of {what} is {order!r}", "use fifo, lifo or random")
         self._places.append(
             Place(
                 name=name,
@@ -173,6 +175,8 @@ class NetBuilder:
         distribution: Distribution | FitLike | float | Fraction | None = None,
         *,
         rate: Operand | None = None,
+        clock_of: str | None = None,
+        any_of: Iterable[str] | None = None,
         over: str | Iterable[str] = (),
         share: Operand = 1,
         cap: float | Fraction | None = None,
@@ -182,11 +186,12 @@ class NetBuilder:
         flushes: Iterable[str] = (),
         servers: Servers | None = None,
         memory: Memory | str | None = None,
-        speed: Operand = 1,
+        kept_in: Iterable[str] = (),
+        speed: Operand | None = None,
         scale: Operand = 1,
         when: Operand | None = None,
-        priority: int = 1,
-        weight: Operand = 1,
+        priority: int | None = None,
+        weight: Operand | None = None,
         resets: Iterable[str] = (),
         doc: str = "",
     ) -> None:
@@ -200,6 +205,13 @@ class NetBuilder:
             Work per firing in seconds, or in bytes for a transfer. A number is a constant.
         rate : number or expression, optional
             Exponential rate of one server, as an alternative to ``distribution``.
+        clock_of : str, optional
+            Another transition whose clocks this one shares, as an alternative to ``distribution``.
+            That transition gives the servers, memory, scale and links, and the defaults of ``speed``,
+            ``priority`` and ``weight``.
+        any_of : iterable of str, optional
+            Places from any of which the transition takes one token, as ``a or b`` does in a model
+            file. A token keeps its clock while it moves among them.
         over : str or iterable of str, optional
             Links to use. This makes the transition a transfer.
         share : number or expression, default 1
@@ -212,8 +224,9 @@ class NetBuilder:
             Maximum number of running clocks. Defaults to 1, or to "inf" for a transfer.
         memory : {"restart", "resume", "repeat"}, optional
             Whether preempted work is resampled, continued, or repeated with the same sample. The
-            default is "restart". A result has a note if the default decides what happens to a token
-            that is replaced in the same instant.
+            default is "restart". A result has warning W0314 if the arcs suggest another reading.
+        kept_in : iterable of str, optional
+            Places in which a token keeps its suspended clock under "resume" or "repeat".
         speed : number or expression, default 1
             Rate at which a running clock completes its work.
         scale : number or expression, default 1
@@ -224,12 +237,35 @@ class NetBuilder:
         Raises
         ------
         TypeError
-            Unless exactly one of ``distribution`` and ``rate`` is given.
+            Unless exactly one of ``distribution``, ``rate`` and ``clock_of`` is given.
         ModelError
             If an argument is invalid. References to other nodes are checked by :meth:`build`.
         """
         transfer = _transfer(_name("transition", name), over, share, cap, latency)
-        work, speed_node = _distribution_and_speed(name, unwrap_fit(distribution), rate, speed)
+        if clock_of is not None:
+            if distribution is not None or rate is not None:
+                raise TypeError(f"transition {name}: with clock_of, give no distribution or rate")
+            if transfer or servers or memory or _quantity(scale) != ONE:
+                message = f"{name} has the servers, memory, scale and links of {clock_of}"
+                raise _value_error(message, f"give them to {clock_of} only")
+            rate = 1
+        places = _names(f"kept_in of {name}", kept_in)
+        if places and memory in (None, Memory.RESTART):
+            raise _value_error(f"{name} keeps no clock in {places[0]}", 'add memory="resume"')
+        work, variable_rate = _distribution_and_rate(name, unwrap_fit(distribution), rate)
+        speed_node = ONE if speed is None else _quantity(speed)
+        stated = {"servers": servers, "speed": speed, "priority": priority, "weight": weight}
+        self._arm_clauses[name] = ArmClauses(
+            alternatives=None
+            if any_of is None
+            else tuple(_arcs(ArcKind.INPUT, _names(f"any_of of {name}", any_of))),
+            clock_of="" if clock_of is None else _name("transition", clock_of),
+            stated={word for word, value in stated.items() if value is not None},
+            rate=variable_rate,
+            speed=speed_node,
+        )
+        if variable_rate is not ONE:
+            speed_node = variable_rate if speed_node == ONE else fold(variable_rate * speed_node)
         self._transitions.append(
             Timed(
                 name=name,
@@ -239,11 +275,12 @@ class NetBuilder:
                 servers=_servers(name, servers, "inf" if transfer else 1),
                 memory=Memory.RESTART if memory is None else _memory(name, memory),
                 states_memory=memory is not None,
+                kept_in=places,
                 speed=speed_node,
                 scale=_quantity(scale),
                 transfer=transfer,
-                priority=_count(f"the priority of {name}", priority),
-                weight=_quantity(weight),
+                priority=1 if priority is None else _count(f"the priority of {name}", priority),
+                weight=ONE if weight is None else _quantity(weight),
                 resets=_names(f"resets of {name}", resets),
                 doc=doc,
             )
@@ -262,13 +299,14 @@ class NetBuilder:
         ModelError
             With one diagnostic for each problem.
         """
+        expansion = ArmExpansion(self._transitions, self._arm_clauses)
         net = Net(
             name=self._name,
             places=tuple(self._places),
             links=tuple(self._links),
-            transitions=tuple(self._transitions),
+            transitions=tuple(expansion.transitions),
         )
-        problems = check(net)
+        problems = expansion.errors or check(net)
         if problems:
             raise ModelError(*problems)
         return net
@@ -337,26 +375,20 @@ def _optional(value: Operand | None) -> Node | None:
     return None if value is None else _quantity(value)
 
 
-def _distribution_and_speed(
-    name: str,
-    distribution: Distribution | float | Fraction | None,
-    rate: Operand | None,
-    speed: Operand,
+def _distribution_and_rate(
+    name: str, distribution: Distribution | float | Fraction | None, rate: Operand | None
 ) -> tuple[Distribution, Node]:
+    """Return the distribution, and the rate if that is not part of it."""
     if (distribution is None) == (rate is None):
         raise TypeError(f"transition {name}: give either a distribution or a rate")
-    speed_node = _quantity(speed)
-    if distribution is not None:
-        return (
-            distribution
-            if isinstance(distribution, Distribution)
-            else _deterministic(name, distribution)
-        ), speed_node
-    assert rate is not None
+    if isinstance(distribution, Distribution):
+        return distribution, ONE
+    if rate is None:
+        return _deterministic(name, distribution), ONE
     node = _quantity(rate)
     if isinstance(node, Number) and 0 < node.value < math.inf:
-        return Exponential(rate=float(node.value)), speed_node
-    return Exponential(rate=1.0), node if speed_node == ONE else fold(node * speed_node)
+        return Exponential(rate=float(node.value)), ONE
+    return Exponential(rate=1.0), node
 
 
 def _deterministic(name: str, value: object) -> Distribution:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from spn.core.distributions.family import SUPPORTED_RANGE, is_extreme
 from spn.core.errors import Diagnostic, suggest_closest
 from spn.core.expr.nodes import ONE, Exact, Node, Number, places_of
+from spn.core.net.arms import check_arms
 from spn.core.net.joint import column_uses
 from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed_transitions
 from spn.core.source import Span
@@ -49,7 +50,7 @@ def check(net: Net) -> list[Diagnostic]:
     for t in net.transitions:
         problems.extend(_check_transition(t, places, links, transitions))
     problems.extend(_check_joint_rows(net))
-    return problems or list(_check_ranges(net))
+    return problems or list(_check_ranges(net)) or check_arms(net)
 
 
 def _check_ranges(net: Net) -> Iterator[Diagnostic]:
@@ -212,6 +213,8 @@ def _check_transition(
     if t.priority < 1:
         yield _error("E0405", f"the priority of {t.name} is {t.priority}; the lowest is 1", t.span)
     if isinstance(t, Timed):
+        for place in (p for p in t.kept_in if p not in places):
+            yield _undeclared_error("place", place, f"the memory of {t.name}", places, t.span)
         yield from _check_timed(t, links)
 
 

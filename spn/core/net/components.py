@@ -17,9 +17,9 @@ Name = tuple[str, str]  # (kind, name), since a place and a transition may share
 def independent_components(net: Net) -> tuple[Net, ...]:
     """Return the connected components of a net, in declaration order.
 
-    Arcs, expressions, links, resets and joint distributions connect nodes. Priorities and constant
-    weights do not: interleaving simultaneous firings of other components leaves the choices within
-    a component unchanged.
+    Arcs, expressions, links, resets, timers and joint distributions connect nodes. Priorities and
+    constant weights do not: interleaving simultaneous firings of other components leaves the choices
+    within a component unchanged.
     """
     names = [
         *(("place", p.name) for p in net.places),
@@ -65,8 +65,11 @@ def _neighbours(t: Transition) -> Iterator[Name]:
     """Yield the nodes that a transition changes or reads."""
     yield from (("place", a.place) for a in t.arcs)
     yield from (("transition", r) for r in t.resets)
-    if not isinstance(t, Immediate) and t.transfer is not None:
-        yield from (("link", link) for link in t.transfer.links)
+    if not isinstance(t, Immediate):
+        yield from (("link", link) for link in (t.transfer.links if t.transfer else ()))
+        yield from (("place", place) for place in t.kept_in)
+        if t.timer:
+            yield "transition", t.timer
     yield from (
         ("place", p) for e in list_expressions(t) if e is not ONE for p in sorted(places_of(e))
     )

@@ -17,7 +17,7 @@ from typing import Literal, TypeVar
 from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.expr.nodes import ONE, Exact, Node, as_node
-from spn.core.immutable import immutable
+from spn.core.immutable import ADDED, immutable
 from spn.core.net.folding import Folding, Unfoldable
 from spn.core.source import Span
 
@@ -57,9 +57,10 @@ class Memory(StrEnum):
 
 
 class Order(StrEnum):
-    """Which tokens a transition removes from a place: the oldest, or random ones."""
+    """Which tokens a transition removes from a place: the oldest, the newest or random ones."""
 
     FIFO = "fifo"
+    LIFO = "lifo"
     RANDOM = "random"
 
 
@@ -132,6 +133,9 @@ class Timed:
     completes the work at ``speed``, multiplied for a transfer by the allocated bandwidth. A
     marking-dependent ``exp(rate = f)`` is Exp(1) at speed ``f``. ``priority`` and ``weight`` only
     break ties. ``states_memory`` says whether ``memory`` was written, rather than left at its default.
+
+    Transitions that share their clocks all have the name of one of them as their ``timer``. A token
+    keeps its suspended clock in the places ``kept_in``. See :mod:`spn.core.net.timers`.
     """
 
     name: str
@@ -146,6 +150,8 @@ class Timed:
     priority: int = 1
     weight: Node = ONE
     resets: tuple[str, ...] = ()
+    timer: str = field(default="", metadata=ADDED)
+    kept_in: tuple[str, ...] = field(default=(), metadata=ADDED)
     doc: str = field(default="", compare=False)
     span: Span | None = field(default=None, compare=False, repr=False)
     distribution_span: Span | None = field(default=None, compare=False, repr=False)

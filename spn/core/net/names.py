@@ -1,4 +1,8 @@
-"""The names of places and transitions that belong to arrays, such as ``worker[3].idle``."""
+"""The names of nodes that one statement declares together.
+
+An element of an array has a name such as ``worker[3].idle``. The arm of ``hang_up : menu or waiting``
+that takes from ``menu`` is ``hang_up@menu``. Messages name the statement instead of its arms.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +18,24 @@ _INDICES = re.compile(r"\[.*?\]")
 _INDEX = re.compile(r"(?<=[\[,])[^][,]+")
 
 
+def name_arm(statement: str, place: str) -> str:
+    """Return the name of the arm of an ``or`` that takes from a place."""
+    return f"{statement}@{place}"
+
+
+def get_statement(name: str) -> str:
+    """Return ``hang_up`` for the arm ``hang_up@menu``, and any other name as it is."""
+    return name.partition("@")[0] or name
+
+
+def list_statements(names: Iterable[str]) -> list[str]:
+    """Return the distinct results of :func:`get_statement`."""
+    return list(dict.fromkeys(map(get_statement, names)))
+
+
 def get_array(name: str) -> str:
     """Return a name without its indices, such as ``worker.idle`` for ``worker[3].idle``."""
-    return _INDICES.sub("", name)
+    return _INDICES.sub("", get_statement(name))
 
 
 def get_arrays(names: Iterable[str]) -> set[str]:
@@ -32,14 +51,14 @@ def name_arrays(names: Iterable[str]) -> str:
 def name_alternatives(names: Iterable[str]) -> str:
     """Format names such as ``finish[1]`` to ``finish[8]`` and ``fail`` as "finish[*] or fail"."""
     written = []
-    for members in group_pairs((get_array(name), name) for name in names).values():
+    for members in group_pairs((get_array(x), x) for x in list_statements(names)).values():
         written += members if len(members) <= MAX_LISTED else [write_wildcards(members[0])]
     return " or ".join(written)
 
 
 def write_wildcards(name: str) -> str:
     """Return how a statement names a whole array, such as ``pull[*,*]`` for ``pull[3,1]``."""
-    return _INDEX.sub("*", name)
+    return _INDEX.sub("*", get_statement(name))
 
 
 def write_selection(selected: Iterable[str], declared: Iterable[str]) -> list[str]:
@@ -47,10 +66,10 @@ def write_selection(selected: Iterable[str], declared: Iterable[str]) -> list[st
 
     If the last layer of three workers is selected, the result is ``["worker[*].gradient[0]"]``.
     """
-    arrays = group_pairs((get_array(name), name) for name in declared)
+    arrays = group_pairs((get_array(name), name) for name in list_statements(declared))
     written = []
-    for array, names in group_pairs((get_array(name), name) for name in selected).items():
-        written += _write_members(list(dict.fromkeys(names)), arrays[array])
+    for array, names in group_pairs((get_array(x), x) for x in list_statements(selected)).items():
+        written += _write_members(names, arrays[array])
     return [name if "*" in name else quote(name) for name in written]
 
 

@@ -1,7 +1,8 @@
 """The places whose tokens have clocks of their own, or keep their position in a shared queue.
 
 A *per-token* transition has ``servers inf`` and one input arc, which takes one token. Each of its
-clocks belongs to one token of that place; see docs/theory/semantics.md.
+clocks belongs to one token of that place; see docs/theory/semantics.md. :mod:`.timers` adds the
+clocks that follow their tokens to other places, or wait for a server.
 """
 
 from __future__ import annotations
@@ -63,14 +64,14 @@ class ClockedPlace:
         """
         if len(self.ageing) > 1 or any(list_renewals(net, t) for t in self.per_token):
             return True
-        if self.choosers and self.place.order is Order.FIFO:
+        if self.choosers and self.place.order in (Order.FIFO, Order.LIFO):
             return True
         # An immediate transition can remove an old token just after a new one has arrived.
         if any(isinstance(t, Immediate) for t in self.choosers):
             return True
         # A clock that is suspended while its token stays must return to that token.
         (t,) = self.ageing
-        return t.memory is not Memory.RESTART and bool(_side_conditions(net, t))
+        return t.memory is not Memory.RESTART and bool(find_side_conditions(net, t))
 
 
 @cached_by_net
@@ -79,20 +80,17 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
 
     :mod:`spn.structural.token_identity` tries harder to prove that they never hold two tokens.
     """
-    per_token = _group_per_token(net)
+    per_token = group_per_token(net)
     if not per_token:
         return ()
-    neighbours = group_pairs(
-        (key, t) for t in net.transitions for key in {(a.kind, a.place) for a in t.arcs}
-    )
     found = []
     for name, own in per_token.items():
-        consumers = neighbours[INPUT, name]
+        consumers = group_by_arc(net)[INPUT, name]
         has_renewals = any(list_renewals(net, t) for t in own)
         if len(consumers) < 2 and not has_renewals:
             continue
         ageing = tuple(filter(is_ageing, own))
-        if not ageing or _has_single_token(net, name, neighbours):
+        if not ageing or has_single_token(net, name):
             continue
         choosers = [t for t in consumers if not clocked_input(t) and chooses_tokens(net, t, name)]
         if len(own) > 1 or choosers or has_renewals:
@@ -109,23 +107,24 @@ def find_identity_places(net: Net) -> list[ClockedPlace]:
 def find_queue_places(net: Net) -> list[ClockedPlace]:
     """Return the fifo places from which immediate transitions take; see :mod:`.queues`."""
     names = {place for places in find_fifo_inputs(net).values() for place in places}
-    per_token = _group_per_token(net)
+    per_token = group_per_token(net)
     queues = []
     for place in (p for p in net.places if p.name in names):
-        own = tuple(per_token[place.name])
+        own = tuple(per_token.get(place.name, ()))
         queues.append(ClockedPlace(place, own, tuple(filter(is_ageing, own)), (), is_queue=True))
     return queues
 
 
-def list_renewals(net: Net, t: Transition) -> list[str]:
-    """Name the transitions that `t` resets for its own token only.
+def list_renewals(net: Net, t: Transition, place: str = "") -> list[str]:
+    """Name the per-token transitions that `t` resets for its own token only.
 
     For example, ``retry : calling -> calling … servers inf resets reply`` draws a new reply time for
     one call. Memoryless clocks are left out, since it makes no difference which of them are reset.
+    `place` is that of the token, if `t` is not per-token itself.
     """
     if not t.resets:
         return []
-    place = clocked_input(t)
+    place = place or clocked_input(t)
     if place not in find_arc_places(t, OUTPUT) - find_arc_places(t, FLUSH):
         return []
     reset = (net.transitions[transition_index(net)[name]] for name in t.resets)
@@ -133,8 +132,11 @@ def list_renewals(net: Net, t: Transition) -> list[str]:
     return [u.name for u in per_token if is_ageing(u)]
 
 
-def _group_per_token(net: Net) -> dict[str, list[Timed]]:
-    return group_pairs((name, t) for t in timed_transitions(net) if (name := clocked_input(t)))
+@cached_by_net
+def group_per_token(net: Net) -> dict[str, list[Timed]]:
+    """Return the per-token transitions of each place that has some."""
+    pairs = ((name, t) for t in timed_transitions(net) if (name := clocked_input(t)))
+    return dict(group_pairs(pairs))
 
 
 def clocked_input(t: Transition) -> str:
@@ -145,9 +147,15 @@ def clocked_input(t: Transition) -> str:
     return inputs[0].place if len(inputs) == 1 and constant(inputs[0].multiplicity) == 1 else ""
 
 
-def _has_single_token(
-    net: Net, place: str, neighbours: dict[tuple[ArcKind, str], list[Transition]]
-) -> bool:
+@cached_by_net
+def group_by_arc(net: Net) -> dict[tuple[ArcKind, str], list[Transition]]:
+    """Return the transitions that have an arc of some kind at a place."""
+    return group_pairs(
+        (key, t) for t in net.transitions for key in {(a.kind, a.place) for a in t.arcs}
+    )
+
+
+def has_single_token(net: Net, place: str) -> bool:
     """Try to extend a place backwards to a set that has at most one token and never gains any.
 
     This finds the cycle of a single worker without the cost of computing invariants.
@@ -156,7 +164,7 @@ def _has_single_token(
     members = {place}
     pending = [place]
     while pending:
-        for t in neighbours[OUTPUT, pending.pop()]:
+        for t in group_by_arc(net)[OUTPUT, pending.pop()]:
             given = [a.multiplicity for a in t.arcs if a.kind is OUTPUT and a.place in members]
             inputs = [a.place for a in t.arcs if a.kind is INPUT and constant(a.multiplicity)]
             if given != [ONE] or not inputs:
@@ -189,7 +197,7 @@ def _drains(net: Net, t: Immediate, place: str) -> bool:
     """Return whether ``t`` fires until a place is empty, as ``drop : p, ?down ->`` does."""
     if [a for a in t.arcs if a.kind is INPUT] != [Arc(kind=INPUT, place=place)]:
         return False
-    conditions = _side_conditions(net, t)
+    conditions = find_side_conditions(net, t)
     # An immediate transition can end the condition early, unless it waits for the place to empty.
     return not any(
         a.place in conditions and a.kind in (INPUT, OUTPUT, FLUSH)
@@ -199,7 +207,7 @@ def _drains(net: Net, t: Immediate, place: str) -> bool:
     )
 
 
-def _side_conditions(net: Net, t: Transition) -> set[str]:
+def find_side_conditions(net: Net, t: Transition) -> set[str]:
     """Return the places that can disable ``t`` by a guard, test, inhibitor or capacity."""
     places = {a.place for a in t.arcs if a.kind not in (INPUT, OUTPUT, FLUSH)}
     index = place_index(net)

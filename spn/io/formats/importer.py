@@ -29,12 +29,13 @@ from spn.core.figure import Figure, Point
 from spn.core.measure import Measure
 from spn.core.model import Model, Parameter
 from spn.core.net.check import check
-from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, Transition
+from spn.core.net.model import Arc, ArcKind, Net, Order, Place, Timed, Transition
 from spn.core.shell import quote
 from spn.core.source import Source, Span
 from spn.io.formats.arithmetic import Names, number, parse
 from spn.io.formats.choice import Choice
 from spn.io.formats.xml import Element
+from spn.structural.token_identity import list_essential_timers
 
 MAX_COORDINATE = 1e7  # in a drawing; this also excludes NaN
 
@@ -59,6 +60,10 @@ class Importer:
         )
         if problems := check(net):
             raise ModelError(*problems)
+        # In other tools a service belongs to no token, and goes on if another transition takes one.
+        if served := {timer.places[0] for timer in list_essential_timers(net)}:
+            places = (replace(p, order=Order.RANDOM) if p.name in served else p for p in net.places)
+            net = replace(net, places=tuple(places))
         return Model(
             name=name,
             net=net,

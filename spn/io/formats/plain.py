@@ -25,10 +25,11 @@ from spn.core.net.model import (
     Transition,
     timed_transitions,
 )
+from spn.core.net.names import list_statements
 from spn.core.output_kinds import seal
 from spn.core.outputs import write
 from spn.core.source import Span
-from spn.structural.token_identity import find_distinct_tokens
+from spn.structural.token_identity import find_distinct_tokens, list_essential_timers
 
 
 @immutable(kw_only=True)
@@ -184,7 +185,9 @@ def clock_losses(net: Net, to: str) -> list[Diagnostic]:
         "resets": [t for t in net.transitions if remembering.intersection(t.resets)],
         "priority or weight": [t for t in general if t.priority != 1 or t.weight != ONE],
     }
-    if clocked := find_distinct_tokens(net):
+    if timers := list_essential_timers(net):
+        features["clocks that follow their tokens"] = [timer.first for timer in timers]
+    elif clocked := find_distinct_tokens(net):
         features["per-token clocks"] = clocked.ageing
     return [d for feature, users in features.items() for d in describe_loss(to, feature, users)]
 
@@ -193,7 +196,7 @@ def describe_loss(to: str, feature: str, nodes: Sequence[Transition | Place]) ->
     """Return the error for a feature that an export omits from these nodes, if any."""
     if not nodes:
         return []
-    what = f"the {feature} of {list_first([node.name for node in nodes], 3)}"
+    what = f"the {feature} of {list_first(list_statements(node.name for node in nodes), 3)}"
     help = "the exported net can behave differently; use --lossy (lossy=True) to write it anyway"
     return list(export_error(to, what, nodes[0].span, help).diagnostics)
 

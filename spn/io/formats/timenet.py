@@ -46,7 +46,7 @@ from spn.io.formats.choice import Choice
 from spn.io.formats.importer import Importer, element_error, exponential, index_by, make_arcs
 from spn.io.formats.xml import Element
 from spn.io.formats.xml import parse as parse_xml
-from spn.structural.restarts import find_restarted_clocks
+from spn.structural.refills import find_restarted_clocks
 
 _ELEMENTS = (
     "place|(exponential|immediate|deterministic|general)Transition|arc|inhibit|definition|measure"
@@ -101,7 +101,7 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
         text = e.get("expression")
         reader.add_measure(label, text, e.span, convert=None if "{" in text else _average_terms)
     net = Net(places=tuple(reader.places), transitions=tuple(reader.transitions))
-    for t in find_restarted_clocks(net, {}):
+    for t in find_restarted_clocks(net):
         reader.lose(
             f"the token of {t.name} can be taken and replaced in one instant, and TimeNET then "
             "continues the delay, which spn does only if one transition takes and returns the token",

@@ -17,13 +17,14 @@ from spn.core import budget
 from spn.core.expr.nodes import BinaryOp, Conditional, Function, Node, Number, Operators, as_node
 from spn.core.expr.symbols import Symbol, UnsupportedError, substitute, walk_all
 from spn.core.net.folding import ReplicaClass
+from spn.core.net.names import get_statement
 from spn.core.source import Source, Span
 from spn.lang.arithmetic import Scalar, to_scalar
 from spn.lang.build import Builder, Instantiation
 from spn.lang.distributions import is_distribution
 from spn.lang.elaborate import fold_model
 from spn.lang.evaluate import Frame, ModelTooLargeError, Value
-from spn.lang.expand import Expander, Wiring
+from spn.lang.expand import Expander, Wiring, declares_timer
 from spn.lang.lower import Lowering
 from spn.lang.parametric.symbolic import expand_call
 from spn.lang.replicas import NotSymmetricError, Partition
@@ -81,7 +82,8 @@ class Origins(Builder):
         }
 
     def _add_transition(self, s: ast.Transition, name: str, wiring: Wiring) -> None:
-        self.wirings[name] = wiring
+        if not declares_timer(s):
+            self.wirings[name] = wiring
         if isinstance(s.distribution, ast.Call) and s.distribution.function.text == "det":
             self.constant_delays[name] = s.distribution.arguments[0].value
         super()._add_transition(s, name, wiring)
@@ -143,20 +145,26 @@ class Formulas(Lowering):
         s, frame = self.origins.elements[ast.Link, link]
         return self.express(s.arguments[0].value, frame)
 
+    def _get_wiring(self, transition: str) -> Wiring:
+        if transition not in self.origins.wirings:
+            raise UnsupportedError(f"the clocks of {get_statement(transition)} follow their tokens")
+        return self.origins.wirings[transition]
+
     def multiplicity(self, transition: str, position: int) -> Node:
         """Return the multiplicity of an arc."""
-        arc = self.origins.wirings[transition].arcs[position]
+        arc = self._get_wiring(transition).arcs[position]
         return as_node(math.prod(self.express(x, arc.frame) for x in arc.factors))
 
     def clause(self, transition: str, word: str) -> Node:
         """Return the product of a transition's clauses of one kind, such as ``speed``."""
-        clauses = self.origins.wirings[transition].clauses.get(word, ())
+        clauses = self._get_wiring(transition).clauses.get(word, ())
         return as_node(math.prod(self.express(c.value, frame) for c, frame in clauses if c.value))
 
     def mean(self, transition: str) -> Node:
         """Return the mean work of a timed transition, divided by its speed."""
+        scale = self.clause(transition, "scaled")
         s, frame = self.origins.elements[ast.Transition, transition]
-        work = self._mean(s.distribution, frame) * self.clause(transition, "scaled")
+        work = self._mean(s.distribution, frame) * scale
         return work / self.clause(transition, "speed")
 
     def _mean(self, node: ast.Expr, frame: Frame) -> Node:

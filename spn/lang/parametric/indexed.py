@@ -43,6 +43,7 @@ from spn.core.source import Span
 from spn.lang.build import Instantiation
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.evaluate import Frame, Value, format_index
+from spn.lang.expand import declares_timer
 from spn.lang.parametric.symbolic import ListValues, SymbolicEvaluator, require_known
 from spn.lang.roles import get_target_kind, identify_users
 from spn.lang.scope import Kind
@@ -394,6 +395,8 @@ class IndexedNet(SymbolicEvaluator):
             self.places[room.array].append(Declaration(room, copies, free))
 
     def _add_transition(self, s: ast.Transition, copies: Copies) -> None:
+        if declares_timer(s):
+            raise UnsupportedError(f"the clocks of {s.name.text} follow their tokens")
         transition, copies = self._extend(copies.instance, s.name.text, s.index, copies)
         self.transitions[transition.array].append(Declaration(transition, copies))
         self._wiring.append((s, transition, copies))

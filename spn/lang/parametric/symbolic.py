@@ -70,7 +70,7 @@ from spn.lang.build import Builder, Instantiation
 from spn.lang.compose import arguments_of
 from spn.lang.elaborate import measure_range, select_plans
 from spn.lang.evaluate import Frame, InvalidValueError, ModelTooLargeError, Value
-from spn.lang.expand import Expander, Wiring
+from spn.lang.expand import Expander, Wiring, declares_timer
 from spn.lang.infer import is_constant
 from spn.lang.lower import Lowering
 from spn.lang.names import Names
@@ -665,6 +665,8 @@ class SymbolicBuilder(Builder):
         return condition
 
     def _add_transition(self, s: ast.Transition, name: str, wiring: Wiring) -> None:
+        if declares_timer(s):
+            raise UnsupportedError(f"the clocks of {s.name.text} follow their tokens")
         arcs = tuple(self._arc(arc, name) for arc in wiring.arcs)
         for arc, written in zip(arcs, wiring.arcs, strict=True):
             # A constant 0 is invalid, but a product such as ``0 * #p`` is not.

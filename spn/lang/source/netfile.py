@@ -64,6 +64,7 @@ from spn.core.net.model import (
     Timed,
     Transition,
     timed_transitions,
+    transition_index,
 )
 from spn.core.source import Source, Span
 from spn.lang.joint import TABLE
@@ -103,7 +104,7 @@ def model_text(model: Model) -> str:
     statements += _declare_rows(net, units)
     statements += [_link(link, units) for link in net.links]
     statements += [_place(p) for p in net.places]
-    statements += [_transition(t, units) for t in net.transitions]
+    statements += [_transition(t, net, units) for t in net.transitions]
     statements += _roles(net.roles)
     statements += _acceptances(net)
     statements += [_measure(m, units) for m in model.measures]
@@ -180,13 +181,17 @@ def _place(place: Place) -> ast.Places:
     return ast.Places(items=(item,), span=_SPAN, doc=place.doc)
 
 
-def _transition(t: Transition, units: _Units) -> ast.Transition:
-    distribution = None
+def _transition(t: Transition, net: Net, units: _Units) -> ast.Transition:
+    distribution: ast.Expr | None = None
+    over: tuple[ast.Name, ...] = ()
     clauses = _common(t)
-    if isinstance(t, Timed):
+    if isinstance(t, Timed) and t.timer not in ("", t.name):
+        distribution = ast.ClockOf(_name(t.timer), _SPAN)
+        clauses += _of_arm(t, net.transitions[transition_index(net)[t.timer]], clauses)
+    elif isinstance(t, Timed):
         distribution = _parse(distribution_text(t.distribution, _get_work_unit(t, units)))
         clauses += _of_timed(t, units)
-    over = tuple(_name(x) for x in t.transfer.links) if isinstance(t, Timed) and t.transfer else ()
+        over = tuple(map(_name, t.transfer.links if t.transfer else ()))
     arcs = tuple(_arc(a) for a in t.arcs)
     return ast.Transition(
         name=_name(t.name),
@@ -225,10 +230,21 @@ def _common(t: Transition) -> list[ast.Clause]:
     return clauses
 
 
+def _of_arm(t: Timed, owner: Transition, written: list[ast.Clause]) -> list[ast.Clause]:
+    """Return the further clauses without which an arm would take the values of its `owner`."""
+    assert isinstance(owner, Timed)
+    clauses = [] if t.speed == owner.speed == ONE else [_clause("speed", expression(t.speed))]
+    words = {clause.word for clause in written}
+    for word, is_default in (("priority", owner.priority == 1), ("weight", owner.weight == ONE)):
+        if not (is_default or word in words):
+            clauses.append(_clause(word, _value(ONE.value)))
+    return clauses
+
+
 def _of_timed(t: Timed, units: _Units) -> list[ast.Clause]:
     clauses = [_servers(t.servers)] if t.transfer is None or t.servers != "inf" else []
     if t.states_memory or t.memory is not Memory.RESTART:
-        clauses.append(_clause("memory", names=(t.memory.value,)))
+        clauses.append(_clause("memory", names=(t.memory.value, *t.kept_in)))
     clauses += [
         _clause(word, expression(x))
         for word, x in (("speed", t.speed), ("scaled", t.scale))
@@ -355,7 +371,7 @@ def _passage(atom: Passage | Delay, time: Dimension) -> ast.Expr:
     bound = None if atom.within is None else _value(atom.within, time)
     if isinstance(atom, Delay):
         starts, ends = (tuple(map(_name, names)) for names in (atom.starts, atom.ends))
-        delay = ast.FromTo(starts, ends, span=_SPAN, op=op, bound=bound)
+        delay = ast.FromTo(starts, ends, op, bound, _SPAN, atom.is_longest)
         return _statistic(atom.quantile, delay)
     end = _condition(atom.condition)
     if atom.reward is not None:

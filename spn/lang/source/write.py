@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from fractions import Fraction
+from itertools import groupby
 from typing import Any
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
@@ -175,7 +176,7 @@ def _until(u: ast.Until) -> str:
 
 def _from_to(n: ast.FromTo) -> str:
     starts, ends = (" or ".join(map(write, names)) for names in (n.starts, n.ends))
-    return f"time from {starts} to {ends}{_bound(n)}"
+    return f"{'longest ' * n.is_longest}time from {starts} to {ends}{_bound(n)}"
 
 
 def _range(r: ast.Range) -> str:
@@ -274,10 +275,21 @@ def _arcs(arcs: Iterable[ast.ArcItem]) -> str:
     first = write(sides[1][0]) if sides[1] else ""
     if first in AFTER_ARCS:  # right after the arrow the grammar takes such a word for a clause
         outputs = f"`{first}`{outputs[len(first) :]}"
-    return f"{_list(sides[0])} -> {outputs}"
+    groups = groupby(enumerate(sides[0]), key=lambda pair: pair[1].choice or -1 - pair[0])
+    return f"{', '.join(_input([a for _, a in group]) for _, group in groups)} -> {outputs}"
+
+
+def _input(arcs: list[ast.ArcItem]) -> str:
+    """Format one arc, or the places of an ``or``."""
+    if not arcs[0].choice:
+        return write(arcs[0])
+    names = [write(a.place) for a in arcs]
+    return " or ".join(f"any {x}" if "*" in x or len(names) == 1 else x for x in names)
 
 
 def _clause(c: ast.Clause) -> str:
+    if c.word == "memory" and c.names[1:]:
+        return f"memory {write(c.names[0])} in {_list(c.names[1:])}"
     if c.names:
         return f"{c.word} {_list(c.names)}"
     return f"{c.word} {'inf' if c.value is None else write(c.value)}"
@@ -401,6 +413,7 @@ RULES: dict[type, Rule] = {
     ast.TotalUntil: lambda n: f"{write(n.measure)} total until {_operand(n.condition, _OR)}",
     ast.Before: lambda n: f"{write(n.first)} before {write(n.second)}",
     ast.FromTo: _from_to,
+    ast.ClockOf: lambda n: f"clock of {write(n.owner)}",
     ast.UnitsNone: lambda s: "units none",
     ast.Param: _param,
     ast.Formula: lambda s: _param(s.definition),

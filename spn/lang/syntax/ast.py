@@ -227,6 +227,15 @@ class FromTo:
     op: BinaryOp | None
     bound: Expr | None
     span: Span = field(compare=False, repr=False)
+    is_longest: bool = False
+
+
+@immutable()
+class ClockOf:
+    """``clock of owner``, which stands in the place of a distribution."""
+
+    owner: Name
+    span: Span = field(compare=False, repr=False)
 
 
 Query = Timed | Until | TotalUntil | Before | FromTo
@@ -244,7 +253,7 @@ Written = (
     | Call
     | Query
 )
-Expr = Written | Reduction | Star | Value
+Expr = Written | ClockOf | Reduction | Star | Value
 
 
 # --- statements -----------------------------------------------------------------------------------
@@ -362,17 +371,21 @@ class Places(Statement):
 
 @immutable(kw_only=True)
 class ArcItem:
-    """An arc whose multiplicity is the product of ``factors``."""
+    """An arc whose multiplicity is the product of ``factors``.
+
+    The places of ``a or b`` have the same ``choice``, which counts such groups from 1.
+    """
 
     kind: ArcKind
     factors: tuple[Expr, ...]
     place: Name
+    choice: int = 0
     span: Span = field(compare=False, repr=False)
 
 
 @immutable(kw_only=True)
 class Clause:
-    """``word value``, ``resets names``; ``servers inf`` has no value."""
+    """``word value``, ``resets names`` or ``memory policy in names``; ``servers inf`` has no value."""
 
     word: str
     value: Expr | None = None
@@ -558,7 +571,7 @@ def children(node: Expr) -> tuple[Expr, ...]:
         case Call(arguments=arguments):
             indices = (i for a in arguments if a.given for i in children(a.given))
             return (*(e for a in arguments for e in (a.weight, a.value) if e is not None), *indices)
-        case Name(path=path) | Marking(place=Name(path=path)):
+        case Name(path=path) | Marking(place=Name(path=path)) | ClockOf(owner=Name(path=path)):
             return tuple(i for step in path for i in step.indices)
         case Reduction(body=body, ranges=ranges):
             return (body, *(e for r in ranges for e in (r.low, r.high)))
@@ -585,6 +598,8 @@ def map_children(node: Expr, function: Callable[[Expr], Expr]) -> Expr:
             node = map_name(node)
         case Marking(place=place):
             node = replace(node, place=map_name(place))
+        case ClockOf(owner=owner):
+            node = replace(node, owner=map_name(owner))
         case Unary(operand=operand):
             node = replace(node, operand=function(operand))
         case Binary(left=left, right=right):

@@ -64,6 +64,9 @@ CONTEXTUAL = (
             "before",
             "from",
             "to",
+            "longest",
+            "clock",
+            "of",
         }
     )
 )

@@ -6,6 +6,7 @@ deeper than ``MAX_DEPTH`` are rejected, which lets later passes recurse safely.
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import sys
@@ -634,9 +635,20 @@ class _Builder(lark.Transformer[Token, Any]):
         )
 
     def inputs(self, parts: list[Part]) -> tuple[ast.ArcItem, ...]:
-        return tuple(parts)
+        arcs: list[ast.ArcItem] = []
+        choices = itertools.count(1)
+        for part in parts:
+            if isinstance(part, ast.ArcItem):
+                arcs.append(part)
+            else:
+                choice = next(choices)
+                arcs += (replace(self._arc(ArcKind.INPUT, ((), x)), choice=choice) for x in part)
+        return tuple(arcs)
 
     outputs = inputs
+
+    def alternatives(self, parts: list[Part]) -> list[ast.Name]:
+        return [part for part in parts if not isinstance(part, Token)]
 
     def weighted(self, parts: list[Part]) -> tuple[tuple[ast.Expr, ...], ast.Name]:
         return tuple(p for p in parts[:-1] if not isinstance(p, Token)), parts[-1]
@@ -674,6 +686,9 @@ class _Builder(lark.Transformer[Token, Any]):
     def distribution(self, parts: list[Part]) -> tuple[ast.Expr, tuple[ast.Name, ...]]:
         return parts[0], parts[1] if len(parts) > 1 else ()
 
+    def clock_of(self, parts: list[Part]) -> tuple[ast.Expr, tuple[ast.Name, ...]]:
+        return ast.ClockOf(parts[1], self._span(parts)), ()
+
     def over(self, parts: list[Part]) -> tuple[ast.Name, ...]:
         names: tuple[ast.Name, ...] = parts[1]
         return names
@@ -690,7 +705,8 @@ class _Builder(lark.Transformer[Token, Any]):
         return ast.Clause(word="servers", span=self._span(parts))
 
     def memory(self, parts: list[Part]) -> ast.Clause:
-        return ast.Clause(word="memory", names=(self._name(parts[1]),), span=self._span(parts))
+        names = (self._name(parts[1]), *(parts[3] if parts[2:] else ()))
+        return ast.Clause(word="memory", names=names, span=self._between(parts[0], names[-1]))
 
     def resets(self, parts: list[Part]) -> ast.Clause:
         return ast.Clause(word="resets", names=parts[1], span=self._between(parts[0], parts[1][-1]))
@@ -841,6 +857,7 @@ class _Builder(lark.Transformer[Token, Any]):
                 BinaryOp(bound[0]) if bound else None,
                 bound[1] if bound else None,
                 span,
+                is_longest=parts[0].startswith("longest"),
             ),
             span,
         )

@@ -22,7 +22,8 @@ from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, Memory, Net, timed_transitions
-from spn.core.net.names import get_array, get_arrays
+from spn.core.net.names import get_array, get_arrays, get_statement
+from spn.core.net.timers import index_arms
 from spn.core.net.token_clocks import is_ageing
 from spn.routes.arcs import Arcs, collect_arcs, find_consumers, find_counted_outputs, find_producers
 
@@ -399,9 +400,9 @@ def _check_reads(graph: StampGraph) -> None:
         if graph.stages.isdisjoint(graph.list_first_stages(read)):
             raise _explain_dead_end(graph, read)
     for t in timed_transitions(graph.net):
-        if t.name in graph.reads and t.memory is not Memory.RESTART:
+        if t.name in graph.reads and (t.timer or t.memory is not Memory.RESTART):
             raise UnsupportedError(
-                f"the read {t.name} can be suspended",
+                f"the read {get_statement(t.name)} can {'change its place' if t.timer else 'be suspended'}",
                 "give the role read to an immediate transition before it",
             )
 
@@ -454,7 +455,8 @@ def find_pools(graph: StampGraph) -> set[str]:
         for place in graph.carriers.intersection(graph.arcs[t.name].inputs):
             pools.add(place)
             rivals = [u for u in consumers[place] if place in graph.arcs[u].inputs]
-            if t.servers != INFINITE and len(rivals) > 1 and is_ageing(t):
+            is_owned = t.servers == INFINITE or t.name in index_arms(graph.net)
+            if not is_owned and len(rivals) > 1 and is_ageing(t):
                 raise UnsupportedError(
                     f"the clocks of {t.name} belong to no token of {place}",
                     "write `servers inf`, so that a token that leaves takes its clock along",

@@ -6,13 +6,16 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from spn.core.errors import Diagnostic
-from spn.core.expr.nodes import ONE, Binary, Call, Conditional, Node, Number, Unary
+from spn.core.expr.nodes import ONE, Atom, Binary, Call, Conditional, Node, Number, Unary
 from spn.core.expr.symbols import UnsupportedError, add_all
 from spn.core.formatting import join_names
-from spn.core.measure import Average, Delay, Throughput, atoms, list_atoms
+from spn.core.measure import Average, Delay, Sojourn, Throughput, atoms, list_atoms, map_atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
+from spn.core.net.names import list_statements, name_alternatives
+from spn.core.note import Note, NoteKind
 from spn.core.source import Span
+from spn.routes.arcs import find_consumers, find_producers
 from spn.routes.jobs.order import check_order
 from spn.routes.jobs.route import find_job_route
 from spn.routes.jobs.token_path import NoTokenPathError, TokenPath, find_token_path
@@ -23,7 +26,7 @@ UNDEFINED_DELAY = ("E0621", "E0626")  # the codes of delays that the net does no
 def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each token delay that no method, or no ``exact`` one, can compute."""
     for delay in list_delays(model):
-        path = find_path(model.net, delay)
+        path = None if delay.has_horizon else find_path(model.net, delay)
         if path and is_mean(delay):
             continue
         route = find_job_route(model.net, delay)
@@ -52,7 +55,7 @@ def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnos
 
 def explain_ambiguity(delay: Delay, error: UnsupportedError) -> Diagnostic:
     """Return the diagnostic for a net that does not determine the delays of its jobs."""
-    message = f"the time from {delay.describe_ends()} is ambiguous: {error.reason}"
+    message = f"{delay.describe()} is ambiguous: {error.reason}"
     return Diagnostic(code="E0626", message=message, span=delay.span, help=error.advice)
 
 
@@ -79,7 +82,7 @@ def describe_job_routes(model: Model) -> Iterator[str]:
         if places := [place.name for place in route.list_places()]:
             text = f"From {delay.describe_ends()}, jobs pass through {join_names(places)}"
             if exits := route.list_exits():
-                text += f", or leave by {join_names(exits)}"
+                text += f", or leave by {join_names(list_statements(exits))}"
             yield f"{text}."
 
 
@@ -97,6 +100,8 @@ def find_path(net: Net, delay: Delay) -> TokenPath | None:
 
 
 def _find_tagging_obstacle(delay: Delay, path: TokenPath | None) -> str:
+    if delay.is_longest:
+        return "start within a horizon"
     if len(delay.starts) > 1 or len(delay.ends) > 1:
         return "start or end at any of several transitions"
     if path is None:
@@ -107,8 +112,47 @@ def _find_tagging_obstacle(delay: Delay, path: TokenPath | None) -> str:
 
 
 def is_mean(delay: Delay) -> bool:
-    """Return whether a delay measure is a mean, not a probability or quantile."""
-    return delay.quantile is None and delay.within is None
+    """Return whether a delay measure is the mean over all jobs."""
+    return delay.quantile is None and delay.within is None and not delay.is_longest
+
+
+def bound_delays(model: Model) -> Model:
+    """Rewrite delays and sojourn times for the jobs that start within a horizon.
+
+    Little's law does not apply to them, since it would cut off the last jobs.
+    """
+
+    def bound(atom: Atom) -> Node:
+        if isinstance(atom, Sojourn):
+            starts, ends = (
+                tuple(find(model.net).get(atom.place, ()))
+                for find in (find_producers, find_consumers)
+            )
+            return Delay(starts, ends, has_horizon=True, place=atom.place, span=atom.span)
+        return replace(atom, has_horizon=True) if isinstance(atom, Delay) else atom
+
+    if not any(isinstance(atom, Delay | Sojourn) for atom in list_atoms(model.measures)):
+        return model
+    measures = tuple(replace(m, body=map_atoms(m.body, bound)) for m in model.measures)
+    return replace(model, measures=measures)
+
+
+def note_exits(
+    net: Net, delay: Delay, measures: tuple[str, ...], n_measured: float, n_lost: float
+) -> Iterator[Note]:
+    """Yield a note if some jobs have left by other exits, and so are not part of some measures."""
+    if not (n_measured and n_lost):
+        return
+    route = find_job_route(net, delay)
+    exits = tuple(list_statements(route.list_exits()))
+    message = (
+        f"{delay.describe()} is that of the {{shares}} of the jobs that reach "
+        f"{name_alternatives(route.ends)}; the others leave by {join_names(exits)}"
+    )
+    if route.may_return():
+        message += f", and count as new jobs if they return to {name_alternatives(route.starts)}"
+    share = float(n_measured / (n_measured + n_lost))
+    yield Note(message, NoteKind.OTHER_EXITS, measures, exits, shares=(share,))
 
 
 def expand_mean_delays(model: Model) -> Model:
@@ -136,7 +180,7 @@ def _count_arrivals(start: str, batch_size: Node, span: Span | None) -> Node:
 
 def _apply_littles_law(node: Node, net: Net) -> Node:
     match node:
-        case Delay(starts=starts) if is_mean(node):
+        case Delay(starts=starts, has_horizon=False) if is_mean(node):
             path = find_path(net, node)
             if path is None:
                 return node

@@ -1,7 +1,7 @@
 """Which job a firing takes, and the errors for a net that does not determine this.
 
 A transition takes the token whose clock has expired. Without a clock for each token it takes the
-oldest, or a random one from a place with ``order random``. :func:`check_order` refuses the nets in
+oldest, or the one that the ``order`` of the place selects. :func:`check_order` refuses the nets in
 which that rule would be a guess. Some faults show only during a run, and the last section explains
 those.
 """
@@ -14,11 +14,12 @@ from spn.core.expr.symbols import UnsupportedError
 from spn.core.net.model import ArcKind, Memory, Net, Order, Place, Timed, Transition, is_reset
 from spn.core.net.names import get_array, get_arrays, name_arrays, write_selection
 from spn.core.net.phase_expansion import is_persistent
-from spn.core.net.token_clocks import chooses_tokens, clocked_input, find_clocked_places, is_ageing
+from spn.core.net.timers import index_arms, owned_input
+from spn.core.net.token_clocks import chooses_tokens, find_clocked_places, is_ageing
 from spn.routes.jobs.quorums import Quorum, has_separate_rounds
-from spn.routes.jobs.route import JobRoute
+from spn.routes.jobs.route import JobRoute, StayRoute
 from spn.routes.jobs.token_path import admits_one_job
-from spn.structural.token_identity import OWN_PLACES, may_leave_tokens, serves_several
+from spn.structural.token_identity import is_drained, may_leave_tokens, serves_several
 
 UNMARKED_PARTS = "a net cannot say which parts belong to one job"
 
@@ -34,7 +35,8 @@ def is_undisturbed(route: JobRoute, t: Timed) -> bool:
 
 def check_order(route: JobRoute) -> None:
     """Raise UnsupportedError if the net does not say which job some firing takes."""
-    _check_groups(route)
+    if not isinstance(route, StayRoute):
+        _check_groups(route)
     # It does not matter which part of a job moves.
     single = (q.places for q in route.quorums if has_separate_rounds(route.net, q.fork, q.places))
     skipped = set[str]().union(*single)
@@ -42,7 +44,7 @@ def check_order(route: JobRoute) -> None:
         for t in route.takers[place.name]:
             if place.name not in route.arcs[t.name].inputs:
                 continue
-            if not clocked_input(t):
+            if not owned_input(route.net, t):
                 _check_choice(route, place, t)
             if isinstance(t, Timed) and t.servers != 1 and is_ageing(t):
                 _check_stopped_clocks(route, t)
@@ -81,6 +83,14 @@ def _check_choice(route: JobRoute, place: Place, t: Transition) -> None:
     if place.order is Order.FIFO:
         _check_overtaken_clocks(route.net, name, t)
         return
+    if place.order is Order.LIFO:
+        if len(route.places.intersection(arcs.inputs)) > 1 and may_leave_tokens(route.net, t, name):
+            raise UnsupportedError(
+                f"{t.name} joins the newest token of {name} with the parts of other jobs",
+                f"join the parts before they enter {name}; if the other place holds servers, name "
+                "it in `role signal : …`",
+            )
+        return
     advice = f"add `order fifo` to {name} if the oldest job is meant"
     has_other_exits = len(route.takers[name]) > 1
     # A batch that starts when enough jobs wait, or after a timeout, takes the oldest.
@@ -117,7 +127,7 @@ def _check_overtaken_clocks(net: Net, place: str, t: Transition) -> None:
             raise UnsupportedError(
                 f"any of the servers of {t.name} may finish first, but the clock of "
                 f"{clocked.ageing[0].name} stops for the oldest job in {place}",
-                OWN_PLACES,
+                "let an immediate transition move the jobs in service to a place of their own",
             )
 
 
@@ -138,22 +148,24 @@ def _is_abandonment(route: JobRoute, t: Transition, place: str) -> bool:
 
 def _check_stopped_clocks(route: JobRoute, t: Timed) -> None:
     """Check that the simulator never stops or resumes one of several clocks at random."""
-    for place in (p for p in route.net.places if p.name in route.arcs[t.name].inputs):
+    net = route.net
+    own = owned_input(net, t)
+    inputs = [own] if t.name in index_arms(net) else route.arcs[t.name].inputs
+    for place in (p for p in net.places if p.name in inputs):
         for other in route.takers[place.name]:
-            if other is t or (clocked_input(t) and clocked_input(other)):
+            if other is t or (own and (owned_input(net, other) or place.order)):
                 continue
-            if clocked_input(t) and place.order is Order.FIFO:
-                continue
-            is_random = (
-                chooses_tokens(route.net, other, place.name) or t.memory is not Memory.RESTART
-            )
-            if not (is_random and may_leave_tokens(route.net, t, place.name)):
+            passes_on = t.memory is not Memory.RESTART and not (t.timer or t.kept_in)
+            is_random = passes_on or chooses_tokens(net, other, place.name)
+            if not (is_random and may_leave_tokens(net, t, place.name)) or is_drained(
+                net, place.name
+            ):
                 continue
             advice = "give waiting jobs their own place, and each server its own transition"
-            if clocked_input(t):
+            if own:
                 advice = f"add `order fifo` to {place.name}, so that the oldest job is taken"
             raise UnsupportedError(
-                f"when {other.name} takes a token of {place.name}, a random clock of {t.name} "
+                f"when {other.name} takes a token of {place.name}, a random clock of {get_array(t.name)} "
                 "stops, so it is not known which job has lost its clock",
                 advice,
             )

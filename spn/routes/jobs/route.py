@@ -117,12 +117,30 @@ class JobRoute:
         return not find_reachable(self.list_exits(), follow).isdisjoint(self.starts)
 
 
+class StayRoute(JobRoute):
+    """The route of jobs that are the stays of tokens in one place."""
+
+    def __init__(
+        self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...], place: str
+    ) -> None:
+        super().__init__(net, starts, ends)
+        self.places = {place}
+        self.quorums = []
+
+    def _find_places(self) -> set[str]:
+        return set()
+
+
+def _create_route(net: Net, starts: tuple[str, ...], ends: tuple[str, ...], place: str) -> JobRoute:
+    return StayRoute(net, starts, ends, place) if place else JobRoute(net, starts, ends)
+
+
 @cached_by_net
-def _get_routes(net: Net) -> Callable[[tuple[str, ...], tuple[str, ...]], JobRoute]:
-    return cache(partial(JobRoute, net))
+def _get_routes(net: Net) -> Callable[[tuple[str, ...], tuple[str, ...], str], JobRoute]:
+    return cache(partial(_create_route, net))
 
 
 def find_job_route(net: Net, delay: Delay) -> JobRoute:
     """Return the route of the jobs whose delay is measured."""
     with budget.uncounted():  # Counted work must not depend on what is cached.
-        return _get_routes(net)(delay.starts, delay.ends)
+        return _get_routes(net)(delay.starts, delay.ends, delay.place)

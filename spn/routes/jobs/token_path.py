@@ -248,7 +248,7 @@ def _is_chain(net: Net, places: Places) -> bool:
     for place in (p for p in net.places if p.name in places):
         producers = [t for t in net.transitions if place.name in find_arc_places(t, ArcKind.OUTPUT)]
         consumers = [t for t in net.transitions if place.name in find_arc_places(t, *TAKING)]
-        if len(producers) > 1 or len(consumers) > 1 or place.order is Order.RANDOM:
+        if len(producers) > 1 or len(consumers) > 1 or place.order in (Order.LIFO, Order.RANDOM):
             return False
         for t in consumers:
             has_several_servers = isinstance(t, Timed) and t.servers != 1

@@ -164,7 +164,7 @@ def _list_unbiased(net: Net) -> Iterator[tuple[int, Timed]]:
                 takers[a.place] += _count_users(net, t.name, a.place)
     reset = {name for t in net.transitions for name in t.resets}
     for k, t in enumerate(net.transitions):
-        if not isinstance(t, Timed):
+        if not isinstance(t, Timed) or t.timer or t.kept_in:  # An arm may finish another's work.
             continue
         if t.speed != ONE or t.scale != ONE or not math.isfinite(t.distribution.mean()):
             continue

@@ -17,7 +17,7 @@ from spn.core.net.zero_time import zero_time_loop
 from spn.kernels import Status
 from spn.simulation.engines.errors import explain
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
-from spn.simulation.engines.protocol import FIRING, Counter, StopReason, zero_time_limit
+from spn.simulation.engines.protocol import DEPARTURE, FIRING, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.stamps import GradientObserver, StampRewards
 
@@ -180,6 +180,12 @@ class CompiledTrajectory:
 
     def take_log(self) -> NDArray[np.void]:
         return np.frombuffer(self.kernel.take_log(), dtype=FIRING)
+
+    def take_departures(self) -> NDArray[np.void]:
+        return np.frombuffer(self.kernel.take_departures(), dtype=DEPARTURE)
+
+    def list_serials(self, k: int) -> list[int]:
+        return self.kernel.list_serials(k)
 
     def replay(self, start: Marking, fired: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return ``start`` and the markings after n logged firings, shape (n + 1, places)."""

@@ -11,6 +11,7 @@ from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
+from spn.core.net.timers import find_timers
 
 MAX_RATES = 64  # of transitions that might as well run by clocks
 
@@ -18,12 +19,13 @@ MAX_RATES = 64  # of transitions that might as well run by clocks
 def obstacle(net: Net) -> str:
     """Return why the direct method does not apply, or "" if it does.
 
-    It needs exponential distributions with constant scales, and no repeat memory or transfers.
+    It needs exponential distributions with constant scales, and no repeat memory, transfers or timers.
     """
     transitions = list(timed_transitions(net))
     if not transitions:
         return "the net has no timed transition"
-    return next(filter(None, map(obstacle_of, transitions)), "")
+    lines = (f"the tokens of {timer.name} form a line" for timer in find_timers(net))
+    return next(filter(None, map(obstacle_of, transitions)), "") or next(lines, "")
 
 
 def obstacle_of(t: Timed) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -13,10 +12,11 @@ from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import seeds_of
 from spn.core.expr.nodes import ONE, Node, constant
 from spn.core.net.model import Order, Timed, Transition, place_index, transition_index
-from spn.core.net.token_clocks import clocked_input, is_ageing
+from spn.core.net.timers import owned_input
+from spn.core.net.token_clocks import is_ageing
 from spn.kernels import Pick
 from spn.routes.jobs.order import explain_mixed_jobs, explain_repeated_job, is_undisturbed
-from spn.routes.jobs.route import JobRoute
+from spn.routes.jobs.route import JobRoute, StayRoute
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine
 
@@ -28,9 +28,14 @@ def needs_clocks(route: JobRoute, compiled: CompiledNet, t: Transition) -> bool:
     """
     if not isinstance(t, Timed) or t.servers == 1:
         return False
-    has_own_tokens = any(clocked_input(t) == p.place.name for p in compiled.token_places)
+    has_own_tokens = any(owned_input(route.net, t) == p.place.name for p in compiled.token_places)
     takes_jobs = not route.places.isdisjoint(route.arcs[t.name].inputs)
     return takes_jobs and (has_own_tokens or is_ageing(t))
+
+
+def take_records(engine: Engine) -> tuple[bytes, bytes]:
+    """Return the firings and departures since the last call."""
+    return engine.take_log().tobytes(), engine.take_departures().tobytes()
 
 
 class JobTracker:
@@ -44,9 +49,14 @@ class JobTracker:
     ) -> None:
         self._route = route
         self._compiled = compiled
+        self._engine = engine
+        self._rng = rng
         net = route.net
-        engine.run(0, np.inf)  # The log leaves out the firings that resolve the initial marking.
-        engine.take_log()
+        self._tracked = {  # see spn.kernels.jobs
+            clocked.place.name: k
+            for k, clocked in enumerate(compiled.token_places)
+            if clocked.ageing and clocked.place.name in route.places
+        }
         self._places = {
             p.name: kernels.JobPlace(place_index(net)[p.name]) for p in route.list_places()
         }
@@ -55,25 +65,44 @@ class JobTracker:
         forks = {quorum.fork for quorum in route.quorums}
         decisions = {t for quorum in route.quorums for t in quorum.decisions}
         self._roles = route.starts, route.ends, forks, decisions
-        rules = [self._create_rule(t) for t in net.transitions]
-        self._kernel = kernels.JobObserver(
-            compiled.tables, engine.marking, self._places.values(), rules, seeds_of(rng)
-        )
-        self._take_log: Callable[[], bytes] = lambda: engine.take_log().tobytes()
+        self._rules = [self._create_rule(t) for t in net.transitions]
+        self._ranked = [transition_index(net)[t] for t, x in self._picks.items() if x == Pick.RANK]
+        self.restart()
+
+    def restart(self) -> None:
+        """Forget all jobs, after the trajectory has been restored to its start."""
+        engine = self._engine
+        engine.run(0, np.inf)  # The log leaves out the firings that resolve the initial marking.
+        take_records(engine)
         if isinstance(engine, CompiledTrajectory):  # The reference engine ranks all clocks.
-            self._take_log = engine.kernel.take_log
-            ranked = (name for name, pick in self._picks.items() if pick == Pick.RANK)
-            engine.kernel.rank_clocks(transition_index(net)[name] for name in ranked)
+            engine.kernel.rank_clocks(self._ranked)
+        serials = {self._places[name]: engine.list_serials(k) for name, k in self._tracked.items()}
+        places = {place: serials.get(place) for place in self._places.values()}
+        self._kernel = kernels.JobObserver(
+            self._compiled.tables, engine.marking, places, self._rules, seeds_of(self._rng)
+        )
+
+    def set_measuring(self, is_measuring: bool) -> None:
+        """Say whether the jobs that start in the next records are measured."""
+        self._kernel.is_measuring = is_measuring
 
     def _choose_pick(self, t: Transition) -> int:
         """Return how the kernel finds the job whose clock has expired."""
-        if not isinstance(t, Timed) or t.servers == 1:
+        if (
+            not isinstance(t, Timed)
+            or t.servers == 1
+            or owned_input(self._route.net, t) in self._tracked
+        ):
             pick: int = Pick.OLDEST
         elif needs_clocks(self._route, self._compiled, t):
-            pick = Pick.NUMBER if is_undisturbed(self._route, t) else Pick.RANK
+            pick = Pick.NUMBER if self._is_undisturbed(t) else Pick.RANK
         else:
-            pick = Pick.UNORDERED if is_undisturbed(self._route, t) else Pick.AT_RANDOM
+            pick = Pick.UNORDERED if self._is_undisturbed(t) else Pick.AT_RANDOM
         return pick
+
+    def _is_undisturbed(self, t: Timed) -> bool:
+        inputs = self._route.arcs[t.name].inputs
+        return is_undisturbed(self._route, t) and self._tracked.keys().isdisjoint(inputs)
 
     def _create_rule(self, t: Transition) -> Any:
         arcs = self._route.arcs[t.name]
@@ -91,16 +120,18 @@ class JobTracker:
         if not any(job_arcs):
             return None
         pick = self._picks.get(t.name, Pick.OLDEST)
-        return kernels.JobRule(job_arcs, [t.name in names for names in self._roles], pick)
+        roles = [*(t.name in names for names in self._roles), isinstance(self._route, StayRoute)]
+        return kernels.JobRule(job_arcs, roles, pick)
 
     def _create_arc(self, t: Transition, place: str, multiplicity: Node) -> Any:
         net = self._route.net
         count = constant(multiplicity)
-        has_random_order = net.places[place_index(net)[place]].order is Order.RANDOM
+        order = None if isinstance(t, Timed) else net.places[place_index(net)[place]].order
         return kernels.JobArc(
             self._places[place],
             -1 if count is None else int(count),
-            is_random=has_random_order and not isinstance(t, Timed),
+            is_random=order is Order.RANDOM,
+            is_newest=order is Order.LIFO,
             leaves_clocks=self._leaves_clocks(t, place),
         )
 
@@ -109,20 +140,23 @@ class JobTracker:
 
         Such a clock continues if `t` also puts a token into the place.
         """
-        for clocked in self._compiled.token_places:
-            if clocked.place.name == place:
-                return bool(clocked.ageing)
+        if any(clocked.place.name == place for clocked in self._compiled.token_places):
+            return place in self._tracked
         return any(
             u is not t and self._picks[u.name] == Pick.RANK for u in self._route.takers[place]
         )
 
     def read_delays(self) -> Floats:
-        """Return the delays in seconds of the jobs that have finished since the last call.
+        """Return the delays in seconds of the jobs that have finished since the last call."""
+        return self.follow(*take_records(self._engine))
+
+    def follow(self, log: bytes, departures: bytes) -> Floats:
+        """Return the delays of the jobs that finish in the next result of :func:`take_records`.
 
         Raises UnsupportedError if the run shows that the net does not keep its jobs apart.
         """
         try:
-            self._kernel.follow(self._take_log())
+            self._kernel.follow_with(log, departures)
         except kernels.MixedJobsError as error:
             join = self._route.net.transitions[error.args[0]].name
             raise explain_mixed_jobs(self._route, join) from None

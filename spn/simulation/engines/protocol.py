@@ -31,6 +31,7 @@ FIRING = np.dtype(
         ("rank", "i8"),
     ]
 )
+DEPARTURE = np.dtype([(name, "i8") for name in ("place", "firing", "position", "serial")])
 
 
 class StopReason(StrEnum):
@@ -99,6 +100,14 @@ class Engine(Protocol):
 
     def take_log(self) -> NDArray[np.void]:
         """Return the firings since the last call as ``FIRING``. The first call starts the log."""
+        ...
+
+    def take_departures(self) -> NDArray[np.void]:
+        """Return the tokens with clocks that have left since the last call, as ``DEPARTURE``."""
+        ...
+
+    def list_serials(self, k: int) -> list[int]:
+        """Return the serial numbers in token place ``k``, the oldest first, and then the next one."""
         ...
 
     def snapshot(self) -> Snapshot:

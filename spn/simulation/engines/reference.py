@@ -12,8 +12,8 @@ virtual time of fair queueing (Demers, Keshav and Shenker, SIGCOMM 1989).
 
 A firing at once stops the clocks whose tokens it takes, if others may replace these tokens. In the
 next tangible marking, the timed transitions are updated in the order of the net: surplus clocks stop
-and missing ones start. A choice among two or more transitions, clocks, mixture components or rows of
-a joint distribution uses one uniform number.
+and missing ones start. The timers follow, each in the order of its line. A choice among two or more
+transitions, clocks, mixture components or rows of a joint distribution uses one uniform number.
 
 docs/theory/semantics.md states the rules for ties, latencies and vanishing initial markings.
 """
@@ -23,8 +23,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy
-from dataclasses import astuple, dataclass, field
-from typing import Any, TypeVar, cast
+from dataclasses import astuple
+from typing import cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -42,7 +42,7 @@ from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Order, Timed, initial_marking, transition_index
 from spn.core.net.queues import find_fifo_inputs
-from spn.core.net.token_clocks import list_renewals
+from spn.core.net.timers import find_timers, list_handovers, split_resets
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import (
@@ -56,128 +56,25 @@ from spn.simulation.engines.instants import (
     keep_resolvable,
     snap,
 )
+from spn.simulation.engines.lines import Line, Ticket
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
-from spn.simulation.engines.protocol import FIRING, Counter, StopReason, zero_time_limit
+from spn.simulation.engines.protocol import DEPARTURE, FIRING, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
+from spn.simulation.engines.state import (
+    CurrentRow,
+    RunningClock,
+    SpeedGroupState,
+    SuspendedClock,
+    TokenList,
+    TransitionClocks,
+    load_clock,
+    load_instant,
+    take,
+)
 
-Item = TypeVar("Item")
 # the mutable fields of a speed group
 PROGRESS = ("attained", "since", "busy_since", "rate", "share", "working", "due", "touched")
-
-
-@dataclass(slots=True)
-class RunningClock:
-    """A running clock with ``total`` drawn work.
-
-    ``due`` is its expiry time or, in a speed group, the attained work at expiry. While a transfer
-    is ``entering``, it is the end of the latency. It holds draw ``number`` of its transition, and
-    belongs to ``token`` unless that is 0.
-    """
-
-    due: Instant
-    total: float
-    started: Instant
-    entering: bool = False
-    number: int = 0
-    token: int = 0
-
-
-@dataclass(slots=True)
-class SuspendedClock:
-    """A preempted clock. ``left`` is its remaining latency if ``entering``, else its work."""
-
-    left: Instant
-    total: float
-    started: Instant
-    entering: bool = False
-    number: int = 0
-
-
-@dataclass(slots=True)
-class TokenList:
-    """The individual tokens of a place, numbered from 1 in order of arrival.
-
-    ``departed`` holds those that the current firing has taken. ``entries`` lists them
-    and the present ones, the oldest first, each with the number of the firing that brought it.
-    """
-
-    place: int
-    fifo: bool
-    keeps_clocks: bool
-    arrivals: int = 0
-    present: list[int] = field(default_factory=list)
-    departed: list[int] = field(default_factory=list)
-    entries: list[tuple[int, int]] = field(default_factory=list)
-
-    def remove(self, token: int) -> None:
-        """Let a token depart."""
-        self.departed.append(_take(self.present, self.present.index(token)))
-
-    def add(self, firing: int) -> None:
-        """Append a token, or with ``keeps_clocks`` put the latest departed one back where it was."""
-        self.arrivals += 1
-        token = self.departed.pop() if self.departed else self.arrivals
-        self.present.append(token)
-        if token == self.arrivals or not self.keeps_clocks:
-            self.entries = [entry for entry in self.entries if entry[0] != token]
-            self.entries.append((token, firing))
-
-    def find_oldest(self) -> tuple[int, int]:
-        """Return the entry of the oldest token that is present."""
-        return next(entry for entry in self.entries if entry[0] not in self.departed)
-
-    def forget_departed(self) -> None:
-        """End the firing in which departed tokens can come back."""
-        self.entries = [entry for entry in self.entries if entry[0] not in self.departed]
-        self.departed.clear()
-
-
-@dataclass(slots=True)
-class TransitionClocks:
-    """The clocks of one timed transition."""
-
-    index: int
-    transition: Timed
-    group: int | None
-    factor: float
-    scaled: bool
-    latency: float
-    running: list[RunningClock] = field(default_factory=list)
-    suspended: list[SuspendedClock] = field(default_factory=list)
-    token_list: int | None = None  # of the tokens that own the clocks
-    held: dict[int, SuspendedClock] = field(default_factory=dict)  # by a token that has stayed
-
-
-@dataclass(slots=True)
-class CurrentRow:
-    """The current row of a joint distribution and the columns already used from it."""
-
-    level: float = 0.0  # the uniform variate that selects the row
-    value: float = 0.0  # of a shared draw
-    given: set[str] = field(default_factory=set)
-
-
-@dataclass(slots=True)
-class SpeedGroupState:
-    """The virtual time of a speed group.
-
-    The work per clock was ``attained`` at time ``since`` and grows at ``rate``, of which ``share``
-    is the factor allocated by the links. ``due`` is the time of the next expiry. The groups of
-    a ``component`` share links, and were last all idle at ``busy_since``.
-    """
-
-    members: tuple[int, ...]
-    component: int
-    transfer: bool
-    attained: Instant = ZERO
-    since: Instant = ZERO
-    busy_since: Instant = ZERO
-    rate: float = 0.0
-    share: float = 0.0
-    working: int = 0
-    due: Instant | None = None
-    touched: bool = False
 
 
 class Trajectory:
@@ -223,10 +120,15 @@ class Trajectory:
         self.has_queues = any(clocked.is_queue for clocked in compiled.token_places)
         for k, clocked in enumerate(compiled.token_places):
             place = self.rules.places[clocked.place.name]
-            fifo = clocked.place.order is Order.FIFO
-            self.token_lists.append(TokenList(place, fifo, bool(clocked.ageing)))
+            self.token_lists.append(TokenList(place, clocked.place.order, bool(clocked.ageing)))
             for t in clocked.per_token:
                 self.stations[transition_index(compiled.net)[t.name]].token_list = k
+        self._lists = {clocked.place.name: k for k, clocked in enumerate(compiled.token_places)}
+        self.lines = [Line(timer) for timer in find_timers(compiled.net)]
+        for k, line in enumerate(self.lines):
+            for name, arm in line.timer.arms.items():
+                self._get_station(arm.name).line = k
+                self._get_station(arm.name).token_list = self._lists[name]
         by_place = group_pairs((x.place, x) for x in compiled.interruptions).values()
         # By transition: the interruptions that its firing can cause.
         self.interruptions = group_pairs(
@@ -240,6 +142,7 @@ class Trajectory:
         self.meter = RewardAccumulator(self.rules, rewards)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
         self._log: list[tuple[float, Instant, int, int, float, int, int]] = []
+        self._departures: list[tuple[int, int, int, int]] | None = None
         self.expired: RunningClock | None = None  # the clock whose transition fired last
         self._rank = 0  # the tokens that are older than its own, or else the older clocks
         self._clocks: dict[Marking, dict[int, int]] = {}
@@ -284,6 +187,16 @@ class Trajectory:
         self.on_firing = self._log_firing
         return np.array(log, dtype=FIRING)
 
+    def take_departures(self) -> NDArray[np.void]:
+        """See :meth:`spn.simulation.engines.protocol.Engine.take_departures`."""
+        departures = self._departures or []
+        self._departures = []
+        return np.array(departures, dtype=DEPARTURE)
+
+    def list_serials(self, k: int) -> list[int]:
+        """See :meth:`spn.simulation.engines.protocol.Engine.list_serials`."""
+        return [*self.token_lists[k].list_in_order(), self.token_lists[k].arrivals + 1]
+
     def _log_firing(self, t: int, _: Marking, time: float) -> None:
         number = self.expired.number if self.expired else 0
         self._log.append((time, self.now, t, -1, math.nan, number, self._rank))
@@ -316,6 +229,7 @@ class Trajectory:
             "held": [[(k, astuple(c)) for k, c in s.held.items()] for s in self.stations.values()],
             "token_moves": self.token_moves,
             "tokens": [astuple(tokens) for tokens in self.token_lists],
+            "lines": [line.get_state() for line in self.lines],
             "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.speed_groups],
             "rows": [(row.level, row.value, list(row.given)) for row in self.current.values()],
             "meter": self.meter.get_state(),
@@ -328,7 +242,7 @@ class Trajectory:
         for source, state in zip(self._sources(), rest["sources"], strict=True):
             if draws:
                 set_source(source, state)
-        self.now = _instant(rest["now"])
+        self.now = load_instant(rest["now"])
         self.time = rest["time"]
         self.firings = rest["firings"]
         self.marking = tuple(rest["marking"])
@@ -336,17 +250,22 @@ class Trajectory:
         self._limit = rest["limit"]
         self._at_instant = list(rest["at_instant"])
         for i, s in enumerate(self.stations.values()):
-            s.running = [_load_clock(RunningClock, c) for c in rest["running"][i]]
-            s.suspended = [_load_clock(SuspendedClock, c) for c in rest["suspended"][i]]
-            s.held = {token: _load_clock(SuspendedClock, c) for token, c in rest["held"][i]}
+            s.running = [load_clock(RunningClock, c) for c in rest["running"][i]]
+            s.suspended = [load_clock(SuspendedClock, c) for c in rest["suspended"][i]]
+            s.held = {token: load_clock(SuspendedClock, c) for token, c in rest["held"][i]}
         self.token_moves = rest["token_moves"]
-        self.token_lists = [TokenList(*fields) for fields in deepcopy(rest["tokens"])]
+        self.token_lists = [
+            TokenList(place, order and Order(order), *more)
+            for place, order, *more in deepcopy(rest["tokens"])
+        ]
+        for line, tickets in zip(self.lines, rest["lines"], strict=True):
+            line.set_state(tickets)
         for speed_group, saved in zip(self.speed_groups, rest["paces"], strict=True):
             for name in PROGRESS:
                 setattr(
                     speed_group,
                     name,
-                    _instant(saved[name]) if isinstance(saved[name], Sequence) else saved[name],
+                    load_instant(saved[name]) if isinstance(saved[name], Sequence) else saved[name],
                 )
         for row, (level, value, used) in zip(self.current.values(), rest["rows"], strict=True):
             row.level = level
@@ -387,6 +306,10 @@ class Trajectory:
         self._started = True
         self._limit = zero_time_limit(self.rules.net, sum(self.marking))
         self._match_tokens({})
+        for line in self.lines:
+            for place in line.timer.places:
+                line.enter(place, self._get_tokens(place).arrived)
+        self._release_departed_tokens()
         self._settle(set(), counted=False)
 
     def _hold(self, horizon: float) -> None:
@@ -498,13 +421,16 @@ class Trajectory:
         s = self.stations[t]
         if s.group is not None and not s.running[which].entering:
             self._end_work(self.speed_groups[s.group])
-        self.expired = _take(s.running, which)
+        self.expired = take(s.running, which)
         if s.token_list is None:
             self._rank = sum(clock.number < self.expired.number for clock in s.running)
         else:
             tokens = self.token_lists[s.token_list]
             self._rank = [token for token, _ in tokens.entries].index(self.expired.token)
-            tokens.remove(self.expired.token)
+            self._remove_token(tokens, self.expired.token)
+            if s.line is not None:
+                place = self.compiled.net.places[tokens.place].name
+                self.lines[s.line].find(place, self.expired.token).is_running = False
         self._fire(t)
 
     def _winner(self, candidates: list[int]) -> int:
@@ -532,11 +458,16 @@ class Trajectory:
         if self.token_lists:
             self.token_moves += 1
             self._match_tokens(semantics.token_flow(self.rules, t, before)[1])
+            self._hand_on_clocks(t)
             self._release_departed_tokens()
         self._reset_clocks(t, reset)
         for x in self.interruptions.get(self.rules.net.transitions[t].name, ()):
             supplied = self.marking[self.rules.places[x.place]] // x.multiplicity
-            self._limit_clocks(self._get_station(x.transition.name), supplied)
+            s = self._get_station(x.transition.name)
+            if s.line is None:
+                self._limit_clocks(s, supplied)
+            else:
+                self._limit_arm(self.lines[s.line], s, supplied)
         self._at_instant.append(t)
         if len(self._at_instant) > self._limit:
             raise zero_time_loop(
@@ -551,21 +482,28 @@ class Trajectory:
     def _get_station(self, name: str) -> TransitionClocks:
         return self.stations[transition_index(self.rules.net)[name]]
 
+    def _get_tokens(self, place: str) -> TokenList:
+        return self.token_lists[self._lists[place]]
+
     def _reset_clocks(self, t: int, reset: set[int]) -> None:
         """Discard the clocks that a self-loop resets for its token, and add the others to `reset`."""
         transition = self.rules.net.transitions[t]
-        renewals = []
-        if t in self.stations and self.stations[t].token_list is not None:
-            renewals = list_renewals(self.rules.net, transition)
-        for name in transition.resets:
-            s = self._get_station(name)
-            if name in renewals:
-                assert self.expired is not None
-                n_suspended = len(s.suspended)
-                self._release(s, self.expired.token)
-                del s.suspended[n_suspended:]
-            else:
-                reset.add(s.index)
+        if not transition.resets:
+            return
+        owns_token = t in self.stations and self.stations[t].token_list is not None
+        for_all, own = split_resets(self.rules.net, transition, owns_token=owns_token)
+        reset.update(self._get_station(name).index for name in for_all)
+        for s in map(self._get_station, own):
+            assert self.expired is not None
+            n_suspended = len(s.suspended)
+            self._release(s, self.expired.token)
+            del s.suspended[n_suspended:]
+
+    def _remove_token(self, tokens: TokenList, token: int) -> None:
+        if self._departures is not None and tokens.keeps_clocks:
+            position = tokens.present.index(token)
+            self._departures.append((tokens.place, self.firings + 1, position, token))
+        tokens.remove(token)
 
     def _release_departed_tokens(self) -> None:
         """Stop the clocks of the tokens that a firing has taken and not put back."""
@@ -582,11 +520,14 @@ class Trajectory:
             if count > max_clocks():
                 raise too_many_tokens_error(self.compiled.net.places[tokens.place], count)
             staying = count if tokens.keeps_clocks else count - produced.get(tokens.place, 0)
+            n_leaving = len(tokens.present) - staying
+            # Tokens that leave together keep their order, unless they are chosen at random.
+            if n_leaving > 0 and (tokens.order in (Order.FIFO, Order.LIFO) or not staying):
+                first = staying if tokens.order is Order.LIFO else 0
+                for token in tokens.list_in_order()[first : first + n_leaving]:
+                    self._remove_token(tokens, token)
             while len(tokens.present) > staying:
-                if tokens.fifo:
-                    tokens.remove(tokens.find_oldest()[0])
-                else:
-                    tokens.remove(tokens.present[self._pick(len(tokens.present))])
+                self._remove_token(tokens, tokens.present[self._pick(len(tokens.present))])
             while len(tokens.present) < count:
                 tokens.add(self.token_moves)
 
@@ -598,7 +539,8 @@ class Trajectory:
 
     def _keep_first_come(self, choices: list[tuple[int, float]]) -> list[tuple[int, float]]:
         """Drop the choices that must wait for an older token in a place with ``order fifo``."""
-        heads = {x.place: x.find_oldest()[1] for x in self.token_lists if x.fifo and x.present}
+        queues = (x for x in self.token_lists if x.order is Order.FIFO and x.present)
+        heads = {x.place: x.find_oldest()[1] for x in queues}
         entries = {}
         for t, _ in choices:
             taken, _ = semantics.token_flow(self.rules, t, self.marking)
@@ -614,6 +556,8 @@ class Trajectory:
         """Reset, stop and start clocks to match a new tangible marking."""
         needed = self._required_clocks()
         for t, s in self.stations.items():
+            if s.line is not None:
+                continue
             if t in reset:
                 self._forget(s)
             if needed[t] > max_clocks():
@@ -623,6 +567,8 @@ class Trajectory:
             self._limit_clocks(s, needed[t])
             while len(s.running) < needed[t]:
                 self._start_one(s)
+        for line in self.lines:
+            self._align_line(line, needed, reset)
         self._update_rates()
         self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
 
@@ -672,6 +618,81 @@ class Trajectory:
     def _pick(self, n: int) -> int:
         return int(self.random.random() * n) if n > 1 else 0
 
+    # --- timers -----------------------------------------------------------------------------------
+
+    def _get_arm(self, line: Line, ticket: Ticket) -> TransitionClocks:
+        return self._get_station(line.timer.arms[ticket.place].name)
+
+    def _hand_on_clocks(self, t: int) -> None:
+        """Let the clocks of timers follow the tokens that a firing has moved."""
+        name = self.rules.net.transitions[t].name
+        own_list = self.stations[t].token_list if t in self.stations else None
+        for k, source, target, starts_again in list_handovers(self.rules.net).get(name, ()):
+            line = self.lines[k]
+            left = list(self._get_tokens(source).departed) if source else []
+            entered = list(self._get_tokens(target).arrived) if target else []
+            if starts_again and source == target and self._lists[source] == own_list:
+                assert self.expired is not None
+                if self.expired.token not in left:  # It has been put back.
+                    left.append(self.expired.token)
+                    entered.insert(0, self.expired.token)
+            for ticket in [line.find(source, token) for token in left]:
+                ticket.is_handed_on |= ticket.is_running
+                self._pause(line, ticket)
+                if entered and not starts_again:
+                    line.move(ticket, target, entered.pop(0))
+                    continue
+                line.tickets.remove(ticket)
+                if line.timer.passes_on and ticket.kept and not starts_again:
+                    self._get_arm(line, ticket).suspended.append(ticket.kept)
+            line.enter(target, entered)
+
+    def _pause(self, line: Line, ticket: Ticket) -> None:
+        if ticket.is_running:
+            s = self._get_arm(line, ticket)
+            ticket.kept = self._suspend(s, [c.token for c in s.running].index(ticket.token))
+            ticket.is_running = False
+
+    def _limit_arm(self, line: Line, s: TransitionClocks, count: int) -> None:
+        """Suspend the clocks of the last tokens, until at most ``count`` run in one arm."""
+        running = [x for x in line.tickets if x.is_running and self._get_arm(line, x) is s]
+        for ticket in reversed(running[count:]):
+            self._pause(line, ticket)
+
+    def _align_line(self, line: Line, needed: dict[int, int], reset: set[int]) -> None:
+        """Run the clocks of the first tokens whose arms are enabled, one for each server."""
+        arms = {place: self._get_station(t.name) for place, t in line.timer.arms.items()}
+        if any(s.index in reset for s in arms.values()):
+            for s in arms.values():
+                self._forget(s)
+            line.tickets = [Ticket(x.place, x.token) for x in line.tickets]
+        served = line.select({place: needed[s.index] for place, s in arms.items()})
+        for ticket in reversed(line.tickets):
+            if ticket not in served:
+                self._pause(line, ticket)
+                ticket.is_handed_on = False
+            if line.timer.first.memory is Memory.RESTART and not ticket.is_handed_on:
+                ticket.kept = None
+        for ticket in served:
+            if not ticket.is_running:
+                self._run_ticket(arms[ticket.place], ticket)
+
+    def _run_ticket(self, s: TransitionClocks, ticket: Ticket) -> None:
+        if (kept := ticket.kept) and ticket.factor != s.factor:
+            ratio = s.factor / ticket.factor  # A constant speed is part of the work.
+            kept.left = snap((kept.left[0] + kept.left[1]) * ratio), 0.0
+            kept.total *= ratio
+        if kept and ticket.is_handed_on:
+            self._continue(s, kept, ticket.token)
+        else:
+            if kept:
+                s.held[ticket.token] = kept
+            self._start_one(s, ticket.token)
+        ticket.is_running = True
+        ticket.is_handed_on = False
+        ticket.kept = None
+        ticket.factor = s.factor
+
     # --- clocks -----------------------------------------------------------------------------------
 
     def _forget(self, s: TransitionClocks) -> None:
@@ -698,25 +719,28 @@ class Trajectory:
 
     def _stop_one(self, s: TransitionClocks, which: int) -> None:
         """Preempt a running clock."""
+        clock = self._suspend(s, which)
+        if s.transition.memory is not Memory.RESTART:
+            s.suspended.append(clock)
+
+    def _suspend(self, s: TransitionClocks, which: int) -> SuspendedClock:
+        """Stop a running clock, and return what is left of it."""
         clock = s.running[which]
         if s.group is not None and not clock.entering:
             self._end_work(self.speed_groups[s.group])
             reached = self.speed_groups[s.group].attained
         else:
             reached = self.now
-        _take(s.running, which)
-        if s.transition.memory is not Memory.RESTART:
-            left = add(add(clock.due, -reached[0]), -reached[1])
-            s.suspended.append(
-                SuspendedClock(left, clock.total, clock.started, clock.entering, clock.number)
-            )
+        take(s.running, which)
+        left = add(add(clock.due, -reached[0]), -reached[1])
+        return SuspendedClock(left, clock.total, clock.started, clock.entering, clock.number)
 
     def _start_one(self, s: TransitionClocks, token: int = 0) -> None:
         """Continue the token's own suspended clock, or a random one, or else start a new one."""
         if token in s.held:
             old = s.held.pop(token)
         elif s.suspended:
-            old = _take(s.suspended, self._pick(len(s.suspended)))
+            old = take(s.suspended, self._pick(len(s.suspended)))
         else:
             self.meter.record_start(s.index)
             number = int(self.meter.counters[Counter.STARTS][s.index])
@@ -725,10 +749,11 @@ class Trajectory:
         if s.transition.memory is Memory.REPEAT:
             self._start_work(s, old.total, old.number, token)
         else:
-            due = add(add(self._join_group(s, entering=old.entering), old.left[0]), old.left[1])
-            s.running.append(
-                RunningClock(due, old.total, old.started, old.entering, old.number, token)
-            )
+            self._continue(s, old, token)
+
+    def _continue(self, s: TransitionClocks, old: SuspendedClock, token: int) -> None:
+        due = add(add(self._join_group(s, entering=old.entering), old.left[0]), old.left[1])
+        s.running.append(RunningClock(due, old.total, old.started, old.entering, old.number, token))
 
     def _start_work(self, s: TransitionClocks, work: float, number: int, token: int) -> None:
         """Start a clock from the beginning of its latency and work."""
@@ -894,27 +919,6 @@ def _move(clocks: Sequence[RunningClock], first: Instant, target: Instant, windo
         for c in clocks:
             if elapsed(target, c.due) <= window:
                 c.due = target
-
-
-def _instant(pair: Sequence[float]) -> Instant:
-    """Convert an instant that JSON stored as a list."""
-    high, low = pair
-    return high, low
-
-
-def _load_clock(make: Callable[..., Item], fields: Sequence[Any]) -> Item:
-    """Rebuild a running or suspended clock from a snapshot."""
-    time, total, started, *rest = fields
-    return make(_instant(time), total, _instant(started), *rest)
-
-
-def _take(items: list[Item], which: int) -> Item:
-    """Remove and return an item, moving the last one into its position."""
-    item = items[which]
-    last = items.pop()
-    if which < len(items):
-        items[which] = last
-    return item
 
 
 def _total(weighted: Sequence[tuple[int, float]]) -> float:

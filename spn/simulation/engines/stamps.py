@@ -121,7 +121,7 @@ class GradientObserver:
                 worker = self._workers[get_worker(name)]
             order = graph.net.places[index].order
             is_random = order is Order.RANDOM or (order is None and name in self._flow.pools)
-            choose = rng.randrange if is_random else None
+            choose = rng.randrange if is_random else _choose_newest if order is Order.LIFO else None
             parameters = self._parameters.get(name)
             departures = self._departures.get(index)
             carriers[name] = kernels.Carrier(
@@ -170,7 +170,7 @@ class GradientObserver:
 
     def catch_up(self) -> None:
         """Follow the firings since the last call."""
-        for place, *departure in struct.iter_unpack("3q", self._trajectory.take_departures()):
+        for place, *departure, _ in struct.iter_unpack("4q", self._trajectory.take_departures()):
             self._departures[place].append(departure)
         try:
             self._kernel.follow(self._trajectory.take_log())
@@ -213,6 +213,10 @@ class GradientObserver:
             for reward, k in columns.items():
                 totals[k] = discarded if reward.is_discarded else applied
         return totals
+
+
+def _choose_newest(n_tokens: int) -> int:
+    return n_tokens - 1
 
 
 def _create_move(carrier: Any, multiplicity: Node, passes_stamps: bool, moved: Any = ()) -> Any:

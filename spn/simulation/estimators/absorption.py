@@ -26,6 +26,7 @@ from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.core.net.queues import has_shared_queue
 from spn.core.net.semantics import Rules
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
+from spn.structural.token_identity import find_shared_servers
 
 # The probabilities must sum to 1 within this tolerance, or they are simulated instead. It is a
 # judgement: far above rounding errors, and far below sampling errors.
@@ -46,8 +47,8 @@ def absorption_probabilities(graph: MarkingGraph) -> Floats | None:
     if initial in class_index:
         probabilities[class_index[initial]] = 1.0
         return probabilities
-    if has_shared_queue(graph.net):  # The next marking depends on the order of arrival.
-        return None
+    if has_shared_queue(graph.net) or find_shared_servers(graph.net):
+        return None  # The next marking depends on the order of arrival.
     steps = []
     for marking in transient:
         try:

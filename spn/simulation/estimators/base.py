@@ -35,6 +35,7 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
@@ -115,6 +116,8 @@ REPLICATION_EFFORT = 10
 SHORT_TRAJECTORY = 50
 MIN_REPEATS = 64
 GROUP_FIRINGS = 1024
+FULL_GROUP = 8192  # firings, which take several times as long as a set-up
+TRIALS = 8  # The lengths of trajectories vary too widely to be judged by one.
 MIN_GROUPS = 256  # A group is one observation, and an interval needs many.
 
 Estimates = Mapping[str, Estimate]
@@ -351,6 +354,18 @@ class Estimation:
             return 1
         # Restarting a trajectory is charged as two firings.
         return max(MIN_REPEATS, GROUP_FIRINGS // (2 + trial.firings))
+
+    def _fill_group(self) -> int:
+        """Return how many trajectories together make about FULL_GROUP firings; at least 1."""
+        if self.simulator.stamps is not None:
+            return 1  # The stamps that measure staleness cannot be restored with the trajectory.
+        firings = 0
+        for stream in range(TRIALS):
+            trial = self.simulator.trajectory(stream)
+            if trial.run(FULL_GROUP, self._replication_end()) is StopReason.FIRINGS:
+                return 1
+            firings += trial.firings
+        return TRIALS * FULL_GROUP // max(firings, 1)
 
     def _replication_end(self) -> float:
         """Return the seconds after which a replication ends at the latest."""
@@ -648,17 +663,22 @@ class Estimation:
         if not unseen.heavy:
             return
         means = sample.averages()
+        weights = {reward: self._get_weight(reward, means) or 1.0 for reward in self.rewards}
         missing = {
-            reward: unseen.estimate_missing(reward, mean)
+            reward: unseen.estimate_missing(reward, mean / weights[reward])
             for reward, mean in zip(self.rewards, means, strict=True)
             if reward in self.facts.queue_rewards
         }
-        shift = [missing[reward][0] if reward in missing else 0.0 for reward in self.rewards]
+        shift = [missing[r][0] * weights[r] if r in missing else 0.0 for r in self.rewards]
         for name in sorted(self.facts.queue_lengths):
             interval = self.assessment.intervals[name]
             bias = abs(self.functions[name](means + shift) - interval.value)
             _, cause = max(missing[r] for r in self.facts.terms[name] if r in missing)
             yield from diagnosis.check_heavy_tail(name, interval, bias, cause, self.facts.precision)
+
+    def _get_weight(self, reward: Reward, means: Floats) -> float:
+        """Return the number of jobs whose delays the average of a reward sums."""
+        return 1.0
 
     def _diagnose_episodes(self, sample: Outcome, names: Iterable[str]) -> Iterator[Problem]:
         """Report estimates that rest on a few episodes, and widen those of time averages."""

@@ -1,22 +1,13 @@
-"""Means, probabilities and quantiles of the time that jobs take between two transitions.
+"""Long-run means, probabilities and quantiles of the time that jobs take between two transitions.
 
-An observer follows each job (:mod:`spn.routes.jobs`). Long runs are divided into batches
-of equally many finished jobs.
-The interval of a quantile inverts the interval of the empirical distribution function there.
-
-That is Woodruff's method (JASA 47, 1952). If 90 % ± 1 % of the tokens take at most the estimated
-90th percentile, its interval runs from the 89th to the 91st percentile of the sample. Batch means
-give the ± 1 %, because the delays of successive tokens in a queue are strongly correlated.
-
-With a horizon, independent replications take the place of the batches, and the measures are those of the
-jobs that finish before the horizon.
+An observer follows each job (:mod:`spn.routes.jobs`). Long runs are divided into batches of equally
+many finished jobs.
 """
 
 from __future__ import annotations
 
 import math
-import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 from typing import ClassVar
@@ -27,46 +18,38 @@ from spn.core.arrays import ArrayFunction, Floats
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE
 from spn.core.expr.symbols import UnsupportedError
-from spn.core.formatting import join_names
-from spn.core.measure import Delay, FiringRate, Measure, Reward, atoms
+from spn.core.measure import Delay, FiringRate, Reward
 from spn.core.model import Model
-from spn.core.net.names import name_alternatives
-from spn.core.note import Note, NoteKind
-from spn.core.result import Result
-from spn.routes.jobs.delays import explain_ambiguity
+from spn.core.note import Note
+from spn.routes.jobs.delays import explain_ambiguity, note_exits
 from spn.routes.jobs.route import JobRoute, find_job_route
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
-from spn.simulation.engines.jobs import JobTracker, needs_clocks
-from spn.simulation.engines.protocol import Engine, StopReason
+from spn.simulation.engines.jobs import JobTracker
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import Estimation, StoppingRule
 from spn.simulation.estimators.batch_means import (
     BATCHES,
     FIRST_BATCH,
-    GROUPS,
     STREAMS,
     Batches,
     NotErgodicError,
     Outcome,
     Sample,
 )
-from spn.simulation.estimators.intervals import Interval, regroup, unobserved_probability_bound
-from spn.simulation.estimators.quantiles import (
-    QuantileInterval,
-    evaluate_at_quantile,
-    spanning_interval,
+from spn.simulation.estimators.delay_quantiles import (
+    estimate_quantile,
+    list_quantiles,
+    total_delays,
 )
+from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.options import SimulationOptions
-from spn.simulation.record import FinalState, observe
+from spn.simulation.record import observe
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream, generator
 
 # Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
 # most 8 million, in 64 MiB.
 MAX_KEPT = 16_384
-KEPT_PER_REPLICATION = 128  # likewise; a run can have 100,000 replications
-# Relative error of a delay that is a sum of many shares of a link, by judgement. In an M/D/1 queue,
-# many tokens take exactly the service time, and rounding must not put them beyond such a limit.
-ROUNDING = 1e-10
 
 
 class TokenStream(Stream):
@@ -178,8 +161,14 @@ class TokenDelayEstimation(Estimation):
         engine: EngineChoice,
     ) -> None:
         super().__init__(model, options, control, until, engine)
-        if options.horizon is not None:
-            return
+        if self._first_delay().is_longest:
+            raise make_error(
+                AnalysisError,
+                "E0628",
+                f"{self._first_delay().describe()} has no long-run value",
+                help="give a horizon, such as --horizon 8h for the longest of a working day",
+                span=self._first_delay().span,
+            )
         if options.replications is not None or options.warmup is not None:
             raise make_error(
                 AnalysisError,
@@ -196,11 +185,6 @@ class TokenDelayEstimation(Estimation):
                 span=self._first_delay().span,
             )
 
-    def result(self) -> Result:
-        """Return the estimates, which are undefined if no job finishes before the horizon."""
-        with np.errstate(invalid="ignore"):
-            return super().result()
-
     def _first_delay(self) -> Delay:
         return self._delays()[0]
 
@@ -214,26 +198,15 @@ class TokenDelayEstimation(Estimation):
             self.control,
             engine,
         )
-        _enable_log(simulator, self.route)
+        simulator.follow_jobs([self.route])
         return simulator
 
     def _delays(self) -> list[Delay]:
         return [reward for reward in self.rewards if isinstance(reward, Delay)]
 
     def _sample(self) -> Outcome | None:
-        summarise = partial(_total_delays, self._delays())
+        summarise = partial(total_delays, self._delays())
         try:
-            if self.options.horizon is not None:
-                self.reason = "token delays up to the horizon, by independent replications"
-                kept = KEPT_PER_REPLICATION if any(self._list_quantiles()) else 0
-                task = partial(
-                    _follow_jobs,
-                    route=self.route,
-                    summarise=summarise,
-                    options=self.options,
-                    kept=kept,
-                )
-                return self._replicate(task, 1)
             self.reason = (
                 "token delays, by equal-sized batches of tokens from independent long runs"
             )
@@ -252,98 +225,19 @@ class TokenDelayEstimation(Estimation):
     def _notes(self, sample: Outcome) -> Iterator[Note]:
         yield from super()._notes(sample)
         names = tuple(m.name for m in self.model.measures)
-        if self.terminating:
-            if self.unfinished_share:
-                message = (
-                    f"the time from {self._first_delay().describe_ends()} counts only the jobs that "
-                    "finish before the horizon; it leaves out {shares}, which tend to take longer"
-                )
-                yield Note(message, NoteKind.UNFINISHED_JOBS, shares=(self.unfinished_share,))
-            return
         finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
-        if not (finished and lost):
-            return
-        route = self.route
-        exits = tuple(route.list_exits())
-        message = (
-            f"the time from {self._first_delay().describe_ends()} is that of the {{shares}} of the "
-            f"jobs that reach {name_alternatives(route.ends)}; the others leave by {join_names(exits)}"
-        )
-        if route.may_return():
-            message += (
-                f", and count as new jobs if they return to {name_alternatives(route.starts)}"
-            )
-        share = float(finished / (finished + lost))
-        yield Note(message, NoteKind.OTHER_EXITS, names, exits, shares=(share,))
-
-    def _list_quantiles(self) -> Iterator[tuple[Measure, float]]:
-        """Yield the measures that depend on a quantile, each with its level."""
-        for measure in self.model.measures:
-            for atom in atoms(measure.body):
-                if isinstance(atom, Delay) and atom.quantile is not None:
-                    yield measure, float(atom.quantile)
-
-    def _assess(self, sample: Outcome) -> None:
-        """Set ``pooled`` to the delays of the sample, and assess the totals."""
-        assert isinstance(sample, Sample)
-        if self.terminating:
-            totals = 1 + len(self.rewards)
-            finished = sample.each[:, 0]
-            unfinished = sample.each[:, totals].sum()
-            self.unfinished_share = float(unfinished / max(1, unfinished + finished.sum()))
-            self.pooled = [_thin_replications(finished, sample.each[:, totals + 1 :])]
-            sample = replace(sample, rows=sample.rows[:, :totals])
-        else:
-            self.pooled = self.runs.pooled
-        super()._assess(sample)
+        yield from note_exits(self.model.net, self._first_delay(), names, finished, lost)
 
     def _estimate(self, sample: Outcome) -> None:
         super()._estimate(sample)
-        if not any(len(times) for run in self.pooled for times in run):
-            return  # No job has finished before the horizon, so the quantiles are undefined.
-        for measure, level in self._list_quantiles():
-            self.assessment.set_quantile(measure.name, partial(self._quantile, measure, level))
+        for measure, _, level in list_quantiles(self.model.measures):
+            estimate = partial(estimate_quantile, self.runs.pooled, measure, level)
+            self.assessment.set_quantile(measure.name, estimate)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
-        tokens = sum(len(x) for run in self.pooled for x in run)
-        for measure, level in self._list_quantiles() if tokens else ():
+        tokens = sum(len(x) for run in self.runs.pooled for x in run)
+        for measure, _, level in list_quantiles(self.model.measures):
             yield measure.name, level, tokens, STREAMS * BATCHES * MAX_KEPT
-
-    def _quantile(self, measure: Measure, level: float, confidence: float) -> QuantileInterval:
-        """Estimate a measure that depends on one quantile."""
-        runs = self.pooled
-        ordered = np.sort(np.concatenate([x for run in runs for x in run]))
-        quantile = _empirical_quantile(ordered, level)
-        rounding = 2 * ROUNDING * quantile
-        # At an atom, the distribution function can cross the level on either side.
-        share = max(
-            (self._share(runs, quantile + side, confidence) for side in (-rounding, rounding)),
-            key=lambda share: share.half_width,
-        )
-        ends = [
-            _empirical_quantile(ordered, level - share.half_width),
-            _empirical_quantile(ordered, level + share.half_width),
-        ]
-        inside = ordered[np.searchsorted(ordered, ends[0]) : np.searchsorted(ordered, ends[1]) + 1]
-        # Between two adjacent atoms, the interval may never shrink; see `QuantileInterval.share`.
-        adjacent = (np.diff(inside) > rounding).sum() == 1
-        relative_error = share.half_width / min(level, 1 - level) if adjacent else math.inf
-        return spanning_interval(
-            evaluate_at_quantile(measure, quantile),
-            [evaluate_at_quantile(measure, x) for x in ends],
-            confidence=confidence,
-            samples=share.samples,
-            share=relative_error,
-            source=share,
-        )
-
-    def _share(self, runs: list[list[Floats]], limit: float, confidence: float) -> Interval:
-        """Estimate the fraction of tokens whose delay is at most ``limit``."""
-        rows = [np.array([[len(x), (x <= limit).sum()] for x in run], dtype=float) for run in runs]
-        grouped = np.concatenate([regroup(run, min(GROUPS, len(run))) for run in rows])
-        return Sample(rows=grouped, streams=len(runs), replications=len(runs)).interval(
-            lambda a: float(a[0]), confidence
-        )
 
     def _may_vary(self, reward: Reward, value: float) -> bool:
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
@@ -351,68 +245,6 @@ class TokenDelayEstimation(Estimation):
 
     def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
         """Bound an unobserved probability, counting batches rather than tokens as independent."""
-        observations = sample.batches * sample.streams or sample.replications
-        return unobserved_probability_bound(self.options.confidence, observations)
-
-
-def _enable_log(simulator: Simulator, route: JobRoute) -> None:
-    """Make the trajectories of a simulator record what the observer of jobs needs."""
-    compiled = simulator.compiled = replace(simulator.compiled, has_stamps=True)
-    if any(needs_clocks(route, compiled, t) for t in simulator.net.transitions):
-        simulator.clock_rates = None  # the direct method has no clocks to follow
-        simulator.method = "event queue (jobs are followed through several servers)"
-
-
-def _total_delays(delays: list[Delay], times: Floats) -> Floats:
-    """Total some times for each measure. Quantiles use their sum, to find the warm-up."""
-    totals = []
-    for delay in delays:
-        if delay.within is None:
-            totals.append(times.sum())
-        else:
-            totals.append((times <= float(delay.within) * (1 + ROUNDING)).sum())
-    return np.array(totals, dtype=np.float64)
-
-
-def _follow_jobs(
-    simulator: Simulator,
-    route: JobRoute,
-    summarise: ArrayFunction,
-    options: SimulationOptions,
-    kept: int,
-    repeats: int,
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
-    """Return a task that follows the jobs of one replication, from the warm-up to the horizon.
-
-    Its row has the number of finished jobs, their totals, the number of unfinished jobs, and `kept`
-    of the delays in random order.
-    """
-    _enable_log(simulator, route)  # Another process has a simulator of its own.
-
-    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        # The state of the replication's random numbers seeds those of the observer.
-        rng = np.random.default_rng(zlib.crc32(repr(engine.snapshot().rest).encode()))
-        tracker = JobTracker(route, simulator.compiled, engine, rng)
-        for end in (options.warmup or 0.0, options.horizon or 0.0):
-            delays = []
-            while simulator.run(engine, LOGGED_FIRINGS, end) is StopReason.FIRINGS:
-                delays.append(tracker.read_delays())
-            times = np.concatenate([*delays, tracker.read_delays()])
-        sampled = np.resize(rng.permutation(times), kept)
-        row = [len(times), *summarise(times), tracker.count_unfinished(), *sampled]
-        return np.array(row), FinalState(key=None, marking=engine.marking, absorbed=False, size=0)
-
-    return replicate
-
-
-def _thin_replications(counts: Floats, delays: Floats) -> list[Floats]:
-    """Return the kept delays of each replication, in which all jobs are equally likely to occur."""
-    share = min(1, delays.shape[1] / max(1, counts.max()))
-    return [row[: round(share * count)] for row, count in zip(delays, counts, strict=True)]
-
-
-def _empirical_quantile(ordered: Floats, level: float) -> float:
-    """Return the empirical quantile, clamped to the range of the sample."""
-    # The tolerance keeps 0.07 * 100, which is rounded to just above 7, from giving the rank 8.
-    rank = math.ceil(level * len(ordered) - 1e-9)
-    return float(ordered[min(len(ordered), max(1, rank)) - 1])
+        return unobserved_probability_bound(
+            self.options.confidence, sample.batches * sample.streams
+        )

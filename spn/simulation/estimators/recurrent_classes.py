@@ -35,6 +35,7 @@ from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
 from spn.statespace.space import TINY_SPEED
 from spn.structural.marked_graph import is_live_marked_graph
+from spn.structural.token_identity import find_shared_servers
 
 # Markings times transitions. Every simulation pays for this search in Python, so the limit is low,
 # by judgement: a net with 20 transitions may have 1,000 markings.
@@ -77,7 +78,8 @@ class MarkingGraph:
     @property
     def ergodic(self) -> bool:
         """Whether all runs provably have the same limit, because timing excludes no firing."""
-        return self.one_long_run and not any(map(_is_bounded, self.net.transitions))
+        is_restricted = any(map(_is_bounded, self.net.transitions)) or find_shared_servers(self.net)
+        return self.one_long_run and not is_restricted
 
     def class_of(self) -> dict[Marking, int]:
         """Map each marking in a closed class to the index of that class."""

@@ -34,7 +34,6 @@ from spn.core.net import semantics
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import initial_marking, timed_transitions
 from spn.core.note import Note, NoteKind
-from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
@@ -59,8 +58,6 @@ from spn.statespace.space import Limits
 
 # Short trajectories run in groups that share one set-up. These values are judgements of cost.
 TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajectory.
-FULL_GROUP = 8192  # firings, which take several times as long as a set-up
-TRIALS = 8  # The lengths of passages vary too widely to be judged by one.
 PASSAGE_REPEATS = 32  # Passages are repeated in Python, so larger groups would gain little.
 
 
@@ -86,18 +83,6 @@ class TransientEstimation(Estimation):
         max_firings = SHORT_TRAJECTORY * max(1, len(times) // TIMES_PER_SET_UP)
         repeats = self._count_repeats(max_firings)
         return self._replicate(task, repeats if repeats > 1 else self._fill_group())
-
-    def _fill_group(self) -> int:
-        """Return how many trajectories together make about FULL_GROUP firings; at least 1."""
-        if self.simulator.stamps is not None:
-            return 1  # The stamps that measure staleness cannot be restored with the trajectory.
-        firings = 0
-        for stream in range(TRIALS):
-            trial = self.simulator.trajectory(stream)
-            if trial.run(FULL_GROUP, self._replication_end()) is StopReason.FIRINGS:
-                return 1
-            firings += trial.firings
-        return TRIALS * FULL_GROUP // max(firings, 1)
 
     def _replication_end(self) -> float:
         return max(float(reward.end) for reward in self.rewards if isinstance(reward, Horizon))

@@ -24,6 +24,7 @@ from spn.core.expr.nodes import Node, Operators, as_node
 from spn.core.measure import (
     Average,
     Delay,
+    Discarded,
     Horizon,
     Measure,
     Passage,
@@ -49,7 +50,8 @@ from spn.simulation.streams import Simulator
 
 LONG_RUN = "long run"
 TIMES = "times"
-# LONG_RUN, TIMES, a first-passage condition, a quantile without its level, or a token delay.
+JOBS = "jobs"  # that start within a horizon
+# LONG_RUN, TIMES, JOBS, a first-passage condition, a quantile without its level, or a token delay.
 MeasureKind = str | Node
 # Firings before a passage is first checked for having passed its deadline, or being trapped in a
 # closed class without the target. The number doubles after each check, so its value matters little.
@@ -58,7 +60,12 @@ FIRST_CHECK = 100
 
 def measure_kinds(body: Node) -> tuple[MeasureKind, ...]:
     """Return the kinds of the terms of a measure; a constant has none."""
-    return tuple(dict.fromkeys(_atom_kind(a) for a in atoms(body)))
+    terms = atoms(body)
+    kinds = dict.fromkeys(map(_atom_kind, terms))
+    # The runs that follow jobs also give averages, but cannot follow gradients too.
+    if JOBS in kinds and not any(isinstance(atom, Staleness | Discarded) for atom in terms):
+        kinds.pop(LONG_RUN, None)
+    return tuple(kinds)
 
 
 def _atom_kind(atom: Node) -> MeasureKind:
@@ -69,6 +76,8 @@ def _atom_kind(atom: Node) -> MeasureKind:
             return c
         case Quantile():
             return replace(atom, level=0.5)  # all levels share one run
+        case Delay(has_horizon=True):
+            return JOBS
         case Delay():
             return replace(atom, quantile=None, within=None)
     return LONG_RUN

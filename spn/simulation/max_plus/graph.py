@@ -119,6 +119,8 @@ def _read_transition(transition: Transition) -> Operation:
         factors += [transition.speed, transition.scale]
         if transition.transfer:
             raise NoRecursionError(f"{transition.name} uses a link")
+        if transition.timer or transition.kept_in:
+            raise NoRecursionError(f"the clocks of {transition.name} follow their tokens")
     is_constant = all(x is ONE or constant(x) for x in factors)
     if not is_constant or transition.guard is not None or transition.resets:
         raise NoRecursionError(f"{transition.name} depends on the marking, or resets a clock")

@@ -38,7 +38,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.components import list_expressions
-from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking
+from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking, timed_transitions
 from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
@@ -54,6 +54,7 @@ def find_counters(net: Net) -> Set[str]:
     """Return the places that transitions only add to and that have no structural bound."""
     arcs = [arc for t in net.transitions for arc in t.arcs]
     names = {arc.place for arc in arcs} - {arc.place for arc in arcs if arc.kind is not OUTPUT}
+    names -= {place for t in timed_transitions(net) for place in t.kept_in}
     if not names:
         return names
     names -= {

@@ -301,7 +301,7 @@ def _reduce_and_solve(model: Model, solver_type: type[Solver] | None, options: O
     folded = None if solver_type is Simulation else lumped.find_folded_net(reduced)
 
     # 2. By Little's law, a mean token delay becomes a population divided by a throughput. Over a
-    #    horizon, the simulator does this itself, and says that the result is biased.
+    #    horizon, the simulator follows the jobs instead.
     if not options.get("horizon"):
         reduced = expand_mean_delays(reduced)
 

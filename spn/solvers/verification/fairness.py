@@ -24,6 +24,7 @@ from spn.statespace.interruptions import find_shortages
 from spn.statespace.space import Graph
 from spn.structural.incidence import incidence
 from spn.structural.lp import solve_program
+from spn.structural.token_identity import list_essential_timers
 
 TAIL = 0.001  # probability of a fast, and of a slow, delay
 MAX_WORK = 20_000_000  # arcs times transitions
@@ -36,6 +37,8 @@ def preserves_liveness(net: Net, graph: Graph) -> bool:
         for t in timed_transitions(net)
     )
     if not is_plain or correlated_rows(net) or any(t.resets for t in net.transitions):
+        return False
+    if list_essential_timers(net):  # An arm can stay enabled while each of its clocks leaves.
         return False
     size = len(net.transitions)
     if size * len(graph.source) > MAX_WORK:

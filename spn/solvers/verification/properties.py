@@ -71,7 +71,7 @@ from spn.statespace.properties import (
 from spn.statespace.space import TINY_SPEED, Graph, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
-from spn.structural.token_identity import find_distinct_tokens
+from spn.structural.token_identity import find_distinct_tokens, list_essential_timers
 
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
@@ -138,7 +138,10 @@ def find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
     or reset b, and nothing may reset or interrupt a alone.
     """
     index = transition_index(net)
-    ranges = [(t, r) for t in timed_transitions(net) if (r := _delay_range(t))]
+    # The clock of an arm may have started in another place, or wait for a server.
+    arms = {t.name for timer in list_essential_timers(net) for t in timer.arms.values()}
+    ordinary = (t for t in timed_transitions(net) if t.name not in arms)
+    ranges = [(t, r) for t in ordinary if (r := _delay_range(t))]
     for b, (shortest, _) in ranges:
         winners = [a for a, (_, longest) in ranges if a.servers == 1 and longest < shortest]
         running = np.zeros(len(graph.vanishing), dtype=bool)

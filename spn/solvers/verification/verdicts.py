@@ -92,7 +92,7 @@ from spn.statespace.properties import (
 from spn.statespace.space import Limits
 from spn.structural.lp import SETUP_WORK
 from spn.structural.replicas.tokens import is_large
-from spn.structural.token_identity import find_shared_queue
+from spn.structural.token_identity import find_shared_queue, find_shared_servers
 
 if TYPE_CHECKING:
     from spn.proofs.circuits import CircuitProver
@@ -330,6 +330,12 @@ class ProofSearch(Exploration):
             or not (self._heeds_order and self._is_unfolded)
         ):
             return verdict
+        if timers := find_shared_servers(self.net):
+            outcome = "holds" if verdict.holds else "fails"
+            reason = (
+                f"{outcome} if tokens may overtake, but {timers[0]} serves them in order of arrival"
+            )
+            return Verdict(holds=None, reason=reason, untimed=verdict.untimed)
         avoids_queues = find_fifo_inputs(self.net).keys().isdisjoint(verdict.firings)
         if (verdict.marking is not None and avoids_queues) or not find_shared_queue(self.net):
             return verdict

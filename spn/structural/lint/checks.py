@@ -7,7 +7,7 @@ import random
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import field, replace
 from itertools import accumulate, chain, pairwise
 from operator import sub
 from typing import TypeVar
@@ -15,7 +15,7 @@ from typing import TypeVar
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
-from spn.core.errors import Diagnostic, Severity, SpnError
+from spn.core.errors import Diagnostic, ModelError, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
 from spn.core.grouping import group_pairs, sum_pairs
 from spn.core.immutable import immutable
@@ -40,6 +40,7 @@ from spn.core.net.model import (
 from spn.structural.bounds import Bounds, bounds, enabling_limit, refilled_once
 from spn.structural.incidence import constant
 from spn.structural.lint.clocks import check_surviving_clocks
+from spn.structural.lint.questions import ask_about_clocks
 from spn.structural.lint.queues import (
     check_missing_order,
     check_overtaking,
@@ -47,13 +48,13 @@ from spn.structural.lint.queues import (
     check_timed_queues,
     check_token_order,
 )
+from spn.structural.lint.timers import check_timers
 from spn.structural.marked_graph import (
     describe_circuit,
     empty_circuit,
     is_live_marked_graph,
     precedence_graph,
 )
-from spn.structural.restarts import note_clock_defaults
 
 MAX_STEPS = 20_000  # transitions examined per search
 
@@ -65,11 +66,13 @@ class SourceHints:
     """Information from the source text that the net does not retain.
 
     ``servers`` names the transitions with an explicit server count. ``varying`` names the places
-    whose initial marking depends on a parameter.
+    whose initial marking depends on a parameter. ``restored`` has the places of the instances that
+    each transition resets.
     """
 
     servers: Set[str] = frozenset()
     varying: Set[str] = frozenset()
+    restored: Mapping[str, Set[str]] = field(default_factory=dict)
 
 
 def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
@@ -85,6 +88,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_tie_breakers(net)
     yield from check_token_order(net)
     yield from check_surviving_clocks(net)
+    yield from ask_about_clocks(net, hints.restored)
     yield from check_queue_weights(net)
     yield from check_missing_order(net)
     yield from check_timed_queues(net)
@@ -92,19 +96,17 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
 
 
 def lint_built_model(model: Model) -> Model:
-    """Add the warnings and notes to a model that was built in Python; a loaded one has them already.
+    """Add the warnings to a model that was built in Python, or raise ModelError for its timers.
 
     Its net does not show which server counts are defaults, so W0303 is left out.
     """
     if model.source is not None:
         return model
+    if errors := list(check_timers(model.net)):
+        raise ModelError(*errors)
     timed = timed_transitions(model.net)
     warnings = lint_net(model.net, SourceHints(servers={t.name for t in timed}))
-    return replace(
-        model,
-        warnings=tuple(dict.fromkeys((*model.warnings, *warnings))),
-        notes=note_clock_defaults(model.net, {}),
-    )
+    return replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
 
 
 def _warning(

@@ -21,18 +21,14 @@ from spn.core.net.model import (
     find_arc_places,
     timed_transitions,
 )
-from spn.core.net.names import write_wildcards
-from spn.core.net.token_clocks import clocked_input, find_clocked_places, is_ageing, list_renewals
+from spn.core.net.names import get_statement, list_statements, write_wildcards
+from spn.core.net.timers import index_arms, owned_input, split_resets
+from spn.core.net.token_clocks import find_clocked_places, is_ageing
 from spn.structural.incidence import constant
-from spn.structural.token_identity import (
-    OWN_PLACES,
-    may_exceed,
-    may_leave_tokens,
-    may_meet,
-    serves_several,
-)
+from spn.structural.token_identity import may_exceed, may_leave_tokens, may_meet, serves_several
 
 MAX_NAMED = 3  # transitions in a message
+OWN_PLACE = "let an immediate transition move the jobs in service to a place of their own"
 
 
 def check_surviving_clocks(net: Net) -> Iterator[Diagnostic]:
@@ -55,8 +51,10 @@ def _check_reset(
     """Warn if a transition that moves one token resets the clocks of all tokens."""
     if not mover.resets or place in find_arc_places(mover, FLUSH):
         return
-    for_all_tokens = set(mover.resets).difference(list_renewals(net, mover))
-    affected = [t for t in clocks if t.name in for_all_tokens and clocked_input(t)]
+    for_all_tokens, _ = split_resets(net, mover, owns_token=True)
+    affected = [
+        t for t in clocks if t.name in for_all_tokens and owned_input(net, t) and t.servers != 1
+    ]
     names = _name_first(affected)
     if names and may_exceed(net, place, 1):
         repair = "delete the `resets`, since each token gets its own clocks anyway"
@@ -99,28 +97,40 @@ def _check_departure(
     """Warn if a job in service can leave its queue, so that the next job continues its clock."""
     if not isinstance(mover, Timed) or not _consumes_one(mover, place):
         return
-    servers = (t for t in clocks if not clocked_input(t) and t.name not in mover.resets)
-    names = _name_first(t for t in servers if _consumes_one(t, place))
+    arms = index_arms(net)
+    rivals = [t for t in clocks if t.name not in mover.resets and _consumes_one(t, place)]
+    # With one server, `memory resume` says that the delay runs on.
+    unowned = (t for t in rivals if not owned_input(net, t))
+    names = _name_first(t for t in unowned if t.servers != 1 or t.memory is not Memory.RESUME)
+    services = [t for t in (mover, *rivals) if t.name in arms and arms[t.name].is_implicit]
     if names and may_exceed(net, place, 1):
+        has_timeout = bool(owned_input(net, mover))
+        repair = f"add `order fifo` to {place}" if has_timeout else OWN_PLACE
         yield _warn_about_clocks(
             f"when {mover.name} takes a token of {place}, the delay of {join_names(names)} runs on "
             "for the next token",
-            f"with one server, add `resets {names[0]}` to {mover.name}; with several, {OWN_PLACES}; "
-            "if the delay should run on",
+            f"if each job needs a whole delay, {repair}; if the delay should run on",
             mover,
             (place, *names),
+        )
+    elif len(services) > 1 and services[0] is mover and may_exceed(net, place, 1):
+        yield _warn_about_clocks(
+            f"{mover.name} and {services[1].name} both work on the oldest token of {place}",
+            f"if each should serve another job, {OWN_PLACE}; if they race for the same job",
+            mover,
+            (place, services[1].name),
         )
 
 
 def _check_unowned_clocks(net: Net) -> Iterator[Diagnostic]:
     """Warn if one of several servers finishes, and stops the timeout of some other job.
 
-    With ``servers 4``, any of four jobs may finish first, but the oldest token leaves a fifo place.
+    That happens with ``order random``, and if a server takes several tokens, so that it has no timer.
     """
     for clocked in find_clocked_places(net):
         place = clocked.place
         for t in clocked.choosers:
-            if not isinstance(t, Timed) or not serves_several(net, t):
+            if not isinstance(t, Timed) or owned_input(net, t) or not serves_several(net, t):
                 continue
             # A random token suits memoryless servers, and `_check_departure` reports plain pools.
             is_covered = is_ageing(t) and _consumes_one(t, place.name)
@@ -135,7 +145,7 @@ def _check_unowned_clocks(net: Net) -> Iterator[Diagnostic]:
             yield _warn_about_clocks(
                 f"{t.name} serves several tokens of {place.name} at once, but whichever it finishes, "
                 f"it stops {join_names(names)} for {removed} token",
-                f"{OWN_PLACES}; if {removed} token should leave",
+                f"{OWN_PLACE}; if {removed} token should leave",
                 t,
                 (place.name, *names),
             )
@@ -145,18 +155,19 @@ def _warn_about_clocks(
     message: str, advice: str, mover: Transition, others: tuple[str, ...]
 ) -> Diagnostic:
     """Create W0310. The advice ends with the case in which the model is right as it is."""
+    name = get_statement(mover.name)
     return Diagnostic(
         code="W0310",
-        message=message,
+        message=message.replace(mover.name, name),
         span=mover.span,
-        help=f"{advice}, write `accept W0310 : {write_wildcards(mover.name)}`",
+        help=f"{advice.replace(mover.name, name)}, write `accept W0310 : {write_wildcards(mover.name)}`",
         severity=Severity.WARNING,
         nodes=(mover.name, *others),
     )
 
 
 def _name_first(transitions: Iterable[Transition]) -> list[str]:
-    return [t.name for t in islice(transitions, MAX_NAMED)]
+    return list_statements(t.name for t in islice(transitions, MAX_NAMED))
 
 
 def _may_stay_enabled(net: Net, t: Transition, fired: Transition) -> bool:

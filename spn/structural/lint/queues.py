@@ -9,7 +9,6 @@ from itertools import islice, product
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
 from spn.core.expr.symbols import conjoin
-from spn.core.grouping import group_pairs
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.interruptions import count_inputs
 from spn.core.net.model import (
@@ -22,32 +21,34 @@ from spn.core.net.model import (
     immediate_transitions,
     timed_transitions,
 )
-from spn.core.net.names import name_arrays, write_wildcards
+from spn.core.net.names import list_statements, name_arrays, write_wildcards
 from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
+from spn.core.net.timers import find_timer_places
 from spn.core.net.token_clocks import find_clocked_places
 from spn.structural.proof import prove
-from spn.structural.restarts import find_restarted_clocks
-from spn.structural.token_identity import may_exceed, may_leave_tokens, may_meet
+from spn.structural.token_identity import is_drained, may_exceed, may_leave_tokens, may_meet
 
 MAX_NAMED = 3  # transitions in a message
 
 
 def check_token_order(net: Net) -> Iterator[Diagnostic]:
     """Warn if the result depends on which token leaves a place that has no ``order``."""
-    for clocked in find_clocked_places(net):
-        place = clocked.place
-        if place.order is not None:
+    places = {x.place.name: x for x in (*find_clocked_places(net), *find_timer_places(net))}
+    for name, clocked in places.items():
+        ageing = [t.name for t in clocked.ageing]
+        if clocked.place.order is not None:
             continue
-        if choosers := [t.name for t in clocked.choosers if may_leave_tokens(net, t, place.name)]:
+        choosers = [t.name for t in clocked.choosers if may_leave_tokens(net, t, name)]
+        if choosers and not is_drained(net, name):
             yield Diagnostic(
                 code="W0309",
-                message=f"each token in {place.name} has its own clock of "
-                f"{', '.join(t.name for t in clocked.ageing)}, and the model does not say which "
-                f"token is removed by {', '.join(choosers)}: a random one is assumed",
-                span=place.span,
-                help="add `order fifo` to the place if the oldest token leaves first, or "
-                "`order random` if a random one does",
-                nodes=(place.name, *choosers),
+                message=f"each token in {name} has its own clock of "
+                f"{', '.join(list_statements(ageing))}, and the model does not say which token is "
+                f"removed by {', '.join(list_statements(choosers))}: a random one is assumed",
+                span=clocked.place.span,
+                help="add `order fifo` to the place if the oldest token leaves first, `order lifo` "
+                "if the newest does, or `order random`",
+                nodes=(name, *choosers),
                 severity=Severity.WARNING,
             )
 
@@ -156,7 +157,7 @@ def check_timed_queues(net: Net) -> Iterator[Diagnostic]:
 
 
 def describe_choices(net: Net) -> Iterator[str]:
-    """Say what decides between competing immediate transitions, and which clocks restart."""
+    """Say what decides between competing immediate transitions."""
     queued = {t.name for pair in list_queue_rivals(net) for t in pair}
     if names := [t.name for t in net.transitions if t.name in queued]:
         overtakings = islice(_list_overtakings(net), MAX_NAMED)
@@ -171,13 +172,6 @@ def describe_choices(net: Net) -> Iterator[str]:
         names = [t.name for t in rivals]
         if not find_fifo_inputs(net).keys() >= set(names):
             yield f"These transitions compete for {resource} at random, by weight: {name_arrays(names)}."
-    for memory, group in group_pairs(
-        (t.memory, t.name) for t in find_restarted_clocks(net, {})
-    ).items():
-        yield (
-            "These transitions can be interrupted and started again in one instant, with "
-            f"`memory {memory}`: {name_arrays(group)}."
-        )
 
 
 def _group_by_resource(

@@ -17,7 +17,8 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.simulation.engines.instants import elapsed
 from spn.simulation.engines.protocol import StopReason
-from spn.simulation.engines.reference import RunningClock, Trajectory, TransitionClocks
+from spn.simulation.engines.reference import Trajectory
+from spn.simulation.engines.state import RunningClock, TransitionClocks
 
 MAX_SHOWN_CLOCKS = 3  # per transition
 # Remaining seconds (infinite if frozen) and remaining fraction of work.

@@ -36,6 +36,7 @@ from spn.core.measure import (
     measure_rewards,
 )
 from spn.core.net.model import Net, index_timed_transitions
+from spn.core.net.names import get_array
 from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.absorption import memoryless_rate
@@ -139,7 +140,7 @@ def evaluate_or_zero(value: Node, tokens: Mapping[str, Any]) -> float:
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
     """Return one integer per name, equal for names that differ only in their indices."""
-    return np.unique([INDICES.sub("", name) for name in names], return_inverse=True)[1]
+    return np.unique(list(map(get_array, names)), return_inverse=True)[1]
 
 
 class NetFacts:
@@ -250,7 +251,7 @@ class NetFacts:
 
     def family_name(self, i: int) -> str:
         """Return the name of a transition without its indices."""
-        return INDICES.sub("", self.net.transitions[i].name)
+        return get_array(self.net.transitions[i].name)
 
     def measuring(self, *elements: Element) -> frozenset[str]:
         """Return the measures that directly read any of some elements."""

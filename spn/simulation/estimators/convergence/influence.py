@@ -62,6 +62,7 @@ from spn.core.net.model import (
     initial_marking,
     timed_transitions,
 )
+from spn.core.net.timers import index_arms
 from spn.routes.jobs.route import find_job_route
 
 Element = tuple[Literal["place", "transition", "link"], str]
@@ -199,6 +200,8 @@ class InfluenceGraph:
             self._influences["place", name].append(node)
         for name in transition.resets:
             self._influences["transition", name].append(node)
+        if timer := index_arms(self._net).get(transition.name):
+            influences += [("place", name) for name in timer.places]
         if isinstance(transition, Timed) and transition.transfer:
             for name in transition.transfer.links:
                 self._influences["link", name].append(node)

@@ -1,0 +1,94 @@
+"""Quantiles and totals of the delays of jobs, which long runs and replications share.
+
+The interval of a quantile inverts the interval of the empirical distribution function there. That is
+Woodruff's method (JASA 47, 1952). If 90 % ± 1 % of the tokens take at most the estimated 90th
+percentile, its interval runs from the 89th to the 91st percentile of the sample. Batch means give the
+± 1 %, because the delays of successive tokens in a queue are strongly correlated.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+
+from spn.core.arrays import Floats
+from spn.core.measure import Delay, Measure, atoms
+from spn.simulation.estimators.batch_means import GROUPS, Sample
+from spn.simulation.estimators.intervals import Interval, regroup
+from spn.simulation.estimators.quantiles import (
+    QuantileInterval,
+    evaluate_at_quantile,
+    spanning_interval,
+)
+
+# Relative error of a delay that is a sum of many shares of a link, by judgement. In an M/D/1 queue,
+# many tokens take exactly the service time, and rounding must not put them beyond such a limit.
+ROUNDING = 1e-10
+Pooled = list[list[Floats]]  # delays by run and batch
+
+
+def list_quantiles(measures: Iterable[Measure]) -> Iterator[tuple[Measure, Delay, float]]:
+    """Yield the measures that depend on the quantile of a delay, each with it and its level."""
+    for measure in measures:
+        for atom in atoms(measure.body):
+            if isinstance(atom, Delay) and atom.quantile is not None:
+                yield measure, atom, float(atom.quantile)
+
+
+def total_delays(delays: list[Delay], times: Floats) -> Floats:
+    """Total some times for each measure. Quantiles use their sum, to find the warm-up."""
+    totals = []
+    for delay in delays:
+        if delay.within is None:
+            totals.append(times[np.isfinite(times)].sum())
+        else:
+            totals.append((times <= float(delay.within) * (1 + ROUNDING)).sum())
+    return np.array(totals, dtype=np.float64)
+
+
+def estimate_quantile(
+    runs: Pooled, measure: Measure, level: float, confidence: float
+) -> QuantileInterval:
+    """Estimate a measure that depends on one quantile."""
+    ordered = np.sort(np.concatenate([x for run in runs for x in run]))
+    quantile = empirical_quantile(ordered, level)
+    rounding = 2 * ROUNDING * quantile
+    # At an atom, the distribution function can cross the level on either side.
+    share = max(
+        (_estimate_share(runs, quantile + side, confidence) for side in (-rounding, rounding)),
+        key=lambda share: share.half_width,
+    )
+    ends = [
+        empirical_quantile(ordered, level - share.half_width),
+        empirical_quantile(ordered, level + share.half_width),
+    ]
+    inside = ordered[np.searchsorted(ordered, ends[0]) : np.searchsorted(ordered, ends[1]) + 1]
+    # Between two adjacent atoms, the interval may never shrink; see `QuantileInterval.share`.
+    adjacent = (np.diff(inside) > rounding).sum() == 1
+    relative_error = share.half_width / min(level, 1 - level) if adjacent else math.inf
+    return spanning_interval(
+        evaluate_at_quantile(measure, quantile),
+        [evaluate_at_quantile(measure, x) for x in ends],
+        confidence=confidence,
+        samples=share.samples,
+        share=relative_error,
+        source=share,
+    )
+
+
+def _estimate_share(runs: Pooled, limit: float, confidence: float) -> Interval:
+    """Estimate the fraction of tokens whose delay is at most ``limit``."""
+    rows = [np.array([[len(x), (x <= limit).sum()] for x in run], dtype=float) for run in runs]
+    grouped = np.concatenate([regroup(run, min(GROUPS, len(run))) for run in rows])
+    return Sample(rows=grouped, streams=len(runs), replications=len(runs)).interval(
+        lambda a: float(a[0]), confidence
+    )
+
+
+def empirical_quantile(ordered: Floats, level: float) -> float:
+    """Return the empirical quantile, clamped to the range of the sample."""
+    # The tolerance keeps 0.07 * 100, which is rounded to just above 7, from giving the rank 8.
+    rank = math.ceil(level * len(ordered) - 1e-9)
+    return float(ordered[min(len(ordered), max(1, rank)) - 1])
