@@ -304,7 +304,7 @@ class RequirementCheck:
 def _is_precise(estimate: Estimate, default: float, given: Mapping[str, Any]) -> bool:
     """Return whether the ordinary interval of an estimate meets the user's target, or a default."""
     if math.isnan(estimate.value):
-        return True  # It is undefined, as a delay is if no job finishes before the horizon.
+        return True  # It is undefined, as a delay is if no job starts before the horizon.
     error = rescale_error(estimate, given.get("confidence", CONFIDENCE))
     if given.keys() & {"precision", "absolute"}:
         relative = given.get("precision", 0.0) * abs(estimate.value)

@@ -121,7 +121,7 @@ class Writer:
         """Interpret stored values. Up to 0.7.0, files had no revision."""
         return cls(version, (2 if version == "0.7.0" else 0) if revision is None else revision)
 
-    def check_meaning(self, model: Model, path: StrPath, *, has_horizon: bool) -> None:
+    def check_meaning(self, model: Model, path: StrPath, *, has_horizon: bool = False) -> None:
         """Raise DataError if the model meant something else to this writer of a file."""
         if self.revision > len(CORRECTIONS):
             raise newer_file_error(path, f"by spn {self.version}")

@@ -20,8 +20,6 @@ FOLDER = DATA / "clocks"
 RIGHT = [
     "batch_timer",
     "deadline_and_attempts",
-    "false_alarm",
-    "inspection_test_arc",
     "pool_timeout",
     "replace_immediate",
     "resend_same_file",
@@ -34,9 +32,11 @@ RIGHT = [
     "wear_resume",
 ]
 RIGHT_WITH_WARNING = {
-    "heartbeat": "beat",
-    "bucket_refill": "refill",
-    "failure_restarts_all": "fail",
+    "heartbeat": "W0310 : beat",
+    "bucket_refill": "W0310 : refill",
+    "failure_restarts_all": "W0310 : fail",
+    "false_alarm": "W0314 : make",
+    "inspection_test_arc": "W0314 : inspect",
 }
 # The other models: how spn points out the problem, and the edit that repairs it.
 REPAIRS = {
@@ -44,16 +44,11 @@ REPAIRS = {
     "reply_resets_timeout": ("W0310", " resets give_up", ""),
     "retry_self_loop": ("W0310", "det(50 ms)", "det(50 ms) resets reply"),
     "abort_head_of_line": ("W0310", "exp(mean = 1 s)", "exp(mean = 1 s) resets serve"),
-    "idle_timer_inhibitor": ("note", "?awake ->", "?awake -> resets sleep"),
-    "failover_loses_job": ("note", "exp(mean = 1 s)", "exp(mean = 1 s) resets work"),
-    "wear_saturated": ("note", "scale = 3 h)", "scale = 3 h) memory resume"),
-    "borrowed_server": ("note", "det(1 s)", "det(1 s) memory resume"),
-    "poll_until_deadline": (
-        "note",
-        "timed poll : waiting -> polled ~ exp(mean = 0.5 s) servers inf\nimmediate again : polled -> waiting",
-        "timed poll : waiting -> polled ~ exp(mean = 1 s) servers inf\n"
-        "timed again : waiting -> waiting ~ exp(mean = 1 s) servers inf  accept W0310 : again",
-    ),
+    "idle_timer_inhibitor": ("W0314", "?awake ->", "?awake -> resets sleep"),
+    "failover_loses_job": ("W0314", "exp(mean = 1 s)", "exp(mean = 1 s) resets work"),
+    "wear_saturated": ("W0314", "scale = 3 h)", "scale = 3 h) memory resume in idle"),
+    "borrowed_server": ("W0314", "det(1 s)", "det(1 s) memory resume"),
+    "poll_until_deadline": ("W0314", "give_up : waiting", "give_up : waiting or polled"),
 }
 
 
@@ -74,10 +69,6 @@ def assert_intended(model):
     assert_close(spn.solve(model, seed=1, precision=0.02), "x", intended)
 
 
-def list_clock_notes(result):
-    return [note for note in result.notes if note.kind is spn.NoteKind.CLOCK_DEFAULT]
-
-
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_natural_model_is_right_without_a_warning(name):
     model = spn.parse(read(name))
@@ -85,10 +76,10 @@ def test_a_natural_model_is_right_without_a_warning(name):
     assert_intended(model)
 
 
-@pytest.mark.parametrize(("name", "mover"), RIGHT_WITH_WARNING.items())
-def test_an_ambiguous_model_is_right_once_its_warning_is_accepted(name, mover):
+@pytest.mark.parametrize(("name", "accepted"), RIGHT_WITH_WARNING.items())
+def test_an_ambiguous_model_is_right_once_its_warning_is_accepted(name, accepted):
     (warning,) = spn.parse(read(name)).warnings
-    statement = f"accept W0310 : {mover}"
+    statement = f"accept {accepted}"
     assert f"`{statement}`" in warning.help
     model = spn.parse(read(name) + statement)
     assert not model.warnings
@@ -99,8 +90,7 @@ def test_an_ambiguous_model_is_right_once_its_warning_is_accepted(name, mover):
 def test_a_model_that_means_something_else_is_pointed_out_and_can_be_repaired(name):
     sign, old, new = REPAIRS[name]
     model = spn.parse(read(name))
-    assert [w.code for w in model.warnings] == ([] if sign == "note" else [sign])
-    assert model.warnings or model.notes
+    assert [w.code for w in model.warnings] == [sign]
     assert read(name).count(old) == 1
     repaired = spn.parse(read(name).replace(old, new))
     assert not repaired.warnings
@@ -179,62 +169,48 @@ def test_a_timeline_shows_each_interrupted_period():
     assert len(work) == 20 and all(p.is_cancelled and p.end - p.start < 0.6 for p in work)
 
 
-# --- the note
+# --- warning W0314
 
 
-@pytest.mark.parametrize("analyse", [spn.solve, spn.simulate])
-def test_the_note_names_the_transition_until_it_states_its_memory(analyse):
-    text = read("wear_saturated")
-    (note,) = list_clock_notes(analyse(spn.parse(text), precision=0.1))
-    assert note.subjects == ("fail",) and "`memory resume`" in note.message
-    assert note.headline().startswith("note: fail ")
-    for memory in ("restart", "resume"):
-        stated = text.replace("scale = 3 h)", f"scale = 3 h) memory {memory}")
-        assert not list_clock_notes(analyse(spn.parse(stated), precision=0.1))
-
-
-def test_the_commands_show_the_note_once_and_succeed(capsys):
-    path = str(FOLDER / "replace_immediate.spn")
-    assert main(["solve", path, "--precision", "10%"]) == 0
-    printed = capsys.readouterr()
-    assert (printed.out + printed.err).count("note: fail and renew start a new delay") == 1
-    assert main(["check", path, "-v"]) == 0
-    assert "`memory restart`: fail and renew" in " ".join(capsys.readouterr().out.split())
+@pytest.mark.parametrize("memory", ["restart", "resume"])
+def test_a_stated_memory_answers_the_warning_also_after_an_export(memory, tmp_path):
+    stated = read("wear_saturated").replace("scale = 3 h)", f"scale = 3 h) memory {memory}")
+    assert not spn.parse(stated).warnings
+    spn.export(spn.parse(stated), tmp_path / "flat.spn")
+    assert not spn.load(tmp_path / "flat.spn").warnings
 
 
 @pytest.mark.parametrize("memory", [None, "restart"])
-def test_a_net_from_python_has_the_note_too(memory):
+def test_a_net_from_python_has_the_warning_too(memory):
     builder = spn.NetBuilder()
     builder.place("job", 1)
     builder.place("away")
-    builder.timed("work", "job", "job", distribution=1, memory=memory)
+    builder.timed("work", "job", "job", distribution=3, memory=memory)
     builder.timed("cut", "job", "away", rate=1)
     builder.immediate("back", "away", "job")
+    builder.timed("quit", "away", "gone", rate=1)
+    builder.place("gone")
     measure = spn.Measure(name="x", body=spn.Throughput("work"))
     result = spn.solve(spn.Model(name="cuts", net=builder.build(), measures=(measure,)))
-    assert result["x"] == pytest.approx(1 / math.expm1(1))
-    assert len(list_clock_notes(result)) == (memory is None)
-
-
-def test_an_export_keeps_a_stated_memory(tmp_path):
-    spn.export(spn.load("basics/timeout.spn"), tmp_path / "flat.spn")
-    assert not spn.load(tmp_path / "flat.spn").notes
+    assert result["x"] == pytest.approx(1 / math.expm1(3))
+    assert ("W0314" in str(result)) == (memory is None)
 
 
 @pytest.mark.parametrize(
     "path",
     ["rewritten/k_batch_sync_pool", "rewritten/backup_workers_drain", "mechanisms/deadline"],
 )
-def test_no_note_if_the_cancelled_work_must_wait_or_is_reset(path):
-    notes = spn.load(DATA / f"{path}.spn").notes
-    assert spn.NoteKind.CLOCK_DEFAULT not in [note.kind for note in notes]
+def test_no_warning_if_the_cancelled_work_must_wait_or_is_reset(path):
+    assert "W0314" not in [warning.code for warning in spn.load(DATA / f"{path}.spn").warnings]
 
 
-def test_no_note_about_a_condition_that_also_fails_for_some_time():
-    text = read("failover_loses_job").replace("immediate failover : down -> up", "")
-    text += """place broken  immediate failover : down -> up  immediate give_up : down -> broken
+def test_a_condition_that_also_fails_for_some_time_is_asked_about():
+    text = (
+        read("failover_loses_job")
+        + """place broken  immediate give_up : down -> broken
         timed repair : broken -> up ~ exp(mean = 1 s)"""
-    assert not spn.parse(text).notes
+    )
+    assert [warning.code for warning in spn.parse(text).warnings] == ["W0314"]
 
 
 # --- replicas
@@ -263,7 +239,6 @@ def test_replicas_interrupt_each_other(lump):
     """Each round takes the minimum of three Erlang delays, which has the mean 26/27 s."""
     model = spn.parse(SHARED_TOKEN)
     assert spn.solve(model, "ctmc", lump=lump)["x"] == pytest.approx(27 / 26)
-    assert model.notes
 
 
 @pytest.mark.parametrize("n", [3, pytest.param(2000, marks=pytest.mark.heavy)])
@@ -333,16 +308,11 @@ timed timeout : pending -> ~ det(1 s) servers inf
 measure p99 = quantile(0.99, time from send to serve)"""
 
 
-def test_servers_that_cancel_the_timeout_of_another_job_are_reported():
-    model = spn.parse(POOL)
-    (warning,) = model.warnings
-    assert warning.code == "W0310" and "for the oldest token" in warning.message
-    with pytest.raises(spn.AnalysisError, match=r"(?s)E0626.*Deadline in a queue"):
-        spn.solve(model)
-    per_token = spn.parse(POOL.replace("servers 100", "servers inf"))
-    assert not per_token.warnings
-    p99 = -0.5 * math.log(1 + 0.99 * math.expm1(-2))
-    assert_close(spn.solve(per_token, seed=1), "p99", p99)
+@pytest.mark.parametrize("servers", ["100", "inf"])
+def test_a_service_cancels_the_timeout_of_its_own_job(servers):
+    model = spn.parse(POOL.replace("100", servers))
+    assert not model.warnings
+    assert_close(spn.solve(model, seed=1), "p99", -0.5 * math.log(1 + 0.99 * math.expm1(-2)))
 
 
 @pytest.mark.parametrize("order", ["fifo", "random"])

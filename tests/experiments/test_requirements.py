@@ -214,12 +214,16 @@ def test_prices_choose_the_cheapest_alternative():
     assert list_answers(table, "x", "y") == [(1, 4)]
 
 
-def test_an_answer_over_a_horizon_names_the_unfinished_jobs():
-    """With 2 agents for a load of 3, about a third of the calls are never answered."""
-    options = {"require": "in_2_min >= 1 %", "horizon": 8 * 3600, **SURE}
-    overloaded = spn.compare(DESK, params={"agents": 2}, **options)
-    assert "of the jobs are unfinished" in overloaded.summary[1]
-    assert "unfinished" not in str(spn.compare(DESK, params={"agents": 8}, **options).summary)
+def test_a_requirement_over_a_horizon_counts_the_unfinished_jobs():
+    """Each job takes 10 s, so none finishes within the horizon, and none within 8 s."""
+    model = spn.parse("""place p  timed arrive : -> p ~ exp(rate = 1/s)
+        timed serve : p -> ~ det(10 s) servers inf  measure stay = sojourn(p)""")
+    for condition, meets in {
+        "stay <= 8 s": False,
+        "quantile(0.9, time from arrive to serve) <= 11 s": True,
+        "P(time from arrive to serve <= 8 s) >= 0.1": False,
+    }.items():
+        assert spn.compare(model, require=condition, horizon=5, seed=1)[0].meets is meets
 
 
 def test_a_crossing_is_a_triple():
@@ -277,7 +281,7 @@ def test_a_wait_that_is_seldom_seen_plainly_meets_its_limit():
 def test_a_run_without_an_estimate_decides_nothing():
     model = single_server("det(10 s)")
     condition = "P(time from arrive to serve <= 20 s) >= 0.1"
-    table = spn.compare(model, require=condition, horizon=5, replications=100)
+    table = spn.compare(model, require=condition, horizon=1e-9, replications=100)
     assert table[0].meets is None
 
 

@@ -68,6 +68,10 @@ FEATURES = [
     ("weight", {"i": "weight 3"}, ALL),
     ("weight", {"i": "weight 1 + #g"}, f"{MARKOV} pnpro"),
     ("weight", {**TIE, "t": "weight 3"}, ""),
+    ("timer", {"tokens": 3, "arcs": "a or b -> c", "t": "servers 2"}, ""),
+    ("timer", {**ERLANG, "t": "servers 1", "declarations": "timed x : h -> g ~ clock of t"}, ""),
+    ("timer", {"t": "servers inf", "declarations": "timed x : h -> g ~ clock of t"}, ALL),
+    ("kept_in", {**ERLANG, "t": "memory resume in b"}, ""),
     ("transfer", {"declarations": "link l(capacity = 2)", "t": "over l"}, ""),
 ]
 

@@ -471,9 +471,10 @@ def test_notes_on_a_horizon() -> None:
     model = parse("""param warmup : time = 30 s  place q  timed a : -> q ~ exp(mean = 1 s)
         timed b : q -> ~ det(warmup) servers inf
         measure delay = E(time from a to b)  measure stay = sojourn(q)  measure n = E(#q)""")
-    first, second = simulate(model, horizon=120, warmup=10, seed=1, n_jobs=1).warnings()
-    assert "not the model's parameter warmup" in first
-    assert second.startswith("delay and stay: over a horizon")
+    result = simulate(model, horizon=120, warmup=10, seed=1, n_jobs=1)
+    (note,) = result.warnings()
+    assert "not the model's parameter warmup" in note
+    assert result["delay"] == result["stay"] == pytest.approx(30)
 
 
 def test_stopping_rule_must_be_a_function() -> None:

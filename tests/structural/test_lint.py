@@ -217,14 +217,17 @@ def test_a_cancellation_is_not_concurrent_with_what_it_cancels() -> None:
 @pytest.mark.parametrize(
     ("finish", "give_up", "codes"),
     [
-        ("det(1 s) servers 1", "servers inf", ["W0310"]),
+        ("det(1 s) servers 1", "servers inf", ["W0314"]),
+        ("det(1 s) servers 1 memory restart", "servers inf", []),
+        ("det(1 s) servers 1 memory resume", "servers inf", []),
+        ("det(1 s) servers 2", "servers inf", []),
         ("det(1 s) servers 2", "servers 2", ["W0310", "W0310"]),
         ("det(1 s) servers 1", "servers inf resets finish", []),
         ("exp(mean = 1 s) servers 1", "servers inf", []),
         ("det(1 s) servers inf", "servers inf", []),
     ],
 )
-def test_a_timeout_during_service_leaves_its_clock_to_the_next_job(
+def test_a_timeout_during_service_is_reported_if_the_service_may_go_on(
     finish: str, give_up: str, codes: list[str]
 ) -> None:
     text = f"""place queue order fifo  timed arrive : -> queue ~ exp(rate = 1/s)
@@ -232,8 +235,8 @@ def test_a_timeout_during_service_leaves_its_clock_to_the_next_job(
     assert [code for code, _ in lint_warnings(text)] == codes
 
 
-def test_a_timeout_during_service_is_reported_if_the_servers_are_tokens() -> None:
+def test_a_timeout_during_service_ends_it_if_the_servers_are_tokens() -> None:
     text = """place queue order fifo, agents = 2  timed arrive : -> queue ~ exp(rate = 1/s)
         timed finish : queue, agents -> agents ~ det(1 s) servers inf
         timed give_up : queue -> ~ det(2.5 s) servers inf"""
-    assert lint_warnings(text) == [("W0310", "give_up")]
+    assert lint_warnings(text) == []

@@ -124,6 +124,8 @@ def _proposals(cursor: _Cursor) -> list[Proposal]:
         return inside
     if keyword in TRANSITIONS:
         return _complete_transition(cursor)
+    if keyword == "place" and last.text == "order" and len(cursor.before) > 2:
+        return _keywords(help.ORDERS)
     return _COMPLETERS.get(keyword, _expression)(cursor)
 
 
@@ -134,18 +136,24 @@ def _complete_transition(cursor: _Cursor) -> list[Proposal]:
         return _names(cursor, Space.TRANSITION) if cursor.keyword == "join" else []
     clause = next((w for w in reversed(words) if w in AFTER_ARCS or w in (":", "->", "~")), "")
     outermost = cursor.depth() == 0
+    if words[-2:] == ["clock", "of"]:
+        return _names(cursor, Space.TRANSITION)
+    if clause == "memory" and last in ("in", ","):
+        return _names(cursor, Space.PLACE)
     if outermost and cursor.complete and clause not in (":",):
-        return _clauses(cursor, clause) + (
-            [] if clause == "->" and cursor.keyword == "timed" else _keywords(help.STATEMENTS)
+        kept_in = _timer_words("in") if clause == "memory" and last in ("resume", "repeat") else []
+        return (
+            kept_in
+            + _clauses(cursor, clause)
+            + ([] if clause == "->" and cursor.keyword == "timed" else _keywords(help.STATEMENTS))
         )
     match clause:
         case ":":
-            flush = [] if cursor.complete else _keywords({"flush": help.CLAUSES["flush"]})
-            return [] if cursor.complete else _names(cursor, Space.PLACE) + flush + _values(cursor)
+            return _inputs(cursor)
         case "->":
             return _names(cursor, Space.PLACE) + _values(cursor)
         case "~" if last == "~":
-            return _distributions(cursor)
+            return _distributions(cursor) + _timer_words("clock of")
         case "~":
             return _values(cursor) + _distributions(cursor)
         case "over":
@@ -157,6 +165,22 @@ def _complete_transition(cursor: _Cursor) -> list[Proposal]:
         case "servers":
             return _keywords({"inf": "one clock for every enabling"}) + _values(cursor)
     return _values(cursor)
+
+
+def _inputs(cursor: _Cursor) -> list[Proposal]:
+    may_choose = cursor.keyword == "timed" and cursor.depth() == 0
+    if cursor.last.text == "any":
+        return _names(cursor, Space.PLACE)
+    if cursor.complete:
+        return _timer_words("or") if may_choose else []
+    words = _keywords({"flush": help.CLAUSES["flush"]}) + (
+        _timer_words("any") if may_choose else []
+    )
+    return _names(cursor, Space.PLACE) + words + _values(cursor)
+
+
+def _timer_words(word: str) -> list[Proposal]:
+    return _keywords({word: help.TIMERS[word]})
 
 
 def _clauses(cursor: _Cursor, clause: str) -> list[Proposal]:
@@ -197,6 +221,7 @@ def _inside_call(cursor: _Cursor, function: str) -> list[Proposal] | None:
             waiting = {
                 "time until": "until a condition holds for the first time",
                 "time from": "from one transition to another",
+                "longest time from": "the longest such time within a horizon",
             }
             return [*_keywords(waiting), *_markings(cursor), *_values(cursor)]
         case name if name in help.DISTRIBUTIONS and cursor.keyword in ("dist", *TRANSITIONS):

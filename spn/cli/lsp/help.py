@@ -36,17 +36,28 @@ CLAUSES = {
     "weight": "relative firing probability among competing transitions of equal priority",
     "resets": "firing discards the clocks of these timed transitions",
     "servers": "how many clocks may run: a number, or inf",
-    "memory": "preemption policy: restart, resume or repeat",
+    "memory": "preemption policy: restart, resume or repeat; `resume in p` keeps a token's clock in p",
     "speed": "the rate at which clocks run, evaluated in every marking",
     "scaled": "a factor on the work, read when it is drawn",
     "over": "a transfer over these links; in a measure, the interval to average over",
     "share": "weight of a transfer on its links",
     "cap": "largest rate of a transfer",
     "latency": "delay before a transfer",
-    "order": "which tokens leave a place first: fifo (the oldest) or random",
+    "order": "which tokens leave a place first: fifo (the oldest), lifo (the newest) or random",
     "flush": "an input arc that removes all tokens",
     "capacity": "of a place: disables every transition whose firing would exceed it; of a link: "
     "its rate",
+}
+TIMERS = {
+    "any": "one token from any place of an array: `any request[*]`; its clock follows it among them",
+    "or": "one token from either place; its clock follows it between them",
+    "clock of": "shares the clocks, distribution, servers and memory of another transition",
+    "in": "the places in which a token keeps its suspended clock",
+}
+ORDERS = {
+    "fifo": "the oldest token leaves first",
+    "lifo": "the newest token leaves first",
+    "random": "a random token leaves",
 }
 MEMORIES = {
     "restart": "a preempted clock is resampled",

@@ -11,6 +11,8 @@ from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net.model import ArcKind, Place, Timed, Transition
+from spn.core.net.names import get_statement, list_statements, name_arrays
+from spn.core.net.timers import index_arms
 from spn.core.source import Span
 from spn.lang.source.write import decimal, write
 from spn.lang.syntax import ast
@@ -130,11 +132,11 @@ def _place(name: str, model: Model) -> list[str]:
         ("emptied by", (ArcKind.INPUT, ArcKind.FLUSH)),
         ("read by", (ArcKind.TEST, ArcKind.INHIBITOR)),
     ):
-        names = [
+        names = list_statements(
             t.name
             for t in model.net.transitions
             if any(a.place == place.name and a.kind in kinds for a in t.arcs)
-        ]
+        )
         if names:
             facts.append(f"{word} {list_first(names, 8)}")
     return ["  \n".join(facts + _invariants(place, model))]
@@ -158,13 +160,12 @@ def _invariants(place: Place, model: Model) -> list[str]:
 
 def _transition(name: str, model: Model) -> list[str]:
     transitions: list[Transition] = [
-        t for t in model.net.unfold().transitions if _matches_name(t.name, name)
+        t for t in model.net.unfold().transitions if _matches_name(get_statement(t.name), name)
     ]
     if not transitions:
         return []
-    many = (
-        f"{count(len(transitions), 'transition')}; of the first: " if len(transitions) > 1 else ""
-    )
+    n_copies = len(list_statements(t.name for t in transitions))
+    many = f"{count(n_copies, 'transition')}; of the first: " if n_copies > 1 else ""
     first = transitions[0]
     if not isinstance(first, Timed):
         return [f"{many}priority {first.priority}"]
@@ -176,4 +177,9 @@ def _transition(name: str, model: Model) -> list[str]:
         f"distribution: {first.distribution.describe()}, mean {first.distribution.mean():.6g}"
         f"{unit}{over}"
     )
-    return [f"{many}{distribution}  \nservers: {first.servers}, memory: {first.memory}"]
+    text = f"{many}{distribution}  \nservers: {first.servers}, memory: {first.memory}"
+    if timer := index_arms(model.net).get(first.name):
+        text += (
+            f"  \neach clock of {timer.name} stays with its token in {name_arrays(timer.places)}"
+        )
+    return [text]

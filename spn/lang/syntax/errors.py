@@ -1215,6 +1215,7 @@ _TERMINAL_NAMES = {
     "TIME_UNTIL": "`time until`",
     "TIME_FROM": "`time from`",
     "MEASURED": "P(…)",
+    "CLOCK_OF": "`clock of`",
     "LBRACE": "{",
     "RBRACE": "}",
     "DOT": ".",

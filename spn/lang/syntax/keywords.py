@@ -65,6 +65,7 @@ CONTEXTUAL = (
             "from",
             "to",
             "longest",
+            "any",
             "clock",
             "of",
         }

@@ -166,7 +166,7 @@ class TokenDelayEstimation(Estimation):
                 AnalysisError,
                 "E0628",
                 f"{self._first_delay().describe()} has no long-run value",
-                help="give a horizon, such as --horizon 8h for the longest of a working day",
+                help="give a horizon, such as 8 h for the longest of a working day",
                 span=self._first_delay().span,
             )
         if options.replications is not None or options.warmup is not None:

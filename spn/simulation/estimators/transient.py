@@ -34,6 +34,8 @@ from spn.core.measure import (
     Throughput,
     accumulated_reward,
     atoms,
+    follows_gradients,
+    list_atoms,
     ratio,
 )
 from spn.core.model import Model
@@ -86,8 +88,11 @@ def _atom_kind(atom: Node) -> MeasureKind:
 def split_by_kind(model: Model) -> dict[MeasureKind, Model]:
     """Split a model by kind of measure. Constants join the first kind."""
     groups: dict[MeasureKind, list[Measure]] = {}
+    follows_jobs = JOBS in map(_atom_kind, list_atoms(model.measures))
     for m in model.measures:
         first = next(iter((*measure_kinds(m.body), *groups, LONG_RUN)))
+        if first == LONG_RUN and follows_jobs and not follows_gradients(m):
+            first = JOBS
         groups.setdefault(first, []).append(m)
     return {kind: replace(model, measures=tuple(measures)) for kind, measures in groups.items()}
 

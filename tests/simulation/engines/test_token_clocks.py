@@ -169,10 +169,10 @@ def test_order_is_written_or_reported_by_exports(tmp_path):
     builder = spn.NetBuilder()
     builder.place("p", 3, capacity=4, order="fifo")
     assert builder.build().places == spn.parse("place p = 3 capacity 4 order fifo").net.places
-    with pytest.raises(spn.SpnError, match="fifo or random"):
-        builder.place("q", order="lifo")
-    with pytest.raises(spn.SpnError, match="fifo or random"):
-        spn.parse("place q order lifo")
+    with pytest.raises(spn.SpnError, match="fifo, lifo or random"):
+        builder.place("q", order="stack")
+    with pytest.raises(spn.SpnError, match="fifo, lifo or random"):
+        spn.parse("place q order stack")
     model = clients(SERVER, 3, "erlang(k = 2, mean = 1)", "order fifo")
     spn.export(model, tmp_path / "net.spn")
     assert spn.load(tmp_path / "net.spn").net.places == model.net.places

@@ -248,7 +248,11 @@ AMBIGUOUS = {
     ),
     "overflow": (read_net("overflow"), "arrive to serve", "which job it takes"),
     "rate of reneging": (read_net("rate_reneging"), "arrive to serve", "as if any job could leave"),
-    "random caller": (read_net("calls_random"), "call to answer", "a random clock of hang_up"),
+    "any caller": (
+        read_net("calls_random").replace(" order random", ""),
+        "call to answer",
+        "a random clock of hang_up",
+    ),
     "failing servers": (
         f"""place door, up = 2  {ARRIVE}  timed crash : flush door -> ~ exp(mean = 1 h)
         timed leave : door, up -> up ~ det(1 s) servers inf
