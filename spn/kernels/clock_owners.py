@@ -56,6 +56,9 @@ def update_token_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> v
     arm = find_arm(sim, t)
     if arm >= 0:  # The timer is updated once all its arms know their room.
         sim.arms[arm].room = count
+        if sim.transitions[t].reset:
+            sim.transitions[t].reset = False
+            sim.timers[sim.net.timer_places[arm].timer].reset = True
         touch_timer(sim, arm)
         return
     state = sim.transitions + t

@@ -29,6 +29,10 @@ def satisfies(marking: pointer[int64_t], condition: pointer[Condition]) -> bint:
 def enabling_degree(context: pointer[Context], transition: pointer[Transition]) -> int64_t:
     """Return the enabling degree, or -1 if a guard or multiplicity is undefined."""
     if transition.guard >= 0:
+        if transition.guard_is_defined:  # A condition is much cheaper, and often fails.
+            for i in range(transition.conditions.begin, transition.conditions.end):
+                if not satisfies(context.marking, context.net.conditions + i):
+                    return 0
         guard = execute(context, transition.guard, context.stack)
         if guard == 0.0 or isnan(guard):
             return 0 if guard == 0.0 else -1

@@ -69,10 +69,13 @@ cdef struct TimerState:
     int64_t turns  # given out so far
     int64_t updates
     int64_t valid_from  # Clocks that were suspended in earlier updates have been reset.
+    bint reset  # its clocks end in the next tangible marking
 
 cdef struct ArmState:
     Index offset  # of the heap of its waiting tokens, in bytes into Simulation.pool
     int capacity, n_waiting
+    int n_running  # after the last update
+    bint is_touched  # its room, tokens or clocks have changed since the last update
     int64_t room  # the clocks that its arcs and guard allow
     int64_t n_called  # tokens whose clocks start at the end of this update
     int64_t last_turn  # at least that of each running clock

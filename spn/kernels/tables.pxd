@@ -105,6 +105,7 @@ cdef struct Transition:  # At 256 bytes it is indexed by a shift. A larger one c
     double latency  # ticks
     Quantity speed
     char can_tie  # some values of its work have a positive probability
+    char guard_is_defined  # in every marking, so that it need not be evaluated first
     # rarely used
     int interrupter  # if it takes from contested places, or moves tokens that own clocks
     int n_private  # conditions on unshared places

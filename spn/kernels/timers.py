@@ -122,7 +122,8 @@ def reserve_waiting(sim: pointer[Simulation], arm: Index) -> bint:
 @nogil
 @exceptval(check=False)
 def touch_timer(sim: pointer[Simulation], place: Index) -> void:
-    """Have a timer updated in the next tangible marking."""
+    """Have a timer updated in the next tangible marking, because one of its places has changed."""
+    sim.arms[place].is_touched = True
     mark_stale(address(sim.stale_timers), sim.net.timer_places[place].timer)
 
 
@@ -165,10 +166,10 @@ def hand_over(sim: pointer[Simulation], handover: pointer[Handover]) -> void:
     """Let tickets follow the tokens that the last firing has moved."""
     source: Index = handover.source
     target: Index = handover.target
-    touch_timer(sim, max(source, target))
     n_moved: Index = 0
     arrived: Index = 1  # the position of the first token in the target that has no ticket
     if target >= 0:
+        touch_timer(sim, target)
         tokens = sim.token_lists + sim.net.timer_places[target].token_place
         arrived = tokens.n_present + 1
         while arrived > 1:
@@ -182,6 +183,7 @@ def hand_over(sim: pointer[Simulation], handover: pointer[Handover]) -> void:
         if not handover.starts_again:
             n_moved = tokens.n_present + 1 - arrived
     if source >= 0:
+        touch_timer(sim, source)
         tokens = sim.token_lists + sim.net.timer_places[source].token_place
         for position in range(tokens.n_present + tokens.n_departed, tokens.n_present, -1):
             token = token_row(sim, tokens, position).listed
@@ -288,18 +290,23 @@ def update_timers(sim: pointer[Simulation]) -> void:
 @exceptval(check=False)
 def update_timer(sim: pointer[Simulation], timer: pointer[Timer]) -> void:
     """Run the clocks of the first tokens whose arms have room, one for each server."""
+    if sim.timers[timer - sim.net.timers].reset:
+        reset_timer(sim, timer)
     n_free: int64_t = timer.servers
+    n_waiting: Index = 0
     for arm in range(timer.arms.begin, timer.arms.end):
-        if sim.transitions[sim.net.timer_places[arm].arm].reset:
-            reset_timer(sim, timer)
-    for arm in range(timer.arms.begin, timer.arms.end):
-        t = sim.net.timer_places[arm].arm
-        if count_running(sim, t) > sim.arms[arm].room:
-            limit_arm(sim, arm, sim.arms[arm].room)
-        n_free -= count_running(sim, t)
+        state = sim.arms + arm
+        if state.is_touched:
+            t = sim.net.timer_places[arm].arm
+            if count_running(sim, t) > state.room:
+                limit_arm(sim, arm, state.room)
+            state.n_running = count_running(sim, t)
+        n_free -= state.n_running
+        n_waiting += state.n_waiting
     # All clocks stop before any starts, so that the order of the clocks is that of the reference.
     sim.calls.size = 0
-    while sim.status == Status.RUNNING:
+    while n_waiting > 0 and sim.status == Status.RUNNING:
+        n_waiting -= 1  # A token that is preempted now is not called again.
         first = find_first_waiting(sim, timer)
         if first < 0:
             break
@@ -312,16 +319,20 @@ def update_timer(sim: pointer[Simulation], timer: pointer[Timer]) -> void:
             break
         heap_discard(waiting_of(sim, first), head.item)
         sim.arms[first].n_called += 1
+        sim.arms[first].is_touched = True
         call: Call = Call(first, head.item)
         if not append_bytes(address(sim.calls), address(call), sizeof(Call)):
             sim.status = Status.OUT_OF_MEMORY
     for call in cast(pointer[Call], sim.calls.data)[: sim.calls.size // sizeof(Call)]:
         run_ticket(sim, timer, call.place, call.token)
     for arm in range(timer.arms.begin, timer.arms.end):
-        t = sim.net.timer_places[arm].arm
-        set_integrand(address(sim.transitions[t].clocks), count_running(sim, t), sim.state.time)
-        if sim.transitions[t].changed:
-            schedule_transition(sim, t)
+        if sim.arms[arm].is_touched:
+            sim.arms[arm].is_touched = False
+            t = sim.net.timer_places[arm].arm
+            sim.arms[arm].n_running = count_running(sim, t)
+            set_integrand(address(sim.transitions[t].clocks), count_running(sim, t), sim.state.time)
+            if sim.transitions[t].changed:
+                schedule_transition(sim, t)
 
 
 @cfunc
@@ -331,9 +342,10 @@ def reset_timer(sim: pointer[Simulation], timer: pointer[Timer]) -> void:
     """End all clocks of a timer. Its tokens keep their turns."""
     for arm in range(timer.arms.begin, timer.arms.end):
         limit_arm(sim, arm, 0)
-        sim.transitions[sim.net.timer_places[arm].arm].reset = False
+        sim.arms[arm].is_touched = True
         sim.transitions[sim.net.timer_places[arm].arm].n_suspended = 0
     state = sim.timers + (timer - sim.net.timers)
+    state.reset = False
     state.valid_from = state.updates + 1
 
 
@@ -412,6 +424,7 @@ def find_last_running(sim: pointer[Simulation], arm: Index) -> Index:
 def preempt_last(sim: pointer[Simulation], arm: Index) -> void:
     """Let the last token whose clock runs in an arm wait."""
     token = find_last_running(sim, arm)
+    sim.arms[arm].is_touched = True
     pause_ticket(sim, arm, token, False)
     let_wait(sim, arm, token)
 

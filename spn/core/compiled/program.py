@@ -59,6 +59,7 @@ _UNARY = {
     Function.LN: Op.LN,
     Function.EXP: Op.EXP,
 }
+_PARTIAL = frozenset({Op.DIV, Op.IDIV, Op.MOD, Op.POW, Op.SQRT, Op.LN, Op.EXP})
 _PUSHES = frozenset({Op.CONSTANT, Op.PLACE, Op.CALL})
 _POPS = frozenset(range(Op.ADD, Op.MAX + 1)) | {Op.JUMP_IF_ZERO}
 
@@ -78,6 +79,7 @@ class Programs:
         self.places = places
         self.indices: dict[Code, int] = {}
         self.depths: list[int] = []
+        self._is_defined: list[bool] = []
         self._compiled: dict[int, tuple[Node, int]] = {}  # by id; holding the node keeps it unique
 
     def add(self, node: Node) -> int:
@@ -85,6 +87,10 @@ class Programs:
         if id(node) not in self._compiled:
             self._compiled[id(node)] = node, self._intern(_unscale(_compile_node(fold(node), self)))
         return self._compiled[id(node)][1]
+
+    def is_defined(self, program: int) -> bool:
+        """Return whether a program has only operations that are defined for all operands."""
+        return self._is_defined[program]
 
     def operand(self, node: Node) -> Scaled:
         """Compile a subexpression."""
@@ -106,6 +112,12 @@ class Programs:
                 depth = max(depth, height + (self.depths[int(operand)] if op is Op.CALL else 0))
             self.indices[code] = len(self.depths)
             self.depths.append(depth)
+            self._is_defined.append(
+                all(
+                    self._is_defined[int(x)] if op is Op.CALL else op not in _PARTIAL and math.isfinite(x)
+                    for op, x in code
+                )
+            )
         return self.indices[code]
 
 

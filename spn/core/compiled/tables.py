@@ -189,8 +189,10 @@ class Tables:
         budget.check()
         changes = self._changes[i]
         weight = self._quantity(t.weight)
+        guard = -1 if t.guard is None else self._programs.add(t.guard)
         record = DEFAULTS | {
-            "guard": -1 if t.guard is None else self._programs.add(t.guard),
+            "guard": guard,
+            "guard_is_defined": guard >= 0 and self._programs.is_defined(guard),
             "variable_enabling": self._conditions[i] is None,
             "variable_effect": None in changes.values(),
             "weight": weight,
