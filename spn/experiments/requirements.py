@@ -344,10 +344,8 @@ def _list_plausible(measure: Measure, result: Result, model: Model) -> list[Esti
         # No run shows whether a queue at load 1 would settle in the end. Its waits are, however,
         # between those so far and those of a queue that grows for ever.
         return [Estimate(value=x) for x in (reached, limit) if not math.isnan(x)] or [estimate]
-    has_few_episodes = any(
-        note.kind is NoteKind.UNRELIABLE_INTERVAL and measure.name in note.measures
-        for note in result.notes
-    )
+    doubts = {note.kind for note in result.notes if measure.name in note.measures}
+    has_few_episodes = NoteKind.UNRELIABLE_INTERVAL in doubts and NoteKind.STORM not in doubts
     # The mean time until an event may be infinite without any other sign of it.
     if has_few_episodes and not any(isinstance(atom, Passage) for atom in atoms(body)):
         values = [estimate.value, estimate.low, estimate.high, estimate.value * ROUGH_FACTOR]

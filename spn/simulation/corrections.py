@@ -28,7 +28,9 @@ from spn.core.net.model import INPUT, find_arc_places
 from spn.core.result import Result
 from spn.core.version import __version__
 from spn.routes.jobs.delays import find_quorum_measures
+from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.convergence.one_way import has_one_way_change
+from spn.simulation.estimators.convergence.storms import find_feedback_queues
 from spn.structural.token_identity import list_essential_timers
 
 
@@ -62,12 +64,22 @@ def _follows_tokens_or_queues(model: Model, result: Result) -> bool:
     )
 
 
-def _may_have_drifted(model: Model, result: Result) -> bool:
+def _is_simulated_long_run(model: Model, result: Result) -> bool:
     if result.seed is None or (result.provenance and result.provenance.options.get("horizon")):
         return False
-    if all(isinstance(atom, Horizon | Passage) for atom in list_atoms(model.measures)):
-        return False
-    return result.details.get("batches") == 0 or has_one_way_change(model.net)
+    return not all(isinstance(atom, Horizon | Passage) for atom in list_atoms(model.measures))
+
+
+def _may_have_drifted(model: Model, result: Result) -> bool:
+    return _is_simulated_long_run(model, result) and (
+        result.details.get("batches") == 0 or has_one_way_change(model.net)
+    )
+
+
+def _may_precede_storm(model: Model, result: Result) -> bool:
+    return _is_simulated_long_run(model, result) and bool(
+        find_feedback_queues(NetFacts(model.net.unfold(), (), precision=0.0))
+    )
 
 
 CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
@@ -101,6 +113,7 @@ CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
         ),
         needs_horizon=True,
     ),
+    NewCheck("the calm before a storm could pass for the long run", _may_precede_storm),
 )
 
 

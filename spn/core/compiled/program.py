@@ -114,7 +114,9 @@ class Programs:
             self.depths.append(depth)
             self._is_defined.append(
                 all(
-                    self._is_defined[int(x)] if op is Op.CALL else op not in _PARTIAL and math.isfinite(x)
+                    self._is_defined[int(x)]
+                    if op is Op.CALL
+                    else op not in _PARTIAL and math.isfinite(x)
                     for op, x in code
                 )
             )

@@ -77,6 +77,7 @@ from spn.simulation.estimators.batch_means import (
 from spn.simulation.estimators.convergence.facts import RULE_OF_THREE, NetFacts, Problem, Severity
 from spn.simulation.estimators.convergence.one_way import OneWayCheck
 from spn.simulation.estimators.convergence.rules import check_long_runs, check_replications
+from spn.simulation.estimators.convergence.storms import StormCheck
 from spn.simulation.estimators.convergence.tails import UnseenWaiting
 from spn.simulation.estimators.intervals import Interval, measure_function, unobserved_rate_bound
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
@@ -261,6 +262,10 @@ class Estimation:
     @cached_property
     def _one_way(self) -> OneWayCheck:
         return OneWayCheck(self.facts)
+
+    @cached_property
+    def _storms(self) -> StormCheck:
+        return StormCheck(self.facts)
 
     def result(self) -> Result:
         """Simulate until the stopping rule or a limit applies, and return the estimates."""
@@ -598,6 +603,7 @@ class Estimation:
     def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
         """Apply the convergence rules to the long runs of each recurrent class."""
         for runs in sample.activity:
+            yield from self._storms.find_problems(runs)
             yield from check_long_runs(self.facts, runs)
             yield from self._one_way.find_problems(runs, self.functions, disagree=sample.disagree)
 

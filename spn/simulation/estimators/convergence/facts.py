@@ -61,6 +61,7 @@ RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none
 # precaution. This is a judgement: a larger value keeps the user of an overloaded queue waiting, and
 # a smaller one mistakes more slow transients for the lack of a steady state.
 LONG_RUN = 4_000_000
+PATIENCE = 8_000_000  # firings, about a second, for which runs await what a trial has shown
 LONG_QUEUE = 10**6  # tokens; more than any threshold in a measure such as E(max(#queue - 4, 0))
 INDICES = re.compile(r"\[.*?\]")
 RUN_LONGER = "allow a longer run, or set a horizon"

@@ -32,6 +32,7 @@ from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,
+    PATIENCE,
     RUN_LONGER,
     NetFacts,
     Problem,
@@ -53,7 +54,6 @@ FADING = 0.5  # of its mean rate; a transition that is slower after the warm-up 
 ALGEBRA_SECONDS = 0.1  # nominal; enough for some thousands of transitions
 # Standard errors of the slope of a measure against a level. A false alarm only doubles the run.
 MIN_SLOPE_SCORE = 3.0
-PATIENCE = 8_000_000  # firings of all runs, about a second, in which one that has never fired is waited for
 MAX_WAITING = 8  # families of such transitions that are examined
 PILOT_FIRINGS = 50_000  # in each half of the run of `has_one_way_change`
 MAX_PILOT_TRANSITIONS = 500  # In a larger net, most transitions would look rare in that run.

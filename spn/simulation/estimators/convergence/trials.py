@@ -111,10 +111,15 @@ def _can_fire(
     return False
 
 
-def start_run(net: Net, seed: int) -> Engine:
-    """Start a run of a net without rewards or limits."""
+def compile_net(net: Net, seed: int = 0) -> Simulator:
+    """Prepare runs of a net without rewards or limits."""
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-    return Simulator(net, [], seed, control).trajectory(0)
+    return Simulator(net, [], seed, control)
+
+
+def start_run(net: Net, seed: int) -> Engine:
+    """Start one such run."""
+    return compile_net(net, seed).trajectory(0)
 
 
 def _with_speeds(net: Net, favours: Floats) -> Net:
