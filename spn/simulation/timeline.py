@@ -12,6 +12,7 @@ The run is the first replication of an event-queue simulation with the same seed
 from __future__ import annotations
 
 import gzip
+import itertools
 import json
 import math
 from bisect import bisect_right, insort
@@ -25,12 +26,14 @@ import orjson
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
+from spn.core.distributions.random import Random
 from spn.core.errors import AnalysisError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import constant, places_of
 from spn.core.files import StrPath
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
+from spn.core.net.arms import group_alternatives
 from spn.core.net.interruptions import list_interruptions
 from spn.core.net.model import (
     Memory,
@@ -40,14 +43,18 @@ from spn.core.net.model import (
     index_timed_transitions,
     transition_index,
 )
+from spn.core.net.names import list_statements
 from spn.core.net.semantics import count_supplied_clocks, fire, rules, running_clocks
+from spn.core.net.timers import find_timers, group_declared_arms
 from spn.core.net.token_clocks import list_renewals
 from spn.core.output_kinds import OutputKind
 from spn.core.outputs import create_output
-from spn.simulation.common_random_numbers import synchronised_trajectory
+from spn.simulation.common_random_numbers import choice_words, synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import StopReason
+from spn.simulation.engines.reference import Trajectory
+from spn.simulation.engines.state import TransitionClocks
 from spn.simulation.history import Written, validate_run
 from spn.simulation.streams import Simulator, generator
 from spn.traces.classify import SENT, SIMULATED, TIMELINE
@@ -80,14 +87,16 @@ class Tracks:
         self._first_threads: dict[tuple[str, str], int] = {}
         self.new: list[Event] = []
         owner = {t: i.name for i in net.instances for t in i.transitions}
+        self.statements = {arm: x for x, arms in group_alternatives(net).items() for arm in arms}
         for t in net.transitions:
-            name = t.name.removeprefix(f"{owner[t.name]}.") if t.name in owner else t.name
+            full = self.statements.get(t.name, t.name)
+            name = full.removeprefix(f"{owner[t.name]}.") if t.name in owner else full
             if isinstance(t, Timed) and t.transfer is not None:
                 self.of[t.name] = f"link {t.transfer.links[0]}", "transfers", name
             elif t.name in owner:
                 self.of[t.name] = owner[t.name], "operations", name
             else:
-                self.of[t.name] = model, t.name, name
+                self.of[t.name] = model, name, name
         for process in dict.fromkeys(
             [*owner.values(), *(process for process, _, _ in self.of.values())]
         ):
@@ -155,7 +164,8 @@ class Recording(CompiledTrajectory):
         transition = self.compiled.net.transitions[t]
         start, cause = self._origins[origin] if isinstance(transition, Timed) else (now, None)
         process, track, name = self.tracks.of[transition.name]
-        arguments: Event = {"transition": transition.name, "step": self.step}
+        statement = self.tracks.statements.get(transition.name, transition.name)
+        arguments: Event = {"transition": statement, "step": self.step}
         category = SIMULATED
         if isinstance(transition, Timed) and transition.transfer is not None:
             arguments |= {
@@ -286,15 +296,87 @@ class ActivePeriod(NamedTuple):
 
 
 def record_clocks(
-    net: Net, seed: int, firings: int, aliases: Mapping[str, str], warmup: int = 0
+    net: Net,
+    seed: int,
+    firings: int,
+    aliases: Mapping[str, str],
+    warmup: int = 0,
+    horizon: float = math.inf,
 ) -> Iterator[ActivePeriod]:
     """Simulate with common random numbers, and yield the clocks that last for some time.
 
     Clocks that still run after `firings` end there. `aliases` renames shared draws. The first
     `warmup` firings are skipped: time 0 is at their end, and clocks that run then start there.
+    The run may also end at any time after `horizon`. All clocks of an ``or`` are those of its first
+    arm.
     """
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=warmup + firings)
-    engine = synchronised_trajectory(Simulator(net, (), seed, control).compiled, (seed, 0), aliases)
+    compiled = Simulator(net, (), seed, control).compiled
+    if group_declared_arms(net) or find_timers(net):
+        return _ClockFollower(compiled, seed, aliases).record(warmup, firings, horizon)
+    return _count_clocks(
+        net, synchronised_trajectory(compiled, (seed, 0), aliases), warmup, firings
+    )
+
+
+class _ClockFollower(Trajectory):
+    """Follows single clocks, since a marking does not say which clocks of a timer run.
+
+    Of the common random numbers, it has only the shared draws.
+    """
+
+    def __init__(self, compiled: CompiledNet, seed: int, aliases: Mapping[str, str]) -> None:
+        super().__init__(compiled, (), generator(seed, 0))
+        for name in compiled.clockwork.joint:
+            words = choice_words((seed, 0), f"row {aliases.get(name, name)}")
+            self.row_streams[name] = Random(words)
+        self._serials = itertools.count()
+
+    def _start_work(self, s: TransitionClocks, work: float, number: int, token: int) -> None:  # noqa: ARG002
+        # A clock keeps its number in other arms, so no other transition may use the same.
+        super()._start_work(s, work, next(self._serials), token)
+
+    def record(self, warmup: int, firings: int, horizon: float) -> Iterator[ActivePeriod]:
+        """See :func:`record_clocks`."""
+        self.run(warmup, math.inf)
+        zero = self.time
+        groups = group_alternatives(self.compiled.net).values()
+        firsts = {arm: arms[0] for arms in groups for arm in arms}
+        starts: dict[tuple[str, int], float] = {}  # by transition and clock
+        for left in range(firings, -1, -1):
+            now = self.time - zero
+            running = {
+                (firsts.get(s.transition.name, s.transition.name), clock.number): now
+                for s in self.stations.values()
+                for clock in s.running
+            }
+            if stopped := [key for key in starts if key not in running]:
+                spared = self._find_spared()
+                for name, number in stopped:
+                    if (start := starts.pop((name, number))) < now:
+                        yield ActivePeriod(name, start, now, number not in spared)
+            starts = running | starts
+            if not left or now > horizon or self.run(1, math.inf) is StopReason.STILL:
+                break
+        yield from (ActivePeriod(name, x, now) for (name, _), x in starts.items() if x < now)
+
+    def _find_spared(self) -> set[int]:
+        """Return the clocks whose work is not lost: the one that expired, and those that go on."""
+        numbers = {self.expired.number} if self.expired else set()
+        for s in self.stations.values():
+            numbers.update(clock.number for clock in s.running)
+            if s.transition.memory is Memory.RESUME:
+                numbers.update(clock.number for clock in (*s.suspended, *s.held.values()))
+        for line in self.lines:
+            if line.timer.first.memory is Memory.RESUME:
+                numbers.update(ticket.kept.number for ticket in line.tickets if ticket.kept)
+        return numbers
+
+
+def _count_clocks(
+    net: Net, engine: CompiledTrajectory, warmup: int, firings: int
+) -> Iterator[ActivePeriod]:
+    """Infer the clocks of a net without timers from the markings of a run."""
     engine.run(warmup, math.inf)  # The log starts in a tangible marking.
     engine.take_log()
     skipped = engine.firings
@@ -368,13 +450,16 @@ def step_transitions(model: Model, name: str | None) -> tuple[str, ...]:
     }
     if name is None:
         return next(iter(throughputs.values()), model.net.roles.step)
+    arms = group_alternatives(model.net)
     transitions = [t.name for t in model.net.transitions]
     if name in throughputs:
         return throughputs[name]
     if name in transitions:
         return (name,)
+    if name in arms:
+        return tuple(arms[name])
     help = (
-        suggest_closest(name, [*throughputs, *transitions])
+        suggest_closest(name, [*throughputs, *list_statements(transitions)])
         or f"name a transition, or a measure of throughputs{_format_names(throughputs)}"
     )
     raise make_error(
@@ -477,7 +562,8 @@ def write_timeline(
         simulator.compiled, generator(seed, 0), tracks, (number[name] for name in steps)
     )
     engine.check = control.check
-    about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
+    named = list(dict.fromkeys(tracks.statements.get(name, name) for name in steps))
+    about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": named}
     failure = None
     with create_output(target, OutputKind.TIMELINE) as draft:
         try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +13,8 @@ from spn.core.figure import NetPoints, Point
 from spn.core.files import StrPath
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, check_overrides
+from spn.core.net.arms import group_alternatives
+from spn.core.net.model import Timed
 from spn.io.loading import ModelSource, load_if_path
 from spn.io.writing import serialize_model
 
@@ -27,6 +30,11 @@ def find_points(model: Model) -> NetPoints:
 
     if sum(len(t.arcs) for t in model.net.transitions) > MAX_ARCS:
         return {}
+    if group_alternatives(model.net):  # Without its timer, each arm has a box of its own.
+        separate = (
+            replace(t, timer="") if isinstance(t, Timed) else t for t in model.net.transitions
+        )
+        model = replace(model, net=replace(model.net, transitions=tuple(separate)))
     try:
         layers = draw(model, unfold=True).scene.layers
     except AnalysisError:

@@ -63,7 +63,7 @@ interface GameData {
   seed: number;
   unitless: boolean;
   places: { name: string; doc: string; initial: number }[];
-  transitions: { name: string; timed: boolean; text: string }[];
+  transitions: { name: string; node: string; timed: boolean; text: string }[];
   measures: { name: string; unit: string; doc: string }[];
   recording: { title: string; frames: Frame[]; ending: string } | null;
   svg?: string;

@@ -45,6 +45,10 @@ LIGHT: Final = Theme(
         "component_edge": "#c4c4c4",
         "link": "#0072b2",
         "link_ground": "#f2f8fc",
+        "timer0": "#c2338f",
+        "timer1": "#1f8fe0",
+        "timer2": "#a67c00",
+        "timer3": "#7a4fd6",
     },
     tokens=("#fff9ea", "#f7bd52", "#d55e00"),
     use=("#eef7f4", "#5cc0a0", "#00694b"),
@@ -65,10 +69,15 @@ DARK: Final = Theme(
         "component_edge": "#454b55",
         "link": "#6cbdf0",
         "link_ground": "#172430",
+        "timer0": "#f07cc4",
+        "timer1": "#56b4e9",
+        "timer2": "#d9b526",
+        "timer3": "#ab8cf5",
     },
     tokens=("#221f1a", "#74460f", "#c45a00"),
     use=("#172a26", "#00755a", "#5fe0b8"),
 )
+TIMER_COLOURS: Final = 4  # the roles timer0, timer1, …
 NAMES: Final = ("light", "dark", "auto")
 
 

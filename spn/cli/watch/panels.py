@@ -25,15 +25,18 @@ from spn.cli.watch.controls import list_controls
 from spn.cli.watch.plots import list_distributions
 from spn.cli.watch.tasks import DiagramOptions, Panel, Report, Revision, Summary, Task
 from spn.core import budget
+from spn.core.arm_measures import cover_arms
 from spn.core.display import ResultBlock
 from spn.core.errors import AnalysisError, DataError, SpnError, make_error, render
 from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Tokens
+from spn.core.expr.symbols import add_all
 from spn.core.expr.text import name as quote
 from spn.core.formatting import common_unit, number, percent
 from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model, get_folded
 from spn.core.net.model import INFINITE, ArcKind, Place, Timed, Transition, count_nodes
+from spn.core.net.timers import group_declared_arms
 from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.source import position
@@ -52,6 +55,7 @@ from spn.solvers.auto.preview import Preview
 from spn.solvers.auto.selection import add_properties, solve, solve_measures
 from spn.statespace.ends import sum_end_probabilities
 from spn.statespace.growth import name_places
+from spn.viz.diagram.arms import group_arms
 from spn.viz.diagram.draw import MAX_WRITTEN_OUT, Drawing, draw
 from spn.viz.diagram.live import list_views
 from spn.viz.diagram.schedule import align_schedules
@@ -322,13 +326,17 @@ def measure_node(task: Task, report: Report) -> Panel:
     if node is None:
         return Panel()
     tokens = Tokens(node.name)
+    arms = {name: [t.name for t in group] for name, group in group_arms(model.net).items()}
     if isinstance(node, Place):
         measures = [Measure(name="mean tokens", body=Average(tokens))]
     else:
-        measures = [Measure(name="throughput", body=Throughput(node.name))]
+        measures = [Measure(name="throughput", body=cover_arms(Throughput(node.name), arms))]
     if isinstance(node, Timed) and node.servers != INFINITE:
-        busy = Utilisation(node.name)
-        measures.append(Measure(name="utilisation", body=busy, unit="%", unit_factor=0.01))
+        shares = {"utilisation": cover_arms(Utilisation(node.name), arms)}
+        sharing = group_declared_arms(model.net)[node.timer] if node.timer else []
+        if len(sharing) > len(arms.get(node.name, [node.name])):
+            shares["utilisation in all"] = add_all(Utilisation(t.name) for t in sharing)
+        measures += [Measure(name=x, body=y, unit="%", unit_factor=0.01) for x, y in shares.items()]
     options = {"max_seconds": NODE_SECONDS} | read_options(revision)
     result = _solve(replace(model, measures=tuple(measures), properties=()), report, **options)
     estimates = dict(result.measures)
@@ -347,7 +355,10 @@ def measure_node(task: Task, report: Report) -> Panel:
 def _find_node(task: Task) -> Place | Transition | None:
     """Return the selected node, unless an edit or a new value has removed it."""
     net = load_revision(*task.revisions).net.unfold()
-    return next((x for x in (*net.places, *net.transitions) if x.name == task.options), None)
+    boxes = (replace(arms[0], name=name) for name, arms in group_arms(net).items())
+    return next(
+        (x for x in (*net.places, *net.transitions, *boxes) if x.name == task.options), None
+    )
 
 
 def prepare_game(task: Task, report: Report) -> Panel:

@@ -34,9 +34,11 @@ from spn.experiments.histogram import histogram
 from spn.experiments.running_averages import has_running_average
 from spn.experiments.transient import choose_time_unit, has_curve, round_up, transient
 from spn.io.loading import load
+from spn.lang.source.outline import Outline
 from spn.sgd.comparison.run import compare
 from spn.simulation.history import path
 from spn.viz.common_axes import choose_common_bins, share_axes
+from spn.viz.diagram.arms import declares_arms, index_statements
 from spn.viz.plot import Plot, table_charts
 
 FIRINGS_IN_CURVE = 20  # for each transition and token, in the default range of a plot over time
@@ -208,13 +210,16 @@ def list_distributions(model: Model) -> dict[str, str]:
     for measure in model.measures:
         match atoms(measure.body):
             case [Delay(starts=starts, ends=ends)]:
-                sides = (" or ".join(map(quote, names)) for names in (starts, ends))
+                sides = (" or ".join(_write_names(model, names)) for names in (starts, ends))
                 subjects[measure.name] = f"time from {' to '.join(sides)}"
             case [Sojourn(place=place)]:
-                entries = list_neighbours(model, place, ArcKind.OUTPUT)
-                exits = list_neighbours(model, place, ArcKind.INPUT)
-                if len(entries) == len(exits) == 1 and entries != exits:
-                    subjects[measure.name] = f"time from {quote(*entries)} to {quote(*exits)}"
+                entries = _write_names(model, list_neighbours(model, place, ArcKind.OUTPUT))
+                takers = list_neighbours(model, place, ArcKind.INPUT)
+                exits = _write_names(model, takers)
+                # The name of an `or` would also end the stays in its other places.
+                is_own = index_statements(model.net).keys().isdisjoint(takers)
+                if len(entries) == len(exits) == 1 and entries != exits and is_own:
+                    subjects[measure.name] = f"time from {entries[0]} to {exits[0]}"
             case [Passage(condition=condition, is_about_time=True)]:
                 subjects[measure.name] = f"time until {to_text(condition)}"
             case [Staleness()]:
@@ -222,3 +227,12 @@ def list_distributions(model: Model) -> dict[str, str]:
             case _ if measure.name == STALENESS and is_training(model):  # a formula for its mean
                 subjects[STALENESS] = STALENESS
     return subjects
+
+
+def _write_names(model: Model, transitions: Sequence[str]) -> list[str]:
+    """Return how a measure in the model's file names some transitions."""
+    statements = index_statements(model.net)
+    text = model.text_definition
+    if statements and text and not declares_arms(Outline(text.instantiate()), model.net):
+        transitions = list(dict.fromkeys(statements.get(name, name) for name in transitions))
+    return list(map(quote, transitions))

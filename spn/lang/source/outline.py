@@ -189,6 +189,9 @@ class Outline:
         The declarations and ``join`` statements of each transition.
     connections : list of Connection
         The arcs, except those that ``resets`` stands for.
+    owners : dict
+        For each transition with ``clock of``, the declaration that has its delay. If that takes from
+        ``any`` element of an empty array, it is not among the `declarations`.
     distributions : dict
         The definition of each ``dist`` and its block, by path.
     roles : dict
@@ -208,12 +211,17 @@ class Outline:
             self._walk(source.template.home.valid, self.top)
         except (EvaluationError, ModelTooLargeError):
             raise ModelError(*self._report.errors) from None
-        written = (
+        written = [
             Connection(wiring, arc, wiring.block.resolve(Kind.PLACE, arc.place))
             for wiring in chain.from_iterable(self.wirings.values())
             for arc in wiring.statement.arcs
-        )
-        # A wildcard may stand for an empty array.
+        ]
+        self.owners = dict(self._list_owners())
+        # A wildcard may stand for an empty array. A choice among no places can never fire.
+        choices = [(c.wiring.transition.key, c.place.key) for c in written if c.arc.choice]
+        able = {transition for transition, place in choices if place in self.declarations}
+        for transition in dict(choices).keys() - able:
+            del self.declarations[transition]
         self.connections = [c for c in written if all(end in self.declarations for end in c.ends)]
 
     def __getitem__(self, key: Key) -> Declaration:
@@ -223,6 +231,10 @@ class Outline:
         """Return the keys of some kinds of declarations."""
         return [key for key in self.declarations if key.kind in kinds]
 
+    def get_timing(self, key: Key) -> Declaration:
+        """Return the declaration that gives a transition its delay, servers and links."""
+        return self.owners.get(key) or self[key]
+
     def list_conditions(self, key: Key) -> list[ast.Expr]:
         """Return the conditions on the indices under which a node exists."""
         first, *others = (d.block.conditions for d in self.declarations[key])
@@ -231,6 +243,14 @@ class Outline:
     def is_own(self, statement: ast.Statement | ast.Place) -> bool:
         """Return whether a statement is in the file itself, and not imported."""
         return statement.span.source == self.source.template.file.source
+
+    def _list_owners(self) -> Iterator[tuple[Key, Declaration]]:
+        for key in self.list_keys(Kind.TRANSITION):
+            _, s, block, _ = self[key]
+            if isinstance(s, ast.Transition) and isinstance(s.distribution, ast.ClockOf):
+                owner = block.resolve(Kind.TRANSITION, s.distribution.owner).key
+                if owner in self.declarations:
+                    yield key, self[owner]
 
     def _walk(self, statements: Iterable[ast.Statement], block: Block) -> None:
         if not block.frames:

@@ -14,7 +14,7 @@ from spn.lang.scope import Kind
 from spn.lang.source.outline import Block, Connection, Index, Key, Reference, Wiring
 from spn.lang.source.write import write
 from spn.lang.syntax import ast
-from spn.viz.diagram.model import Line
+from spn.viz.diagram.model import OR, Line
 from spn.viz.diagram.overview import NodeGroup
 from spn.viz.diagram.wording import CAPTION_LENGTH, Wording
 
@@ -24,7 +24,7 @@ MAX_DEGREE: Final = 4  # At a place with more arcs, tests and inhibitors become 
 class _Qualifier(NamedTuple):
     """Says which copies an arc connects: ``[k − 1]``, ``forward[1]``, ``all i`` and so on."""
 
-    kind: Literal["index", "copy", "all", "range", "condition"]
+    kind: Literal["index", "copy", "all", "any", "range", "condition"]
     text: str
 
 
@@ -56,6 +56,7 @@ class Arcs:
         outer = [c for c in self._undrawn if len({group_of[k] for k in c.ends}) == 2]
         degrees = Counter(c.place.key for c in outer)
         ports = Counter(group_of[key] for key in degrees)
+        choices = Counter(id(c.wiring) for c in self.outline.connections if c.arc.choice)
         bundles = defaultdict(list)
         for number, connection in enumerate(outer):
             kind = connection.arc.kind
@@ -69,6 +70,8 @@ class Arcs:
                 continue
             tail, head = (group_of[end] for end in connection.ends)
             label = self._label_arc(connection, ports[place])
+            if connection.arc.choice and choices[id(connection.wiring)] > 1:
+                label = f"{OR} {label}".rstrip()
             style = INPUT if kind is OUTPUT else kind
             bundles[tail, head, style, label, number if place.is_place else -1].append(connection)
         for (_, _, _, label, _), connections in bundles.items():
@@ -79,6 +82,7 @@ class Arcs:
                 self.number[group_of[end.key]],
                 "\n".join(self.wording.fit(label, CAPTION_LENGTH)),
                 is_added=any(self.wording.is_added_wiring(c.wiring) for c in connections),
+                is_alternative=bool(arc.choice and label),
             )
 
     def _note_loops(self) -> None:
@@ -136,7 +140,11 @@ class Arcs:
         boxes = [self.overview.group_of[end] for end in connection.ends]
         is_inner = all(len(box.parts) > 1 and self.overview.is_in_plate(box) for box in boxes)
         is_inner &= any(map(self.wording.is_computation, boxes))
-        yield from self._describe_end(connection.place, wiring, is_inner)
+        for qualifier in self._describe_end(connection.place, wiring, is_inner):
+            if qualifier.kind == "all" and connection.arc.choice:
+                yield _Qualifier("any", qualifier.text.replace("all", "any", 1))
+            else:
+                yield qualifier
         for qualifier in self._describe_end(wiring.transition, wiring, is_inner):
             if qualifier.kind != "all":
                 yield qualifier
@@ -167,7 +175,7 @@ class Arcs:
         return any(
             c.place.key == place and self.overview.find_plate_index(key) is None
             for c in self.outline.connections
-            if (key := c.wiring.transition.key) in box.parts
+            if (key := c.wiring.transition.key) in box.parts and not c.arc.choice
         )
 
     def _pair_indices(self, end: Reference, is_inner: bool) -> list[tuple[Index, Index]]:

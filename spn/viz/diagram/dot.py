@@ -3,7 +3,8 @@
 Places are circles with up to five dots or a token count. Immediate transitions are thin bars.
 Timed transitions are wider bars or boxes: white for exponential, black for deterministic, grey for general and
 blue for transfers. Inhibitor arcs end in a circle, test arcs are dashed and flush arcs have two
-heads. Frames are clusters. The columns come from :mod:`spn.viz.diagram.flow` for an open net, and
+heads. The arcs of an ``or`` have hollow heads, and the arms of a timer have outlines of one colour.
+Frames are clusters. The columns come from :mod:`spn.viz.diagram.flow` for an open net, and
 from :mod:`spn.viz.diagram.fold` for a closed one.
 
 Nodes are HTML tables, because Graphviz reserves no space for ``xlabel``. For layout, text is
@@ -25,8 +26,17 @@ from spn.viz.diagram.flow import Flow
 from spn.viz.diagram.fold import assign_columns
 from spn.viz.diagram.labels import wrap_text
 from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
-from spn.viz.diagram.model import Diagram, Frame, FrameKind, Line, Look, Node, drop_arrangement
-from spn.viz.theme import LIGHT, Theme
+from spn.viz.diagram.model import (
+    Diagram,
+    Frame,
+    FrameKind,
+    Line,
+    Look,
+    Node,
+    drop_arrangement,
+    name_timer,
+)
+from spn.viz.theme import LIGHT, TIMER_COLOURS, Theme
 
 MAX_DOTS: Final = 5
 # font sizes in points
@@ -120,6 +130,23 @@ def flow_width(line: Line) -> float:
 def choose_ink(item: Node | Line) -> str:
     """Return the colour role of an outline."""
     return "added" if item.is_added else "ink"
+
+
+def choose_timer_ink(number: int) -> str:
+    """Return the colour role of a timer."""
+    return f"timer{number % TIMER_COLOURS}"
+
+
+def choose_outline(node: Node) -> str:
+    """Return the colour role of the border of a node."""
+    return choose_timer_ink(node.timers[0]) if node.timers else choose_ink(node)
+
+
+def label_with_timers(node: Node) -> str:
+    """Return the name of a node with the letters of its timers, for formats without badges."""
+    return (
+        f"{node.label} ({', '.join(map(name_timer, node.timers))})" if node.timers else node.label
+    )
 
 
 def choose_fill(node: Node) -> str:
@@ -266,18 +293,21 @@ class _GraphBuilder:
         ink, fill, note, paper = map(self.theme.colour, roles)
         width, height = measure_shape(node)
         shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{width}" HEIGHT="{height}"'
+        name = node.label if self.blank else label_with_timers(node)
         rows = []
         inside = ""
         if not node.is_box:
-            rows = [self._label([node.label], NAME_SIZE, ink, paper), _spacer(1, GAP)]
+            rows = [self._label([name], NAME_SIZE, ink, paper), _spacer(1, GAP)]
         elif not self.blank:
             shape = 'PORT="t" CELLPADDING="3"'  # The size depends on the viewer's fonts.
             colour = self.theme.colour(choose_text_colour(node))
-            texts = ((wrap_text(node.label, BOX_LENGTH), NAME_SIZE), (node.caption, NOTE_SIZE))
+            texts = ((wrap_text(name, BOX_LENGTH), NAME_SIZE), (node.caption, NOTE_SIZE))
             inside = _rows(
                 *(self._label(lines, size, colour, fill) for lines, size in texts if lines)
             )
-        cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}">{inside}</TD>'
+        border = 0 if self.blank else 2 if node.timers else 1
+        outline = self.theme.colour(choose_outline(node))
+        cell = f'<TD {shape} BORDER="{border}" COLOR="{outline}" BGCOLOR="{fill}">{inside}</TD>'
         rows.append(f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>")
         if node.notes:
             rows += [_spacer(1, GAP), self._label(node.notes, NOTE_SIZE, note, paper)]
@@ -288,7 +318,9 @@ class _GraphBuilder:
         tail, head = (
             self._id(end) + ("" if self.diagram.nodes[end].is_place else ":t") for end in line.ends
         )
-        arrow = "none" if self.blank else _ARROWS.get(line.kind)
+        arrow = "onormal" if line.is_alternative else _ARROWS.get(line.kind)
+        if self.blank:
+            arrow = "none"
         attributes = {"arrowhead": arrow}
         distance = self.column[line.transition] - self.column[line.place]
         if (distance > 0) == (line.kind is ArcKind.OUTPUT):

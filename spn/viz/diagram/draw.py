@@ -20,6 +20,7 @@ from spn.core.net.model import Net, count_nodes
 from spn.core.outputs import write
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.source.outline import Outline
+from spn.viz.diagram.arms import declares_arms
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
 from spn.viz.diagram.model import Diagram, Notation, describe_net, drop_arrangement
@@ -416,12 +417,20 @@ def _describe_model(
     notation: Notation | None,
 ) -> Diagram:
     net = model.net
+    outline = None
+    if model.text_definition and not (
+        unfold or model.has_edited_net or _follows_figures(model, unfold)
+    ):
+        outline = Outline(model.text_definition.instantiate(), values=values)
+        if not net.folded and declares_arms(outline, net):  # Only the net can reassemble an `or`.
+            outline = None
+            notation = notation or "boxes"
     if _follows_figures(model, unfold):
         from spn.viz.diagram.imported import describe_imported
 
         _reject("in an imported net", open=set(opened) - {"all"})
         content = describe_imported(model, notation, positions=positions)
-    elif unfold or model.text_definition is None or model.has_edited_net:
+    elif outline is None:
         _reject("when every node is drawn", open=set(opened) - {"all"})
         content = describe_net(
             net.unfold(),
@@ -433,7 +442,7 @@ def _describe_model(
     else:
         if not results and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
             net = net.folded or (net if values else Net())
-        overview = Overview(Outline(model.text_definition.instantiate(), values=values), opened)
+        overview = Overview(outline, opened)
         content = replace(describe_overview(overview, net.unfold(), notation), title=model.name)
     if results is None:
         return content

@@ -165,7 +165,7 @@ def _follow_jobs(diagram: Diagram) -> dict[int, list[int]]:
     for line in diagram.lines:
         place = line.place
         partners = predecessors[line.transition] - {place}
-        if line.kind is ArcKind.INPUT and partners:
+        if line.kind is ArcKind.INPUT and partners and not line.is_alternative:
             is_needed = place in marked and partners - marked
             is_lent = is_needed and is_on_cycle(place, successors.__getitem__)
             if is_lent or is_behind_takers(place):

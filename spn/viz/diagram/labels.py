@@ -77,7 +77,7 @@ def transition_lines(
     omitted.
     """
     timing = timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
-    return timing + _common_lines(transition)
+    return timing + common_lines(transition)
 
 
 def _expression_text(node: Node) -> str:
@@ -94,12 +94,25 @@ def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> Li
         lines += _transfer_lines(t.transfer, units, framed or {})
     if t.servers != (INFINITE if t.transfer else 1):  # The default is not shown.
         lines.append(f"servers {'∞' if t.servers == INFINITE else t.servers}")
-    if t.memory is not Memory.RESTART:
+    if t.kept_in:
+        lines.append(f"{t.memory.value} in {', '.join(t.kept_in)}")
+    elif t.memory is not Memory.RESTART:
         lines.append(t.memory.value)
     return tuple(lines)
 
 
-def _common_lines(t: Transition) -> Lines:
+def shared_clock_lines(t: Timed, owner: Timed, name: str, units: Units) -> Lines:
+    """Describe the timing of a transition that has the clocks of `owner`, which is called `name`."""
+    label = f"clock of {name}"
+    if t.speed == owner.speed:
+        return (label,)
+    if _is_rate(t):
+        return label, _describe_delay(t, units, framed=True)
+    return label, f"speed {_expression_text(t.speed)}"
+
+
+def common_lines(t: Transition) -> Lines:
+    """Describe the attributes that immediate transitions can have too."""
     lines = []
     if t.guard is not None:
         lines.append(f"[{_expression_text(t.guard)}]")

@@ -18,6 +18,7 @@ from spn.viz.diagram.scene import LEGEND_WIDTH
 # Typical results. A longer one is moved aside if it would touch something.
 PLACEHOLDERS: Final = {Look.PLACE: "mean 0.000", Look.IMMEDIATE: "00.0/min"}
 TIMED_PLACEHOLDER: Final = "00.0/s, 00.0 % busy"
+TIMER_PLACEHOLDER: Final = "00.0 % busy in all"
 LINK_PLACEHOLDER: Final = ", 00.0 % used"
 
 
@@ -57,4 +58,6 @@ def _add_placeholders(node: Node) -> Node:
         for x in node.frames
     )
     notes = (*node.notes, PLACEHOLDERS.get(node.look, TIMED_PLACEHOLDER))
+    if node.timers:
+        notes += (TIMER_PLACEHOLDER,)
     return replace(node, notes=notes, frames=frames)

@@ -10,7 +10,14 @@ from collections.abc import Iterator
 from typing import Final
 
 from spn.core.net.model import ArcKind
-from spn.viz.diagram.dot import MAX_DOTS, Frames, frame_title, number_frames
+from spn.viz.diagram.dot import (
+    MAX_DOTS,
+    Frames,
+    choose_outline,
+    frame_title,
+    label_with_timers,
+    number_frames,
+)
 from spn.viz.diagram.model import Diagram, Line, Look, Node, drop_arrangement
 from spn.viz.theme import LIGHT, Theme
 
@@ -46,6 +53,11 @@ def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
             lines += [f"  classDef {look} {style}", f"  class {','.join(members)} {look}"]
     bold = f"stroke:{theme.colour('added')},stroke-width:3px"
     lines += [f"  style n{n} {bold}" for n, node in enumerate(diagram.nodes) if node.is_added]
+    lines += [
+        f"  style n{n} stroke:{theme.colour(choose_outline(node))},stroke-width:3px"
+        for n, node in enumerate(diagram.nodes)
+        if node.timers
+    ]
     lines += [f"  linkStyle {n} {bold}" for n, line in enumerate(diagram.lines) if line.is_added]
     if diagram.footnotes:
         text = "<br/>".join(escape_mermaid(footnote.text) for footnote in diagram.footnotes)
@@ -78,7 +90,9 @@ def _node(node: Node) -> str:
     marks = [node.marking] if node.marking else []
     if node.tokens:
         marks.append("●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens))
-    text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.caption, *node.notes]))
+    text = "<br/>".join(
+        map(escape_mermaid, [label_with_timers(node), *marks, *node.caption, *node.notes])
+    )
     return f'(("{text}"))' if node.is_place else f'["{text}"]'
 
 

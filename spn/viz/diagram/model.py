@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from itertools import chain
@@ -19,13 +19,24 @@ from spn.core.expr.text import to_text
 from spn.core.grouping import group_pairs, index_items
 from spn.core.immutable import immutable
 from spn.core.net.model import ArcKind, Link, Net, Timed, Transition
+from spn.core.net.names import get_statement
+from spn.viz.diagram.arms import (
+    find_clock_owner,
+    group_arms,
+    index_statements,
+    name_box,
+    rename_resets,
+    split_arcs,
+)
 from spn.viz.diagram.labels import (
     WITH_UNITS,
     Lines,
     Units,
     capacity_text,
     choose_form,
+    common_lines,
     place_lines,
+    shared_clock_lines,
     transition_lines,
     unwrap_scaled,
     wrap_text,
@@ -35,6 +46,11 @@ LINE_LENGTH: Final = 30  # characters of a note
 MAX_LINES: Final = 5  # per node, including the ellipsis
 MAX_FLUSHES: Final = 6  # arcs of one transition that are drawn
 MOVING: Final = (ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH)  # the arcs that move tokens
+OR: Final = "or"  # the label of an alternative
+ALTERNATIVES_NOTE: Final = 'Arcs with "or" or "any" are alternatives: a firing takes one token, from just one of these places.'
+TIMERS_NOTE: Final = (
+    "Transitions with the same letter share their servers, and one clock for each token."
+)
 
 Notation = Literal["bars", "boxes"]
 T = TypeVar("T")
@@ -89,6 +105,10 @@ class Node:
         The full name, and the one that is printed.
     places, transitions : tuple of tuple of str
         The nodes of the net that it stands for, with one tuple for the copies of each declaration.
+    arms : tuple of str
+        Those of the `transitions` that come from an ``or``, and are known by the name of its statement.
+    timers : tuple of int
+        The numbers of the timers that it shares with other nodes.
     caption, notes : tuple of str
         The lines inside a box, and those beside the node. ``details`` has them in full.
     is_box : bool
@@ -110,6 +130,8 @@ class Node:
     label: str
     places: tuple[tuple[str, ...], ...] = ()
     transitions: tuple[tuple[str, ...], ...] = ()
+    arms: tuple[str, ...] = ()
+    timers: tuple[int, ...] = ()
     is_box: bool = False
     caption: Lines = ()
     notes: Lines = ()
@@ -136,9 +158,18 @@ class Node:
         return tuple(chain(*self.transitions, *self.places))
 
     @property
+    def names(self) -> tuple[str, ...]:
+        """The members as users know them, with one name for the arms of an ``or``."""
+        arms = set(self.arms)
+        if not arms:
+            return self.members
+        return tuple(dict.fromkeys(get_statement(x) if x in arms else x for x in self.members))
+
+    @property
     def name(self) -> str:
-        """The name of the first member."""
-        return (self.transitions or self.places)[0][0]
+        """The first of its `names`."""
+        first = (self.transitions or self.places)[0][0]
+        return get_statement(first) if first in self.arms else first
 
     @property
     def is_closed(self) -> bool:
@@ -156,6 +187,7 @@ class Line:
     """A drawn arc between the nodes that contain its transition and its place.
 
     A reset comes from a ``region``, which consists of adjacent nodes of the worker's cycle.
+    A firing uses only one of the arcs of its transition that are alternatives.
     """
 
     kind: ArcKind
@@ -164,6 +196,7 @@ class Line:
     label: str = ""
     region: tuple[int, ...] = ()
     is_added: bool = False
+    is_alternative: bool = False
     flow: float | None = None
     bends: tuple[complex, ...] = ()  # as an imported file stores them
 
@@ -242,6 +275,32 @@ def drop_arrangement(diagram: Diagram) -> Diagram:
     return replace(plain, root=diagram.cycle[0], turn=2 * len(diagram.nodes))
 
 
+def mark_timers(diagram: Diagram, timers: Sequence[Iterable[Hashable]]) -> Diagram:
+    """Number the timers that several nodes share, and explain the marks of timers in footnotes.
+
+    `timers` identifies those of each node.
+    """
+    users = group_pairs((x, n) for n, own in enumerate(timers) for x in dict.fromkeys(own))
+    shared = [nodes for nodes in users.values() if len(nodes) > 1]
+    numbers = group_pairs((n, number) for number, nodes in enumerate(shared) for n in nodes)
+    nodes = tuple(
+        replace(node, timers=tuple(numbers[n])) if n in numbers else node
+        for n, node in enumerate(diagram.nodes)
+    )
+    footnotes = list(diagram.footnotes)
+    if any(line.is_alternative for line in diagram.lines):
+        footnotes.append(Footnote(ALTERNATIVES_NOTE))
+    if shared:
+        footnotes.append(Footnote(TIMERS_NOTE))
+    return replace(diagram, nodes=nodes, footnotes=tuple(footnotes))
+
+
+def name_timer(number: int) -> str:
+    """Return A, B, …, Z, AA, AB, … for the numbers from 0."""
+    rest, last = divmod(number, 26)
+    return (name_timer(rest - 1) if rest else "") + chr(ord("A") + last)
+
+
 def find_arrivals(arcs: Iterable[tuple[T, ArcKind, Hashable]]) -> list[T]:
     """Return the transitions that add tokens, and take none that they do not put back.
 
@@ -300,16 +359,23 @@ def describe_net(
     copies = group_pairs((strip_indices(t.name), t) for t in net.transitions)
     forms = {name: choose_form(transitions, units) for name, transitions in copies.items()}
     lines = []
+    timers: list[list[str]] = [[] for _ in nodes]
     for t in net.transitions:
-        notes = list(transition_lines(t, forms[strip_indices(t.name)], links))
+        arms = group_arms(net).get(index_statements(net).get(t.name, ""), [])
+        if arms and t is not arms[0]:
+            continue
+        name = name_box(net, t.name)
+        timers.append([t.timer] if isinstance(t, Timed) and t.timer else [])
+        notes = list(label_transition(net, t, forms[strip_indices(t.name)], links))
         flushed = [arc.place for arc in t.arcs if arc.kind is ArcKind.FLUSH]
         if len(flushed) > MAX_FLUSHES:  # So many arcs would hide the net.
             notes.append(f"flushes {', '.join(flushed)}")
-        for arc in t.arcs:
+        lines += _list_alternatives(arms, len(nodes), number)
+        for arc in split_arcs(t)[1] if arms[1:] else t.arcs:
             if arc.kind is not ArcKind.FLUSH or len(flushed) <= MAX_FLUSHES:
                 weight = "" if arc.multiplicity == ONE else to_text(arc.multiplicity)
                 lines.append(Line(arc.kind, len(nodes), number[arc.place], weight))
-        label, frames = _find_instance(t.name, instances)
+        label, frames = _find_instance(name, instances)
         if isinstance(t, Timed) and t.transfer:
             link = _link_frame([links[name] for name in t.transfer.links], units)
             if frames and not all(name.startswith(frames[0].title) for name in t.transfer.links):
@@ -320,10 +386,11 @@ def describe_net(
             wrapped[MAX_LINES - 1 :] = ["…"]
         nodes.append(
             Node(
-                full=t.name,
+                full=name,
                 look=choose_look(t),
                 label=label,
-                transitions=((t.name,),),
+                transitions=(tuple(x.name for x in arms or [t]),),
+                arms=tuple(x.name for x in arms),
                 is_box=notation == "boxes" and isinstance(t, Timed),
                 notes=tuple(wrapped),
                 frames=frames,
@@ -332,7 +399,28 @@ def describe_net(
             )
         )
     arrivals = tuple(find_arrivals((x.transition, x.kind, (x.place, x.label)) for x in lines))
-    return Diagram(title or net.name or "net", doc, tuple(nodes), tuple(lines), arrivals=arrivals)
+    title = title or net.name or "net"
+    return mark_timers(Diagram(title, doc, tuple(nodes), tuple(lines), arrivals=arrivals), timers)
+
+
+def label_transition(
+    net: Net, t: Transition, units: Units, framed: Mapping[str, Link] | None = None
+) -> Lines:
+    """Describe a transition of a net with values. A separate arm refers to its timer."""
+    t = rename_resets(net, t)
+    if owner := find_clock_owner(net, t):
+        assert isinstance(t, Timed)
+        return shared_clock_lines(t, owner, name_box(net, owner.name), units) + common_lines(t)
+    return transition_lines(t, units, framed)
+
+
+def _list_alternatives(
+    arms: Sequence[Timed], box: int, places: Mapping[str, int]
+) -> Iterator[Line]:
+    """Yield the arcs of an ``or``, unless it has only one place."""
+    for arm in arms if arms[1:] else ():
+        arc = split_arcs(arm)[0]
+        yield Line(arc.kind, box, places[arc.place], OR, is_alternative=True)
 
 
 def _find_instance(name: str, instances: Mapping[str, Frame]) -> tuple[str, tuple[Frame, ...]]:

@@ -136,7 +136,11 @@ class _Overlay:
         label = f"{rate}, {load}"
         if not rate or len(label) > MAX_LABEL:
             label = load
-        return self._add_halo(k, _add_label(node, label), busiest)
+        node = _add_label(node, label)
+        if total := self.quantities.totals.get(k):  # Its servers also work for other nodes.
+            node = self._add_tooltip(node, busiest)
+            return self._add_halo(k, _add_label(node, f"{self._format(total)} busy in all"), total)
+        return self._add_halo(k, node, busiest)
 
     def _add_halo(self, k: int, node: Node, shares: Copies) -> Node:
         """Colour a node by its utilisation, plus its downtime if that deserves a label.

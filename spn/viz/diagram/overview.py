@@ -77,6 +77,7 @@ class Overview:
         self.group_of = {key: NodeGroup([key], [key]) for key in self.keys}
         for connection in outline.connections:
             _connect(*(self.group_of[end] for end in connection.ends))
+        self._choosers = {c.wiring.transition.key for c in outline.connections if c.arc.choice}
         is_flat = all(len(key.path) == 1 for key in self.keys)
         self.is_full = ALL in opened or (is_flat and not self.plate)
         self.arrivals = []
@@ -219,7 +220,7 @@ class Overview:
 
     def _are_in_series(self, first: NodeGroup, second: NodeGroup) -> bool:
         """Check that a box of both has no arc in its middle, unless the order implies that arc."""
-        if not self._have_same_copies(first, second):
+        if not self._have_same_copies(first, second) or not self._choosers.isdisjoint(second.parts):
             return False
         awaited = {first, *self._list_next(first, backwards=True)}
         if not awaited.issuperset(self._list_next(second, backwards=True)):

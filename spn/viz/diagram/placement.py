@@ -408,7 +408,7 @@ def _list_solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
     match shape:
         case Polygon(points=points):
             yield enclose(points).grow(LINE_PADDING), 0
-        case Circle(x=x, y=y, r=r, css="shape"):
+        case Circle(x=x, y=y, r=r, css="shape" | "badge"):
             yield Box(x, y, x, y).grow(r), r
         case Rectangle(css="shape", x=x, y=y, width=width, height=height) if kind != "edge":
             yield Box(x, y, x + width, y + height), 0

@@ -28,9 +28,11 @@ from spn.core.model import Model
 from spn.core.net.folding import attach_folded
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Timed, collect_names, find_arc_places
 from spn.core.net.names import get_array, get_arrays
+from spn.core.net.timers import group_declared_arms
 from spn.solvers.auto.counters import find_counters
 from spn.solvers.auto.lumped import find_folded_net
 from spn.structural.replicas.rotation import find_orbits
+from spn.viz.diagram.arms import group_arms, index_statements, name_firing
 from spn.viz.diagram.model import MOVING, Diagram, Frame, FrameKind, Line, Node
 from spn.viz.diagram.resources import Resources
 
@@ -76,6 +78,8 @@ class Quantities:
         The rates at which tokens enter and leave each transition or box. Either may be empty.
     loads : dict
         The utilisations within each node, by the part that has them.
+    totals : dict
+        For a node that shares the servers of a timer with others, the utilisation by all of them.
     downtimes : dict
         For the utilisations of copies that can fail or pause, the shares that are down.
     links : dict of Frame to list
@@ -99,7 +103,14 @@ class Quantities:
         }
         self._folded = {copy: name for name, copies in self._copies.items() for copy in copies}
         self._marked = {p.name for p in net.places if p.initial}
-        if net.folding is None:
+        self._statements = index_statements(net)
+        # The sum over the arms of an `or`, and the atom that a user would write for it.
+        self._sums = {
+            add_all(map(atom, sorted(t.name for t in arms))): atom(statement)
+            for statement, arms in group_arms(net).items()
+            for atom in (Throughput, Utilisation)
+        }
+        if net.folding is None and not group_declared_arms(net):  # A rotation may mix timers.
             self._copies |= find_orbits(net)
         self._counters = find_counters(net)
         # The transitions that add tokens to each place, and those that remove some.
@@ -112,6 +123,7 @@ class Quantities:
         self.inflows: dict[int, Copies] = {}
         self.flows: dict[int, tuple[Copies, Copies]] = {}
         self.loads = defaultdict[int, dict[Part, Copies]](dict)
+        self.totals: dict[int, Copies] = {}
         self.links: dict[Frame, list[Copies]] = {}
         self.downtimes: dict[Copies, Copies] = {}
         self.queues: dict[int, Copies] = {}
@@ -128,7 +140,10 @@ class Quantities:
 
     def name_copy(self, k: int, copy: int) -> str:
         """Return the name in the net of one copy of a place or transition."""
-        return self._copies[self._parts[k][copy][0]][0]
+        return self._get_statement(self._copies[self._parts[k][copy][0]][0])
+
+    def _get_statement(self, name: str) -> str:
+        return self._statements.get(name, name)
 
     def _fold(self, names: Iterable[str]) -> list[str]:
         """Return the representatives of some nodes. An array without elements has none."""
@@ -140,14 +155,15 @@ class Quantities:
         if self._adds_colours and not self._diagram.cycle:
             return [members]
         if not node.is_closed:
-            return [[name] for name in members]
+            return list(group_pairs((self._get_statement(x), x) for x in members).values())
         # The indices of the instance that contains all members tell the copies apart.
         paths = [get_array(name).split(".")[:-1] for name in members]
         common = takewhile(lambda names: len(set(names)) == 1, zip(*paths, strict=False))
         depth = max(1, len(list(common)))
 
         def list_indices(name: str) -> tuple[str, ...]:
-            return tuple(part.partition("[")[2] for part in name.split(".")[:depth])
+            parts = self._get_statement(name).split(".")[:depth]
+            return tuple(part.partition("[")[2] for part in parts)
 
         return list(group_pairs((list_indices(name), name) for name in members).values())
 
@@ -169,7 +185,7 @@ class Quantities:
         for k, expression in enumerate(copies):
             if expression not in self.measures:
                 measure = Measure(
-                    name=to_text(expression, self._spell),
+                    name=to_text(self._abbreviate(expression), self._spell),
                     body=map_atoms(expression, self._average_replicas),
                     unit=unit.value,
                     unit_factor=0.01 if unit is Unit.SHARE else 1.0,
@@ -209,12 +225,23 @@ class Quantities:
             )
         return total if n == 1 else total / n
 
+    def _abbreviate(self, node: Expression) -> Expression:
+        """Replace each sum over the arms of an ``or``, for the name of a measure."""
+        if not self._sums:
+            return node
+        if node in self._sums:
+            return self._sums[node]
+        return node if isinstance(node, Atom) else rebuild_expression(node, self._abbreviate)
+
     def _spell(self, atom: Atom) -> str:
         """Write an atom as in a model file, for the first of equal replicas."""
         if isinstance(atom, Average):
             return f"E({to_text(self._select_replica(atom.value, 0))})"
         function = "throughput" if isinstance(atom, Throughput) else "utilisation"
-        return f"{function}({quote(self._copies[_get_subject(atom)][0])})"
+        subject = _get_subject(atom)
+        if (arm := name_firing(self._resources.net, subject)) != subject:
+            return f"{function}({arm})"
+        return f"{function}({quote(self._copies.get(subject, [subject])[0])})"
 
     # --- nodes and arcs
 
@@ -252,12 +279,22 @@ class Quantities:
             self.flows[k] = self._express_rates(copies, copies), ()
         loads = self._choose_loads(copies) if copies else {}
         self.loads[k] = {part: self._request_load(x) for part, x in loads.items()}
+        if node.timers and WHOLE_SERVER in loads:
+            totals = [x for copy in copies if (x := self._express_total(copy)) is not None]
+            if len(totals) == len(copies) and totals != loads[WHOLE_SERVER]:
+                self.totals[k] = self._request_load(totals)
         for frame in node.frames:
             if frame.kind is FrameKind.LINK:
                 self.links[frame] = [
                     self._request(Unit.SHARE, map(Utilisation, self._fold(link)))
                     for link in frame.members
                 ]
+
+    def _express_total(self, copy: Sequence[str]) -> Expression | None:
+        """Return the utilisation of the servers of a node, by whichever transition."""
+        resources = self._resources
+        steps = (name for name in copy if name in resources.utilisations)
+        return resources.express_busy_time({t.name for x in steps for t in resources.list_arms(x)})
 
     def _choose_loads(self, copies: Sequence[Sequence[str]]) -> dict[Part, list[Expression]]:
         """Return the utilisation of a whole node if it has one, and otherwise those of its parts."""
@@ -277,7 +314,12 @@ class Quantities:
             title = get_array(name).rpartition(".")[2] if is_named else ""
             return Part(title, is_pool=name in resources.pools)
 
-        return group_pairs((describe(name), measures[name]) for name in names)
+        def express(name: str) -> Expression:
+            # The load of one arm would hide how busy the servers of a timer are.
+            total = None if name in resources.pools else self._express_total([name])
+            return measures[name] if total is None else total
+
+        return group_pairs((describe(name), express(name)) for name in names)
 
     def _express_busy_time(self, copy: Sequence[str]) -> Expression | None:
         """Return the share of the time in which one copy of a node works, if that has a meaning."""
@@ -336,7 +378,10 @@ class Quantities:
                 if inner <= self._marked:
                     ends.append(name)
         # The elements of an array may be the layers of one step as well as separate jobs.
-        sizes = sum_pairs((get_array(name), self._resources.count_copies(name)) for name in box)
+        statements = set(map(self._get_statement, box))
+        sizes = sum_pairs(
+            (get_array(name), self._resources.count_copies(name)) for name in statements
+        )
         own = min(map(self._resources.count_copies, box))
         if any(sizes[get_array(name)] > own for name in ends) or (crossing and not ends):
             return None
@@ -354,7 +399,8 @@ class Quantities:
         """Return the throughput of the transitions that have an arc, which in a box are only some."""
         if line.kind not in MOVING or line.region:
             return ()
-        if self._line_counts[line.ends] > 1 and self._diagram.nodes[line.transition].is_closed:
+        is_partial = line.is_alternative or self._diagram.nodes[line.transition].is_closed
+        if self._line_counts[line.ends] > 1 and is_partial:
             return ()  # A line does not say to which of the members it belongs.
         tail, head = line.ends
         if line.kind is FLUSH:

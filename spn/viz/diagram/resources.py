@@ -35,6 +35,8 @@ from spn.core.net.model import (
     timed_transitions,
     transition_index,
 )
+from spn.core.net.names import get_statement
+from spn.core.net.timers import group_declared_arms, job_input
 from spn.routes.arcs import collect_arcs
 from spn.structural.bounds import QUICK
 from spn.structural.incidence import incidence
@@ -83,6 +85,7 @@ class Resources:
         ]
         self._invariants = group_pairs((p, y) for y in invariants for p in y)
         self._totals: dict[tuple[int, int], int] = {}
+        self._line_bounds: dict[str, float | Fraction] = {}  # by timer
         computing = {p for t in net.roles.compute for p in self._takes[t]}
         self._worker_places = {p for y in invariants if computing & y.keys() for p in y}
 
@@ -94,7 +97,9 @@ class Resources:
             elif self._is_lock(place):
                 self.pools[place] = Average(equal(Tokens(place), 0))
         self.utilisations = {
-            name: self._express_utilisation(t) for name, t in self._timed.items() if self._works(t)
+            name: self._express_utilisation(t)
+            for name, t in self._timed.items()
+            if any(map(self._works, self.list_arms(name)))
         }
         for name, utilisation in self.utilisations.items():
             self._add_downtime(self._timed[name], utilisation)
@@ -108,6 +113,11 @@ class Resources:
     def count_copies(self, name: str) -> int:
         """Return the number of equal replicas for which a node stands."""
         return self.net.folding.count(name) if self.net.folding else 1
+
+    def list_arms(self, name: str) -> list[Timed]:
+        """Return the transitions that use the servers of a timed transition, which is one of them."""
+        t = self._timed[name]
+        return group_declared_arms(self.net)[t.timer] if t.timer else [t]
 
     def _count_tokens(self, invariant: Invariant, place: str) -> Fraction:
         """Return the most tokens that an invariant allows in one copy of a place."""
@@ -223,6 +233,8 @@ class Resources:
 
     def _count_servers(self, t: Timed) -> float:
         """Return the servers of a transition, or infinity if its own tokens determine its rate."""
+        if t.timer:  # Other limits apply to each arm, and not to the servers that they share.
+            return float(t.servers)
         if places_of(t.speed) & self._takes[t.name]:  # as in exp(rate = #up * failure_rate)
             return math.inf
         # In `queue, cores -> done, cores`, the tokens that never leave are the servers.
@@ -251,9 +263,20 @@ class Resources:
 
     def _can_be_outnumbered(self, t: Timed) -> bool:
         """Return whether a transition can have more tokens than servers."""
+        if t.timer:
+            return self._bound_line(t) > t.servers
         jobs = self._takes[t.name] - self.pools.keys()
         needs = {p: constant(n) or 1 for p, n in self._arcs[t.name].inputs.items() if p in jobs}
         return any(self._find_bound(p) / n > self._count_servers(t) for p, n in needs.items())
+
+    def _bound_line(self, t: Timed) -> float | Fraction:
+        """Bound the tokens in the places of all arms of a timer together."""
+        if t.timer not in self._line_bounds:
+            places = [job_input(arm) for arm in self.list_arms(t.name)]
+            common = (y for y in self._invariants.get(places[0], ()) if y.keys() >= set(places))
+            bounds = (max(self._count_tokens(y, p) for p in places) for y in common)
+            self._line_bounds[t.timer] = min([sum(map(self._find_bound, places)), *bounds])
+        return self._line_bounds[t.timer]
 
     def _works(self, t: Timed) -> bool:
         jobs = self._takes[t.name] - self.pools.keys()
@@ -286,12 +309,24 @@ class Resources:
 
         The result is None if the steps may be separate servers, whose loads must not be added up.
         """
+        timers = {self._timed[t].timer for t in transitions}
+        if len(timers) == 1 and all(timers):
+            return self._add_arms(transitions)
         if len(transitions) == 1 or self._take_turns(transitions):
             return add_all(self.utilisations[t] for t in transitions)
         if set(transitions).isdisjoint(self.net.roles.compute):
             return None
         # The layers of a worker that can be cancelled are in no invariant.
         return Average(disjoin(enabling_condition(self._timed[t], self.net) for t in transitions))
+
+    def _add_arms(self, arms: Iterable[str]) -> Node:
+        """Return the share of a timer's servers that some of its arms use."""
+        statements = group_pairs((get_statement(t), self.utilisations[t]) for t in sorted(arms))
+        total = add_all(map(add_all, statements.values()))
+        downtimes = {self.downtimes.get(x) for shares in statements.values() for x in shares}
+        if len(downtimes) == 1 and (downtime := downtimes.pop()) is not None:
+            self.downtimes[total] = downtime
+        return total
 
     def _take_turns(self, transitions: Collection[str]) -> bool:
         """Return whether it is proved that no two of some transitions are ever enabled together."""
@@ -354,6 +389,7 @@ class Resources:
         tokens = Tokens(place)
         means: list[Node] = []
         counts: list[Node] = []
+        shares_servers = False
         for name in self._takers[place]:
             t = self._timed.get(name)
             batch = self._arcs[name].inputs.get(place)
@@ -361,15 +397,18 @@ class Resources:
                 continue
             if self.count_copies(name) > self.count_copies(place):
                 continue  # The clocks of all replicas would run for the same token.
-            if place in places_of(t.speed):
+            if place in places_of(t.speed) and not t.timer:
                 served = _find_served(t.speed, place)
                 counts += served
                 means += map(Average, served)
             elif name in self.utilisations:
+                shares_servers |= bool(t.timer)
                 counts.append(batch * clock_count_expression(t, self.net))
                 factor = (constant(batch) or 0) * int(self._count_servers(t))
                 busy = self.utilisations[name] if factor == 1 else factor * self.utilisations[name]
                 means.append(busy if factor else Average(counts[-1]))
+        if counts[1:] and shares_servers:
+            return None  # The marking does not say which of these tokens are in service.
         if counts[1:]:  # Transitions that compete for a token all run their clocks for it.
             return Average(call("max", tokens - add_all(counts), 0))
         return Average(tokens) - means[0] if means else None

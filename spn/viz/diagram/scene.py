@@ -27,7 +27,9 @@ from spn.viz.diagram.dot import (
     Frames,
     choose_fill,
     choose_ink,
+    choose_outline,
     choose_text_colour,
+    choose_timer_ink,
     flow_width,
     frame_title,
     measure_label,
@@ -37,11 +39,22 @@ from spn.viz.diagram.dot import (
 from spn.viz.diagram.labels import wrap_text
 from spn.viz.diagram.layout import MARGIN, Box, Layout, Points, centre_box, interpolate, split_curve
 from spn.viz.diagram.metrics import LINE_HEIGHT, text_width
-from spn.viz.diagram.model import MOVING, Diagram, Footnote, FrameKind, Legend, Line, Node
+from spn.viz.diagram.model import (
+    MOVING,
+    Diagram,
+    Footnote,
+    FrameKind,
+    Legend,
+    Line,
+    Node,
+    name_timer,
+)
 
 HEAD_LENGTH: Final = 7.0  # length of an arrow's head
 HEAD_HALF_WIDTH: Final = 2.6  # half its width
 INHIBITOR_RADIUS: Final = 3.0  # radius of an inhibitor arc's circle
+ALTERNATIVE_HEAD: Final = 1.3  # size of a hollow arrowhead, relative to a filled one
+BADGE_RADIUS: Final = 5.0  # of the letter of a timer
 HALO: Final = 5.0  # width of the utilisation halo
 FOOTNOTE_WIDTH: Final = 380.0  # to which footnotes may widen a narrow diagram
 LEGEND_WIDTH: Final = 440.0
@@ -179,22 +192,27 @@ def build_scene(diagram: Diagram, layout: Layout) -> Scene:
 def describe_diagram(diagram: Diagram) -> str:
     """Describe a diagram for screen readers."""
     places = sum(len(names) for n in diagram.nodes for names in n.places)
-    transitions = sum(len(names) for n in diagram.nodes for names in n.transitions)
+    transitions = sum(len(n.names) for n in diagram.nodes) - places
     lines = [diagram.doc] if diagram.doc else []
     lines.append(
         f"A stochastic Petri net of {count(places, 'place')} and "
         f"{count(transitions, 'transition')}."
     )
     inputs = defaultdict(list)
+    alternatives = defaultdict(list)
     outputs = defaultdict(list)
     for line in diagram.lines:
-        if line.kind is ArcKind.OUTPUT:
+        if line.is_alternative:
+            alternatives[line.transition].append(diagram.nodes[line.place].full)
+        elif line.kind is ArcKind.OUTPUT:
             outputs[line.transition].append(diagram.nodes[line.place].full)
         elif line.kind in MOVING:
             inputs[line.transition].append(diagram.nodes[line.place].full)
     for n, node in enumerate(diagram.nodes):
         if node.kind == "transition":
-            sources = ", ".join(inputs[n]) or "nothing"
+            sources = (
+                ", ".join(filter(None, [" or ".join(alternatives[n]), *inputs[n]])) or "nothing"
+            )
             targets = ", ".join(outputs[n]) or "nothing"
             lines.append(f"{node.full}: {sources} to {targets}.")
     return "\n".join(lines)
@@ -325,7 +343,7 @@ def _align_text(node: Node, shape: Box, room: Box) -> Point:
 def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool) -> ShapeGroup:
     """Draw a node. Its text is above and below it, unless an overview puts that `beside` it."""
     x, y = box.centre
-    line_width = BOLD_WIDTH if node.is_added else 1.0
+    line_width = BOLD_WIDTH if node.is_added or node.timers else 1.0
     data = {"name": node.name, "x": f"{x:.2f}", "y": f"{y:.2f}"}
     items: list[Shape | ShapeGroup] = []
     if node.is_place:
@@ -338,18 +356,32 @@ def _draw_node(node: Node, box: Box, beside: Point | None, *, has_results: bool)
         shape = Rectangle(*box.corner_and_size, 5 if node.is_closed else 0)
         data["timing"] = node.look.value
     items.insert(
-        0, replace(shape, stroke=choose_ink(node), fill=fill, line=line_width, css="shape")
+        0, replace(shape, stroke=choose_outline(node), fill=fill, line=line_width, css="shape")
     )
     gap: float = 0 if node.is_place else GAP
     if has_results:
         gap = HALO - 1
     items += _label_node(node, box.grow(gap), beside)
-    if len(node.members) > 1:
-        data["members"] = _join_names(node.members)
+    items += _draw_badges(node, box)
+    if len(names := node.names) > 1:
+        data["members"] = _join_names(names)
     if node.hottest:
         data["hottest"] = node.hottest
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
     return ShapeGroup(node.kind, tuple(items), format_id(node.kind, node.name), title, data)
+
+
+def _draw_badges(node: Node, box: Box) -> Iterator[Shape]:
+    """Yield the letters of the timers: inside a bar, or on top of a box, where few arcs end."""
+    for k, number in enumerate(node.timers):
+        if node.is_box:
+            x, y = box.left + (2 * k + 1.6) * BADGE_RADIUS, box.top - BADGE_RADIUS / 3
+        else:
+            x, y = box.centre[0], box.top + (2 * k + 1.1) * BADGE_RADIUS
+        letter = name_timer(number)
+        size = min(NOTE_SIZE, 1.5 * BADGE_RADIUS / text_width(letter, 1))
+        yield Circle(x, y, BADGE_RADIUS, fill=choose_timer_ink(number), css="badge")
+        yield Text(x, y + ASCENT * size, letter, size, fill="paper")
 
 
 def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
@@ -427,7 +459,10 @@ def _draw_arc(
 ) -> ShapeGroup:
     line_width = flow_width(line)
     ink = choose_ink(line)
-    heads, rest = draw_heads(curve, line.kind, max(1.0, line_width / 2.2), ink)
+    scale = max(ALTERNATIVE_HEAD if line.is_alternative else 1.0, line_width / 2.2)
+    heads, rest = draw_heads(curve, line.kind, scale, ink)
+    if line.is_alternative:
+        heads = [replace(head, fill="paper") for head in heads]
     items = [
         Spline(rest, stroke=ink, line=line_width, dashed=line.kind is ArcKind.TEST, css="curve"),
         *heads,

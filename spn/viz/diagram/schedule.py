@@ -23,6 +23,7 @@ from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import quantity
 from spn.core.immutable import immutable
 from spn.core.model import Model
+from spn.core.net.arms import group_alternatives
 from spn.core.net.model import Net, Timed, count_nodes
 from spn.lang.source.outline import Key, Outline
 from spn.simulation.timeline import ActivePeriod, record_clocks
@@ -114,7 +115,9 @@ def record_schedule(
     net, streams = _share_streams(net, {t: f"step {worker}" for worker, t in firsts.items()})
     rounds = 1 if is_pipeline else STEPS
     firings = min(MAX_FIRINGS, (2 if is_pipeline else 2 * MAX_STEPS) * len(net.transitions))
-    record = partial(record_clocks, net, seed, MAX_FIRINGS if horizon else firings, streams)
+    record = partial(record_clocks, net, seed, firings, streams)
+    if horizon:
+        record = partial(record_clocks, net, seed, MAX_FIRINGS, streams, horizon=horizon)
     recorded = []
     if steady and not is_pipeline:  # All steps of a pipeline are alike.
         recorded = list(record(warmup=WARMUP * len(net.transitions)))
@@ -219,6 +222,9 @@ def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
     overview = Overview(Outline(model.text_definition.instantiate(), values=True))
     wording = Wording(overview)
     members = list_members(overview.outline, model.net)
+    statements = {arms[0]: name for name, arms in group_alternatives(model.net).items()}
+    # All clocks of an `or` are recorded for its first arm.
+    later = {arm for arms in group_alternatives(model.net).values() for arm in arms[1:]}
     is_pipeline = "pipeline" in model.traits
     # A worker such as client[e, c] has several indices.
     depth = 1 + (overview.find_plate_index(overview.work) or 0) if overview.work else 0
@@ -227,20 +233,22 @@ def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
         if is_message or overview.has_role(group, "fault"):
             continue
         operation = wording.name_group(group)
+        operation = statements.get(operation, operation)  # An exported file declares the arms.
         if overview.work in group.parts and (arguments := ", ".join(wording.list_arguments(group))):
             operation += f" ({arguments})"
         for key in overview.list_timed(group):
+            names = [name for name in members[key] if name not in later]
             position = overview.find_plate_index(key)
             if position is None:
                 shared = _Activity((), operation, operation, "shared", "")
-                yield from ((name, shared) for name in members[key])
+                yield from ((name, shared) for name in names)
                 continue
             variables = list(chain(*overview.outline[key].reference.indices))[: position + 1]
             title = wording.name_worker()
             title = title or f"{', '.join(wording.format(v.expression) for v in variables)} ="
             kind = _classify(overview, key)
-            for name in members[key]:
-                indices = [int(index) for index in re.findall(r"(?<=[\[,])-?\d+", name)]
+            for name in names:
+                indices = list(map(int, re.findall(r"(?<=[\[,])-?\d+", statements.get(name, name))))
                 worker = indices[max(0, position + 1 - depth) : position + 1]
                 label = ""
                 if is_pipeline:
@@ -255,7 +263,8 @@ def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
 def _classify(overview: Overview, key: Key) -> str:
     """Return the kind of a worker's timed transition."""
     group = overview.group_of[key]
-    if any(wiring.statement.over for wiring in overview.outline.wirings[key]):
+    owner = overview.outline.get_timing(key).reference.key
+    if any(wiring.statement.over for wiring in overview.outline.wirings[owner]):
         return "transfer"
     if overview.has_role(group, "local_update") or overview.has_role(group, "update"):
         return "update"
@@ -299,7 +308,7 @@ def _share_streams(net: Net, streams: Mapping[str, str]) -> tuple[Net, dict[str,
     transitions = list(net.transitions)
     rows = {}
     for k, t in enumerate(transitions):
-        if isinstance(t, Timed) and t.name in streams and t.distribution.variance():
+        if isinstance(t, Timed) and t.name in streams and t.distribution.variance() and not t.timer:
             columns = columns_of(t.distribution)
             if not columns:
                 columns = (SharedDraw(row=t.name, column="use1", marginal=t.distribution),)

@@ -20,6 +20,7 @@ from spn.core.formatting import count, marking_text
 from spn.core.immutable import immutable
 from spn.statespace.components import closed, strong_components
 from spn.statespace.states import States
+from spn.viz.diagram.arms import name_box
 from spn.viz.diagram.dot import NOTE_SIZE, format_lines, measure_text, themed_graph
 from spn.viz.diagram.layout import Positions, run_graphviz
 from spn.viz.diagram.mermaid import escape_mermaid
@@ -159,7 +160,7 @@ def _node(states: States, state: int, n: int, final: bool, initial: bool) -> Sta
 
 
 def _arcs(states: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
-    names = [t.name for t in states.net.transitions]
+    names = [name_box(states.net, t.name) for t in states.net.transitions]
     source = number[states.graph.source]
     target = number[states.graph.target]
     mask = np.ones(len(source), dtype=bool) if loops else source != target
@@ -168,7 +169,7 @@ def _arcs(states: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
         np.stack([source, target, states.graph.transition], axis=1)[mask], axis=0
     ).tolist():
         between[a, b].append(names[t])
-    yield from (StateArc(a, b, tuple(fired)) for (a, b), fired in between.items())
+    yield from (StateArc(a, b, tuple(dict.fromkeys(fired))) for (a, b), fired in between.items())
 
 
 # --- writing --------------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from spn.core.formatting import quantity
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.infer import kind_of
 from spn.lang.scope import Kind, Report
-from spn.lang.source.outline import Block, Index, Key, Wiring
+from spn.lang.source.outline import Block, Index, Key, Reference, Wiring
 from spn.lang.source.write import write
 from spn.lang.syntax import ast
 from spn.viz.diagram.labels import Lines, wrap_text
@@ -121,6 +121,12 @@ class Wording:
         if key.path[: len(worker)] == worker and inner not in self.outline.declarations:
             return ".".join(inner.path or worker)
         return ".".join(key.path)
+
+    def format_reference(self, reference: Reference) -> str:
+        """Return a name with its indices, except for that of the worker itself."""
+        indices = [i for i in chain(*reference.indices) if not self.is_plate(i)]
+        texts = ", ".join(self.format(index.expression) for index in indices)
+        return self.format_path(reference.key) + (f"[{texts}]" if texts else "")
 
     def name_group(self, group: NodeGroup) -> str:
         """Return the name of a node without indices."""

@@ -11,14 +11,22 @@ from typing import Final
 
 from spn.core.distributions.families import FAMILIES
 from spn.core.formatting import quantity
-from spn.core.net.model import Net, Timed
+from spn.core.net.model import Memory, Net, Timed
 from spn.lang.scope import Kind
-from spn.lang.source.outline import Block, Index, Key, Outline, Reference, Wiring
+from spn.lang.source.outline import Block, Declaration, Index, Key, Outline, Reference, Wiring
 from spn.lang.source.write import write
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS
 from spn.viz.diagram.arcs import Arcs
-from spn.viz.diagram.labels import UNITLESS, WITH_UNITS, capacity_text, choose_form, timed_lines
+from spn.viz.diagram.arms import find_clock_owner, index_statements
+from spn.viz.diagram.labels import (
+    UNITLESS,
+    WITH_UNITS,
+    capacity_text,
+    choose_form,
+    shared_clock_lines,
+    timed_lines,
+)
 from spn.viz.diagram.model import (
     LOOKS,
     Diagram,
@@ -29,6 +37,7 @@ from spn.viz.diagram.model import (
     Node,
     Notation,
     choose_look,
+    mark_timers,
     strip_indices,
 )
 from spn.viz.diagram.overview import MAX_TITLES, NodeGroup, Overview
@@ -36,6 +45,7 @@ from spn.viz.diagram.wording import CAPTION_LENGTH, NOTE_LENGTH, SIZE, Wording
 
 MARKING_LENGTH: Final = 7  # characters inside a large circle
 _CHOICE_CLAUSES: Final = ("when", "priority", "weight")
+_SHARED_CLAUSES: Final = ("servers", "memory", "scaled")
 
 
 def describe_overview(overview: Overview, net: Net, notation: Notation | None = None) -> Diagram:
@@ -46,6 +56,7 @@ def describe_overview(overview: Overview, net: Net, notation: Notation | None = 
 def list_members(outline: Outline, net: Net) -> dict[Key, list[str]]:
     """Return the names of the copies of each declaration, or its own name if the net is empty."""
     keys = {(key.kind, ".".join(key.path)): key for key in outline.declarations}
+    statements = index_statements(net)
     found = defaultdict(list)
     for kind, nodes in (
         (Kind.PLACE, net.places),
@@ -53,7 +64,9 @@ def list_members(outline: Outline, net: Net) -> dict[Key, list[str]]:
         (Kind.LINK, net.links),
     ):
         for node in nodes:
-            key = keys.get((kind, node.name)) or keys.get((kind, strip_indices(node.name)))
+            array = strip_indices(statements.get(node.name, node.name))
+            written = (node.name, statements.get(node.name, ""), array)
+            key = next((keys[kind, name] for name in written if (kind, name) in keys), None)
             found[key].append(node.name)
     return {key: found[key] or [name] for (_, name), key in keys.items()}
 
@@ -76,7 +89,7 @@ class _Describer:
         shown = [text for n in nodes for text in (n.label, n.marking, *n.caption, *n.notes)]
         shown += [*self._in_arcs, *self.wording.long_texts]
         cycle = self.overview.cycle if self.wording.is_arranged else ()
-        return Diagram(
+        diagram = Diagram(
             self.outline.source.name,
             self.outline.source.template.file.doc,
             nodes,
@@ -87,6 +100,9 @@ class _Describer:
                 self.arcs.number[self.overview.group_of[key]] for key in self.overview.arrivals
             ),
         )
+        timed = map(self.overview.list_timed, self.overview.groups)
+        timers = [[self.outline.get_timing(key).reference.key for key in keys] for keys in timed]
+        return mark_timers(diagram, timers)
 
     def _list_indices(self, key: Key) -> list[Index]:
         """Return the indices that a name shows: those with several values, or in an arc's label."""
@@ -121,7 +137,8 @@ class _Describer:
         )
         if group.is_place:
             return self._describe_place(node, main)
-        return self._describe_transition(node, group)
+        arms = (x for x in chain(*node.transitions) if x in index_statements(self.net))
+        return self._describe_transition(replace(node, arms=tuple(arms)), group)
 
     def _describe_place(self, node: Node, key: Key) -> Node:
         notes = []
@@ -243,8 +260,16 @@ class _Describer:
             yield from self._name_owners(group, paths).values()
 
     def _list_delays(self, key: Key, group: NodeGroup) -> Iterator[str]:
+        if self.outline.values and (name := self._name_clock_owner(self.outline[key])):
+            t = self._list_copies(key)[0]
+            yield from shared_clock_lines(t, find_clock_owner(self.net, t) or t, name, self.units)
+            return
         if self.outline.values:
-            copies = sorted(self._list_copies(key), key=lambda t: t.distribution.mean())
+            # The places after `in` differ among the copies, so they are shown as they are written.
+            copies = [
+                replace(t, memory=Memory.RESTART, kept_in=()) if t.kept_in else t
+                for t in sorted(self._list_copies(key), key=lambda t: t.distribution.mean())
+            ]
             links = {link.name: link for link in self.net.links}
             units = choose_form(copies, self.units)
             shortest, longest = (timed_lines(copies[k], units, links) for k in (0, -1))
@@ -257,16 +282,29 @@ class _Describer:
             if longest[0] != shortest[0]:
                 yield f"up to {longest[0]}"
             return
-        delays = {}
-        for _, transition, block, _ in self.outline.declarations[key]:
-            assert isinstance(transition, ast.Transition) and transition.distribution
-            delays[self.wording.spell(transition.distribution, block)] = block.conditions
+        delays = {self._format_delay(d): d.block.conditions for d in self.outline.declarations[key]}
         for delay, conditions in delays.items():
             yield (
                 delay
                 if len(delays) == 1
                 else f"{delay} {self.wording.format_condition(conditions)}"
             )
+
+    def _format_delay(self, declaration: Declaration) -> str:
+        if name := self._name_clock_owner(declaration):
+            return f"clock of {name}"
+        if _get_clock_of(declaration):  # Its owner is not drawn.
+            declaration = self.outline.get_timing(declaration.reference.key)
+        _, transition, block, _ = declaration
+        assert isinstance(transition, ast.Transition) and transition.distribution
+        return self.wording.spell(transition.distribution, block)
+
+    def _name_clock_owner(self, declaration: Declaration) -> str:
+        """Return the transition after ``clock of``, or "" if there is none in the diagram."""
+        owner = _get_clock_of(declaration)
+        if owner is None or owner.key not in self.outline.declarations:
+            return ""
+        return self.wording.format_reference(owner)
 
     def _format_total(self, timed: Iterable[Key]) -> str:
         """Add up the mean delays of an instance, and give a range if the instances differ."""
@@ -284,7 +322,7 @@ class _Describer:
         """Find the family of a delay by following its definition."""
         if self.outline.values:
             return choose_look(self._list_copies(key)[0])
-        _, transition, block, _ = self.outline[key]
+        _, transition, block, _ = self.outline.get_timing(key)
         assert isinstance(transition, ast.Transition) and transition.distribution
         if transition.over:
             return Look.TRANSFER
@@ -319,16 +357,21 @@ class _Describer:
     def _list_clauses(self, group: NodeGroup, omit: str = "") -> Iterator[tuple[str, Wiring]]:
         """Yield the clauses of the named transitions, and others that depend on the outside."""
         for wiring in self.wording.list_wirings(group):
-            transition, statement, block = wiring
-            for clause in statement.clauses:
+            transition, statement, _ = wiring
+            for clause, block in self._list_own_clauses(wiring):
                 is_named = transition.key in group.titles
                 if clause.word in ("resets", omit):
                     continue
                 if not (is_named or self._looks_out(clause, wiring)):
                     continue
-                if self.outline.values and is_named and clause.word not in _CHOICE_CLAUSES:
+                places = [block.resolve(Kind.PLACE, name) for name in clause.names[1:]]
+                is_timing = clause.word not in _CHOICE_CLAUSES and not places
+                if self.outline.values and is_named and is_timing:
                     continue  # It is listed with the delay.
-                if clause.value is None:
+                if places:
+                    names = ", ".join(map(self.wording.format_reference, places))
+                    text = f"{clause.names[0].text} in {names}"
+                elif clause.value is None:
                     text = clause.names[0].text if clause.names else "servers ∞"
                 elif clause.word == "when":
                     text = f"[{self.wording.spell(clause.value, block)}]"
@@ -336,6 +379,15 @@ class _Describer:
                     text = f"{clause.word} {self.wording.spell(clause.value, block)}"
                 if text != ("servers ∞" if statement.over else "servers 1"):
                     yield " ".join([text, *self.arcs.list_restrictions(wiring)]), wiring
+
+    def _list_own_clauses(self, wiring: Wiring) -> Iterator[tuple[ast.Clause, Block]]:
+        """Yield the clauses of a statement, and those that it shares with one that is not drawn."""
+        owner = self.outline.owners.get(wiring.transition.key)
+        if owner and owner.reference.key not in self.outline.declarations:
+            assert isinstance(owner.statement, ast.Transition)
+            shared = (c for c in owner.statement.clauses if c.word in _SHARED_CLAUSES)
+            yield from ((clause, owner.block) for clause in shared)
+        yield from ((clause, wiring.block) for clause in wiring.statement.clauses)
 
     def _looks_out(self, clause: ast.Clause, wiring: Wiring) -> bool:
         """Return whether a clause comes from outside its box, or reads a place there."""
@@ -364,7 +416,7 @@ class _Describer:
         links = (
             wiring.block.resolve(Kind.LINK, name)
             for key in keys
-            for wiring in self.outline.wirings.get(key, ())
+            for wiring in self.outline.wirings.get(self.outline.get_timing(key).reference.key, ())
             for name in wiring.statement.over
         )
         return [link for link in links if link.key in self.outline.declarations]
@@ -465,6 +517,13 @@ class _Describer:
                 if is_clear or names:
                     yield text if is_clear else f"{', '.join(names)}: {text}"
         yield from (f"{', '.join(names)}: only {text}" for text, names in conditions.items())
+
+
+def _get_clock_of(declaration: Declaration) -> Reference | None:
+    _, s, block, _ = declaration
+    if isinstance(s, ast.Transition) and isinstance(s.distribution, ast.ClockOf):
+        return block.resolve(Kind.TRANSITION, s.distribution.owner)
+    return None
 
 
 def _find_words(texts: Iterable[str]) -> set[str]:

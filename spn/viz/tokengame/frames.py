@@ -72,11 +72,16 @@ class View:
         elapsed: float,
         time: float | None,
         clocks: Clocks | None = None,
+        fireable: list[int] | None = None,
     ) -> Frame:
-        """Build a frame without a firing. ``totals`` are reward integrals over ``elapsed`` s."""
+        """Build a frame without a firing. ``totals`` are reward integrals over ``elapsed`` s.
+
+        By default, all transitions are ``fireable`` that the marking allows.
+        """
         integrals = dict(zip(self.rewards, totals.tolist(), strict=True))
         means = {p: x / elapsed for p, x in integrals.items()} if elapsed > 0 else {}
-        fireable = semantics.may_fire(self.rules, marking)
+        if fireable is None:
+            fireable = semantics.may_fire(self.rules, marking)
         return Frame(
             fired=None,
             chosen=False,

@@ -31,7 +31,8 @@ class Game:
     def now(self) -> Frame:
         """Return the current state."""
         s = self.steps
-        return self.view.frame(s.marking, s.totals(), s.time, self.time + s.time, s.clocks())
+        time = self.time + s.time
+        return self.view.frame(s.marking, s.totals(), s.time, time, s.clocks(), s.may_fire())
 
     def go_on(self, at: int, chosen: int | None, count: int) -> list[Frame]:
         """Rewind to firing ``at`` and return up to ``count`` further frames.

@@ -9,8 +9,10 @@ from typing import Any
 from spn.core.formatting import with_unit
 from spn.core.model import Model
 from spn.core.net.model import Timed
+from spn.viz.diagram.arms import index_statements, name_firing
 from spn.viz.diagram.draw import draw
-from spn.viz.diagram.labels import UNITLESS, WITH_UNITS, transition_lines
+from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
+from spn.viz.diagram.model import label_transition
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.recordings import Recording
 
@@ -25,19 +27,21 @@ def asset(name: str) -> str:
 def describe_game(view: View, seed: int, recording: Recording | None) -> dict[str, Any]:
     """Collect the labels and the optional recording as JSON-compatible data."""
     model = view.model
+    net = view.net
     units = UNITLESS if model.unitless else WITH_UNITS
     return {
         "name": model.name,
         "seed": seed,
         "unitless": model.unitless,
-        "places": [{"name": p.name, "doc": p.doc, "initial": p.initial} for p in view.net.places],
+        "places": [{"name": p.name, "doc": p.doc, "initial": p.initial} for p in net.places],
         "transitions": [
             {
-                "name": t.name,
+                "name": name_firing(net, t.name),
+                "node": index_statements(net).get(t.name, t.name),
                 "timed": isinstance(t, Timed),
-                "text": "; ".join((*transition_lines(t, units), *filter(None, [t.doc]))),
+                "text": "; ".join((*label_transition(net, t, units), *filter(None, [t.doc]))),
             }
-            for t in view.net.transitions
+            for t in net.transitions
         ],
         "measures": [
             {"name": m.name, "unit": with_unit("", m.unit).strip(), "doc": m.doc}

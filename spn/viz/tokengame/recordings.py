@@ -7,16 +7,21 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
+from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, make_error, suggest
 from spn.core.immutable import immutable
+from spn.core.measure import RunningClocks
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
+from spn.core.net.timers import find_timers
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.history import History
 from spn.simulation.history_reader import read_path
 from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.space import Limits
+from spn.structural.token_identity import find_shared_servers
+from spn.viz.diagram.arms import name_firing
 from spn.viz.tokengame.frames import Frame, View
 from spn.viz.tokengame.games import Game
 
@@ -64,11 +69,8 @@ def trajectory(view: View, history: History, title: str = "A recorded trajectory
         zip(frames[1:], history.markings.tolist(), strict=False), start=1
     ):
         if frame["marking"] != row:
-            raise _mismatch_error(
-                view,
-                f"firing {k:,}, of {history.transitions[history.fired[k - 1]]}, leads to another "
-                "marking",
-            )
+            name = name_firing(view.net, history.transitions[history.fired[k - 1]])
+            raise _mismatch_error(view, f"firing {k:,}, of {name}, leads to another marking")
     n_firings = len(history.times)
     return Recording(
         title,
@@ -118,12 +120,23 @@ def _replay(
     meter = RewardAccumulator(view.rules, view.rewards)
     marking = first
     now = 0.0
-    yield view.frame(marking, meter.totals(), now, start)
+    # The firings do not say which arms of a timer have had its servers.
+    shared = find_shared_servers(view.net)
+    arms = (t for x in find_timers(view.net) if x.name in shared for t in x.arms.values())
+    clocks = {RunningClocks(t.name) for t in arms}
+    unknown = [k for k, reward in enumerate(view.rewards) if reward in clocks]
+
+    def read_totals() -> Floats:
+        totals = meter.totals()
+        totals[unknown] = math.nan
+        return totals
+
+    yield view.frame(marking, read_totals(), now, start)
     for time, t in steps:
         if t not in semantics.may_fire(r, marking):
             raise _mismatch_error(
                 view,
-                f"{view.net.transitions[t].name} cannot fire in marking "
+                f"{name_firing(view.net, view.net.transitions[t].name)} cannot fire in marking "
                 f"{semantics.marking_text(view.net, marking)}",
             )
         if time is not None and time > now:
@@ -137,7 +150,7 @@ def _replay(
         meter.fired(t, marking)
         before = marking
         marking = semantics.fire(r, t, marking)
-        yield view.fired(view.frame(marking, meter.totals(), now, time), t, before)
+        yield view.fired(view.frame(marking, read_totals(), now, time), t, before)
 
 
 def _mismatch_error(view: View, what: str) -> SpnError:

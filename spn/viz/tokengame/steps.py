@@ -110,8 +110,9 @@ class Steps(Trajectory):
         )
 
     def may_fire(self) -> list[int]:
-        """See :func:`spn.core.net.semantics.may_fire`."""
-        return semantics.may_fire(self.rules, self.marking)
+        """Return the transitions that can fire next, without the arms that wait for a server."""
+        enabled = semantics.may_fire(self.rules, self.marking)
+        return [t for t in enabled if t not in self.stations or self.stations[t].running]
 
 
 def _fraction(remaining: float, total: float) -> float:

@@ -12,6 +12,7 @@ from spn.statespace.graph import distribution_rates, explore_graph
 from spn.statespace.properties import untimed_net
 from spn.statespace.space import Graph, Limits
 from spn.structural.replicas.lumping import drop_hidden_order
+from spn.structural.token_identity import find_shared_servers
 from spn.viz.tokengame.frames import View
 
 MAX_MARKINGS = 2_000  # markings
@@ -27,6 +28,8 @@ def table(view: View, most: int = MAX_MARKINGS) -> dict[str, Any] | None:
     """
     # A marking does not say whose turn it is, which does not matter among equal replicas.
     if has_shared_queue(drop_hidden_order(Model(name="", net=view.net), view.net.folded).net):
+        return None
+    if find_shared_servers(view.net):  # Nor does it say which tokens have the servers of a timer.
         return None
     try:
         graph = _graph(view, min(most, MAX_ENTRIES // max(1, len(view.net.places))))

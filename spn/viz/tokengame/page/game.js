@@ -119,6 +119,10 @@ class Picture {
     for (const node of svg.querySelectorAll(".place, .transition")) {
       for (const name of listMembers(node)) this.nodes.set(name, node);
     }
+    // The arms of an `or` have names of their own, but share a box.
+    for (const { name, node } of data.transitions) {
+      if (this.nodes.has(node)) this.nodes.set(name, this.nodes.get(node));
+    }
     this.places = this.group(data.places).map(([node, members]) => {
       const counted = members.filter((i) => node.matches(".place") || !data.places[i].initial);
       return { members: counted, held: null, ...this.holder(node) };
