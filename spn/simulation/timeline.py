@@ -332,7 +332,7 @@ class _ClockFollower(Trajectory):
             self.row_streams[name] = Random(words)
         self._serials = itertools.count()
 
-    def _start_work(self, s: TransitionClocks, work: float, number: int, token: int) -> None:  # noqa: ARG002
+    def _start_work(self, s: TransitionClocks, work: float, number: int, token: int) -> None:
         # A clock keeps its number in other arms, so no other transition may use the same.
         super()._start_work(s, work, next(self._serials), token)
 
@@ -343,6 +343,8 @@ class _ClockFollower(Trajectory):
         groups = group_alternatives(self.compiled.net).values()
         firsts = {arm: arms[0] for arms in groups for arm in arms}
         starts: dict[tuple[str, int], float] = {}  # by transition and clock
+        # The periods of a clock in earlier arms are cancelled if the last one is.
+        pending = defaultdict[int, list[ActivePeriod]](list)
         for left in range(firings, -1, -1):
             now = self.time - zero
             running = {
@@ -352,19 +354,23 @@ class _ClockFollower(Trajectory):
             }
             if stopped := [key for key in starts if key not in running]:
                 spared = self._find_spared()
+                going_on = {number for _, number in running}
                 for name, number in stopped:
                     if (start := starts.pop((name, number))) < now:
-                        yield ActivePeriod(name, start, now, number not in spared)
+                        pending[number].append(ActivePeriod(name, start, now))
+                    if number not in going_on:
+                        for period in pending.pop(number, ()):
+                            yield period._replace(is_cancelled=number not in spared)
             starts = running | starts
             if not left or now > horizon or self.run(1, math.inf) is StopReason.STILL:
                 break
+        yield from itertools.chain(*pending.values())
         yield from (ActivePeriod(name, x, now) for (name, _), x in starts.items() if x < now)
 
     def _find_spared(self) -> set[int]:
-        """Return the clocks whose work is not lost: the one that expired, and those that go on."""
+        """Return the clocks whose work is not lost: the one that expired, and those to be resumed."""
         numbers = {self.expired.number} if self.expired else set()
         for s in self.stations.values():
-            numbers.update(clock.number for clock in s.running)
             if s.transition.memory is Memory.RESUME:
                 numbers.update(clock.number for clock in (*s.suspended, *s.held.values()))
         for line in self.lines:

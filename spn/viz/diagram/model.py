@@ -276,7 +276,7 @@ def drop_arrangement(diagram: Diagram) -> Diagram:
 
 
 def mark_timers(diagram: Diagram, timers: Sequence[Iterable[Hashable]]) -> Diagram:
-    """Number the timers that several nodes share, and explain the marks of timers in footnotes.
+    """Mark the timers that several nodes share, and add footnotes on timers and alternatives.
 
     `timers` identifies those of each node.
     """

@@ -264,7 +264,7 @@ class Resources:
     def _can_be_outnumbered(self, t: Timed) -> bool:
         """Return whether a transition can have more tokens than servers."""
         if t.timer:
-            return self._bound_line(t) > t.servers
+            return self._bound_line(t) > float(t.servers)
         jobs = self._takes[t.name] - self.pools.keys()
         needs = {p: constant(n) or 1 for p, n in self._arcs[t.name].inputs.items() if p in jobs}
         return any(self._find_bound(p) / n > self._count_servers(t) for p, n in needs.items())
@@ -389,7 +389,6 @@ class Resources:
         tokens = Tokens(place)
         means: list[Node] = []
         counts: list[Node] = []
-        shares_servers = False
         for name in self._takers[place]:
             t = self._timed.get(name)
             batch = self._arcs[name].inputs.get(place)
@@ -402,13 +401,10 @@ class Resources:
                 counts += served
                 means += map(Average, served)
             elif name in self.utilisations:
-                shares_servers |= bool(t.timer)
                 counts.append(batch * clock_count_expression(t, self.net))
                 factor = (constant(batch) or 0) * int(self._count_servers(t))
                 busy = self.utilisations[name] if factor == 1 else factor * self.utilisations[name]
                 means.append(busy if factor else Average(counts[-1]))
-        if counts[1:] and shares_servers:
-            return None  # The marking does not say which of these tokens are in service.
         if counts[1:]:  # Transitions that compete for a token all run their clocks for it.
             return Average(call("max", tokens - add_all(counts), 0))
         return Average(tokens) - means[0] if means else None
@@ -417,6 +413,9 @@ class Resources:
         takers = self._takers[place]
         if any(map(self._is_automatic, takers)):
             return False  # Tokens at most fill a batch here, which does not grow with the load.
+        working = [self._timed[t] for t in takers if t in self.utilisations]
+        if working[1:] and any(t.timer for t in working):
+            return False  # No measure says which tokens have a server of neither transition.
         is_waiting = any(self._makes_wait(t, place) for t in takers)
         # A worker is one token. A place in which it can have several counts its steps or credits.
         is_own = place in self._worker_places and self.count_copies(place) > 1
