@@ -358,7 +358,7 @@ def describe_net(
     number = index_items(p.name for p in net.places)
     copies = group_pairs((strip_indices(t.name), t) for t in net.transitions)
     forms = {name: choose_form(transitions, units) for name, transitions in copies.items()}
-    lines = []
+    lines: list[Line] = []
     timers: list[list[str]] = [[] for _ in nodes]
     for t in net.transitions:
         arms = group_arms(net).get(index_statements(net).get(t.name, ""), [])
@@ -389,7 +389,7 @@ def describe_net(
                 full=name,
                 look=choose_look(t),
                 label=label,
-                transitions=(tuple(x.name for x in arms or [t]),),
+                transitions=(tuple(x.name for x in arms) or (t.name,),),
                 arms=tuple(x.name for x in arms),
                 is_box=notation == "boxes" and isinstance(t, Timed),
                 notes=tuple(wrapped),
