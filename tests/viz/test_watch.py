@@ -677,7 +677,7 @@ def test_a_distribution_covers_the_horizon(page, file):
     set_field(page, "Horizon", "5 s")
     expect(page.locator("#measures-0:not(.outdated)")).to_contain_text("wait")
     choose_plot(page, "as a distribution", "wait")
-    expect(page.locator("#plot:not(.outdated)")).to_contain_text("only the jobs that finish")
+    expect(page.locator("#plot:not(.outdated)")).to_contain_text("probability")
     expect(page.locator("#plot .command")).to_contain_text("--horizon")
 
 
