@@ -134,7 +134,9 @@ class EventCheck:
         share = min(1.0, events * seconds / self.duration)
         # Once enough events have occurred, the variance of the sample reflects them.
         bias = share if events < MIN_RARE_EVENTS else 0.0
-        if share <= facts.negligible:
+        # A timeout that rarely wins needs no more firings once its share is known well enough.
+        is_known = self.is_preempted[rarest] and events >= MIN_RARE_EVENTS
+        if share <= facts.negligible * (math.sqrt(events) if is_known else 1):
             yield Problem(Severity.MINOR, "", measures, bias)
             measures &= self._find_sensitive(rarest, followers, share, seconds)
 
