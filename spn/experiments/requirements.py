@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -29,18 +29,19 @@ from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make
 from spn.core.expr.nodes import Number
 from spn.core.expr.text import name as quote
 from spn.core.expr.units import name_base_unit, read_literal_unit
+from spn.core.failures import drop_measures
 from spn.core.formatting import DIGITS, percent
 from spn.core.immutable import immutable
 from spn.core.measure import Expectation, Measure, Passage, atoms
 from spn.core.model import Model
-from spn.core.note import NoteKind
+from spn.core.note import NoteKind, merge_notes
 from spn.core.result import Estimate, Result, Verdict
 from spn.core.result_table import REQUIREMENTS, Row
 from spn.experiments.expectations import ROUNDING, Outcome, decide
 from spn.experiments.paired import rescale_error
 from spn.experiments.runner import STALENESS_COLUMNS
 from spn.simulation.estimators.base import PRECISION, PatientRule
-from spn.simulation.estimators.transient import measure_kinds
+from spn.simulation.estimators.transient import MeasureKind, measure_kinds
 from spn.solvers import Solver, solve
 from spn.solvers.auto.options import SIMULATION_OPTIONS, check_targets
 from spn.solvers.auto.selection import NO_ESTIMATE, resolve_method
@@ -229,10 +230,15 @@ class RequirementCheck:
             checked.update(estimates)
             return self._is_finished(requirements, given, estimates, separation)
 
-        def attempt(until: PatientRule, limit: Mapping[str, float]) -> Result:
+        def attempt(
+            until: PatientRule, limit: Mapping[str, float], kept: Result | None = None
+        ) -> Result:
             added = {"confidence": self._choose_confidence(given), "until": until, **limit}
             options = given | {name: x for name, x in added.items() if name in accepted}
-            result = solve(model, method, **options).require_all_measures()
+            rest = drop_measures(model, kept.measures) if kept is not None else model
+            result = solve(rest, method, **options).require_all_measures()
+            if kept is not None:
+                result = _add_kept(result, kept, model.measure_names)
             with budget.suspended():
                 verdicts = {
                     r.text: _decide_finally(r, result, model, checked) for r in requirements
@@ -244,7 +250,7 @@ class RequirementCheck:
         if "max_firings" not in accepted or given.keys() & {"max_firings", "replications"}:
             return attempt(short_rule, {})
         # The runs for different kinds of measures share a limit.
-        n_runs = len({kind for m in model.measures for kind in measure_kinds(m.compact.body)}) or 1
+        n_runs = len(_list_kinds(model.measures)) or 1
         try:
             first = attempt(short_rule, {"max_firings": n_runs * FIRST_FIRINGS})
         except AnalysisError as error:
@@ -253,12 +259,29 @@ class RequirementCheck:
             return attempt(long_rule, {})  # A very large net needs more firings for any estimate.
         has_own_target = given.keys() & {"precision", "absolute"} or budget.remaining() < math.inf
         if self._needs_more(first) and (has_own_target or self.max_firings > FIRST_FIRINGS):
-            limit = {} if has_own_target else {"max_firings": n_runs * self.max_firings}
+            repeated = self._list_repeated(model, requirements, first)
+            share = (len(_list_kinds(repeated)) or 1) / n_runs
+            limit = {} if has_own_target else {"max_firings": share * n_runs * self.max_firings}
+            names = {m.name for m in repeated}
+            kept = replace(
+                first, measures={n: e for n, e in first.measures.items() if n not in names}
+            )
             with suppress(budget.TimeLimitError):
-                second = attempt(long_rule, limit)
-                if second.interrupted or second.details["firings"] > first.details["firings"]:
+                second = attempt(long_rule, limit, kept)
+                is_longer = second.details.get("firings", 0) > share * first.details["firings"]
+                if second.interrupted or is_longer:
                     return second
         return first
+
+    def _list_repeated(
+        self, model: Model, requirements: Sequence[Requirement], first: Result
+    ) -> list[Measure]:
+        """Return the measures of the runs that a first attempt has left too short."""
+        undecided = [r for r in requirements if first.properties[r.text].holds is None]
+        wanted = {self.ranked, *(m.name for r in undecided for m in r.measures)}
+        wanted.update(name for name, e in first.measures.items() if e.is_provisional)
+        kinds = _list_kinds(m for m in model.measures if m.name in wanted)
+        return [m for m in model.measures if m.name in wanted or kinds & _list_kinds([m])]
 
     def _choose_confidence(self, given: Mapping[str, Any]) -> float:
         """Return the level of the intervals, rounded up to a number such as 0.9996."""
@@ -299,6 +322,24 @@ class RequirementCheck:
             for name, estimate in estimates.items()
             if name in targets
         )
+
+
+def _list_kinds(measures: Iterable[Measure]) -> set[MeasureKind]:
+    return {kind for m in measures for kind in measure_kinds(m.compact.body)}
+
+
+def _add_kept(result: Result, kept: Result, names: Sequence[str]) -> Result:
+    """Complete a repeated run by the estimates of the first attempt, and their notes."""
+    estimates = {**kept.measures, **result.measures}
+    notes = (
+        note for note in kept.notes if note.measures and kept.measures.keys() >= {*note.measures}
+    )
+    return replace(
+        result,
+        measures={name: estimates[name] for name in names},
+        notes=merge_notes([*result.notes, *notes]),
+        provenance=kept.provenance,
+    )
 
 
 def _is_precise(estimate: Estimate, default: float, given: Mapping[str, Any]) -> bool:

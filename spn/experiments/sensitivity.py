@@ -19,6 +19,7 @@ from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
 from spn.core.net.model import Net, Timed, Transition, change_timed, count_nodes, timed_transitions
+from spn.core.net.names import get_statement
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
@@ -338,6 +339,11 @@ def _vary_speeds(
 ) -> Iterator[_Factor]:
     capacities = {link.name: link.capacity for link in net.unfold().links}
     for t in timed_transitions(net):
+        if t.timer not in (
+            "",
+            t.name,
+        ):  # The arms of a timer have one delay, so they change together.
+            continue
         # The speed of a transfer is set by its links, unless its cap is lower.
         if t.transfer is None or all(
             (t.transfer.cap or math.inf) < capacities[x] for x in t.transfer.links
@@ -348,7 +354,7 @@ def _vary_speeds(
                 )
                 for k in offsets
             }
-            yield _Factor(t.name, "speed", 1.0, relative, points)
+            yield _Factor(get_statement(t.name), "speed", 1.0, relative, points)
     for link in net.links:
         widen = {k: partial(_change_net, _widen_link, link.name, 1 + k * relative) for k in offsets}
         points = {k: replace(origin, transform=transform) for k, transform in widen.items()}
@@ -402,7 +408,8 @@ def _speed_up(names: Set[str], factor: Fraction, net: Net) -> Net:
             return replace(t, transfer=replace(t.transfer, cap=factor * t.transfer.cap))
         return replace(t, speed=scale(t.speed))
 
-    return change_timed(net, names, change)
+    arms = {t.name for t in timed_transitions(net) if t.timer in names}
+    return change_timed(net, names | arms, change)
 
 
 def _differentiate(

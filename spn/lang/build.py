@@ -686,9 +686,11 @@ class Builder:
         bodies = [m.body for m in self.measures] + [
             side for e in self.expectations for side in (e.left, e.right)
         ]
+        examined = set()  # One arm of an `or` stands for all.
         for atom in dict.fromkeys(a for body in bodies for a in atoms(body)):
             match atom:
-                case Utilisation(target=target, span=span):
+                case Utilisation(target=target, span=span) if get_statement(target) not in examined:
+                    examined.add(get_statement(target))
                     self._check_utilisation(target, span, net)
                 case Sojourn(place=place, span=span):
                     self._check_sojourn(place, span, net)

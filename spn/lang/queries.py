@@ -30,6 +30,10 @@ CLAIM_USAGE = {
     "home": "home(#idle == 3)",
     "leads": "leads(#sent > 0, #received > 0)",
 }
+DELAY_USAGE = (
+    "E(time from a to b), P(time from a to b <= 5 s) or quantile(0.99, time from a to b); "
+    "for the longest within a horizon, E(longest time from a to b)"
+)
 PASSAGE_USAGE = (
     "E(time until #up < 2), P(time until #up < 2 <= 5 s) or quantile(0.99, time until #up < 2)"
 )
@@ -76,7 +80,7 @@ class QueryChecker(Inference):
                 "E0220",
                 f"`{word}` is allowed only inside E(…), P(…) and quantile(…)",
                 node.span,
-                help=PASSAGE_USAGE,
+                help=PASSAGE_USAGE if isinstance(node, ast.Until) else DELAY_USAGE,
             )
             return None
         return Inference.infer_query(self, node, where)

@@ -9,7 +9,7 @@ from spn.core.formatting import join_names
 from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, place_index
-from spn.core.net.names import name_arrays
+from spn.core.net.names import name_alternatives
 from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_identity import (
     find_distinct_tokens,
@@ -27,7 +27,7 @@ def check_independence(model: Model) -> list[Diagnostic]:
     independent, and every method may use the marginal distribution.
     """
     if timer := next(iter(list_essential_timers(model.net)), None):
-        names = name_arrays(timer.places)
+        names = name_alternatives(timer.places)
         message = (
             f"each clock of {timer.name} belongs to a token in {names}: that requires simulation"
         )

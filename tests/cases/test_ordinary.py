@@ -27,6 +27,8 @@ def check_case(folder: Path, **options: float) -> None:
     """Twice the half-width has a false-alarm probability of 1e-4 per simulated value."""
     case = json.loads((folder / "case.json").read_text(encoding="utf-8"))
     given = (value.split("=") for flag, value in pairwise(case["command"]) if flag == "-p")
+    if horizon := dict(pairwise(case["command"])).get("--horizon"):
+        options["horizon"] = 3600 * float(horizon.removesuffix("h"))
     try:
         result = spn.solve(spn.load(folder / "model.spn", **dict(given)), seed=1, **options)
     except spn.AnalysisError as error:

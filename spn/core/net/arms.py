@@ -6,8 +6,10 @@ Model files and :class:`NetBuilder` first create one transition for each stateme
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
+from functools import partial
 
 from spn.core.errors import Diagnostic, suggest_closest
 from spn.core.expr.evaluate import fold
@@ -126,7 +128,9 @@ class ArmExpansion:
 
     def _check_servers(self, name: str) -> None:
         t = self._statements[name]
-        if "servers" not in self._clauses[name].stated and not getattr(t, "transfer", None):
+        has_input = self._clauses[name].alternatives is not None or job_input(t)
+        is_stated = "servers" in self._clauses[name].stated or getattr(t, "transfer", None)
+        if has_input and not is_stated:
             self._report(
                 t,
                 f"the clocks of {name} serve several places, so it must state its `servers`",
@@ -173,6 +177,17 @@ def group_alternatives(net: Net) -> dict[str, list[str]]:
     return dict(group_pairs((get_statement(name), name) for name in names))
 
 
+def name_statements(diagnostics: Iterable[Diagnostic], net: Net) -> list[Diagnostic]:
+    """Replace the names of arms, such as ``hang_up@menu``, by those that the user has written."""
+    arms = [arm for own in group_alternatives(net).values() for arm in own]
+    if not arms:
+        return list(diagnostics)
+    pattern = re.compile("|".join(map(re.escape, sorted(arms, key=len, reverse=True))))
+    rename = partial(pattern.sub, lambda match: get_statement(match[0]))
+    renamed = (replace(d, message=rename(d.message), help=rename(d.help)) for d in diagnostics)
+    return list(dict.fromkeys(renamed))
+
+
 def check_arms(net: Net) -> list[Diagnostic]:
     """Check that each clock of a timer has exactly one token to follow."""
     errors = [e for arms in group_declared_arms(net).values() for e in _check_places(net, arms)]
@@ -189,8 +204,8 @@ def _check_places(net: Net, arms: Sequence[Timed]) -> Iterator[Diagnostic]:
         name = get_statement(t.name)
         code = "E0440"
         if not (place := job_input(t)):
-            inputs = join_names(dict.fromkeys(a.place for a in t.arcs if a.kind in (INPUT, FLUSH)))
-            takes = f"takes from {inputs}" if inputs else "has no input"
+            inputs = dict.fromkeys(a.place for a in t.arcs if a.kind in (INPUT, FLUSH))
+            takes = f"takes from {join_names(inputs)}" if inputs else "has no input"
             message = f"a clock of {timer} follows one token, but {name} {takes}"
             help = (
                 "take one token, and put back or only test any others; to take a server or a batch, "

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from spn.core.distributions.family import SUPPORTED_RANGE, is_extreme
 from spn.core.errors import Diagnostic, suggest_closest
 from spn.core.expr.nodes import ONE, Exact, Node, Number, places_of
-from spn.core.net.arms import check_arms
+from spn.core.net.arms import check_arms, name_statements
 from spn.core.net.joint import column_uses
 from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed_transitions
 from spn.core.source import Span
@@ -50,7 +50,7 @@ def check(net: Net) -> list[Diagnostic]:
     for t in net.transitions:
         problems.extend(_check_transition(t, places, links, transitions))
     problems.extend(_check_joint_rows(net))
-    return problems or list(_check_ranges(net)) or check_arms(net)
+    return name_statements(problems or list(_check_ranges(net)), net) or check_arms(net)
 
 
 def _check_ranges(net: Net) -> Iterator[Diagnostic]:

@@ -21,6 +21,7 @@ from spn.core.immutable import immutable
 from spn.core.measure import Average, FiringRate, Measure, Reward, Throughput, TimeAverage
 from spn.core.model import Model
 from spn.core.net.model import Memory, Timed
+from spn.core.net.names import get_statement
 from spn.core.net.phase_expansion import Expansion, expand
 from spn.io.formats.plain import (
     ExportedModel,
@@ -71,7 +72,7 @@ def build_chain(model: Model, to: str) -> Chain:
         ):
             raise export_error(
                 to,
-                f"the distribution of {t.name}, {t.distribution.describe()}, under memory "
+                f"the distribution of {get_statement(t.name)}, {t.distribution.describe()}, under memory "
                 f"{t.memory}",
                 t.delay_span,
                 "the model is not a Markov chain",

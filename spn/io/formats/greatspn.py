@@ -62,6 +62,7 @@ from spn.core.net.model import (
     find_capacities,
     timed_transitions,
 )
+from spn.core.net.names import get_statement
 from spn.core.source import Span
 from spn.io.formats.arithmetic import ZERO, number, split_call, total
 from spn.io.formats.choice import Choice
@@ -593,7 +594,7 @@ def _distribution_text(t: Timed) -> str:
             return f"Triangular[{decimal(low)},{decimal(high)}]"
     raise export_error(
         NAME,
-        f"the distribution of {t.name}, {t.distribution.describe()}",
+        f"the distribution of {get_statement(t.name)}, {t.distribution.describe()}",
         t.delay_span,
         "export the chain, where it is phase-type",
     )

@@ -33,6 +33,7 @@ from spn.core.measure import Average, Passage, Throughput
 from spn.core.model import Model
 from spn.core.net.enabling import clock_count_expression, enabling_condition
 from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition, find_arc_places
+from spn.core.net.names import get_statement
 from spn.io.formats.plain import (
     clock_losses,
     export_error,
@@ -126,7 +127,7 @@ def to_guarded_commands(
         if not isinstance(t.distribution, Exponential):
             raise export_error(
                 to,
-                f"the distribution of {t.name}, {t.distribution.describe()}",
+                f"the distribution of {get_statement(t.name)}, {t.distribution.describe()}",
                 t.delay_span,
                 "export the chain, where it is phase-type",
             )

@@ -907,6 +907,21 @@ def _infer_type(m: ErrorContext) -> str | None:
     return "time" if dimension == TIME else str(dimension)
 
 
+def _alternative(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose an ``or`` among the outputs, or next to anything but plain input places."""
+    if not _in_arcs(m) or "or" not in (m.token.text, m.last.text):
+        return None
+    if m.has("->"):
+        help = "give the tokens a place of their own, and let immediate transitions with weights choose"
+        return m.error("E0112", "`or` chooses among inputs, not among outputs", help)
+    return m.error(
+        "E0112",
+        "`or` stands between places from which one token is taken",
+        "write a or b, without a weight, `?`, `!` or `flush`; for a condition, write "
+        "when #a > 0 or #b > 0",
+    )
+
+
 def _arrow(m: ErrorContext) -> Diagnostic | None:
     if not _in_arcs(m):
         return None
@@ -1172,6 +1187,7 @@ RULES: tuple[Callable[[ErrorContext], Diagnostic | None], ...] = (
     _of_block,
     _statement,
     _timeless,
+    _alternative,
     _odd_name,
     _two_words,
     _clause,

@@ -11,6 +11,7 @@ from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
+from spn.core.net.names import get_statement
 from spn.core.net.timers import find_timers
 
 MAX_RATES = 64  # of transitions that might as well run by clocks
@@ -31,7 +32,7 @@ def obstacle(net: Net) -> str:
 def obstacle_of(t: Timed) -> str:
     """Return why the direct method does not support a transition, or "" if it does."""
     if _leaf(t) is None:
-        return f"the distribution of {t.name} is not exponential"
+        return f"the distribution of {get_statement(t.name)} is not exponential"
     if t.transfer is not None:
         return f"{t.name} is a transfer"
     if t.memory is Memory.REPEAT:

@@ -15,6 +15,7 @@ from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
 from spn.core.measure import FiringRate, Reward
 from spn.core.net.model import Net
+from spn.core.net.names import list_statements
 from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.assessment import Assessment
@@ -95,14 +96,14 @@ def note_ties(net: Net, compiled: CompiledNet, rewards: Sequence[Reward]) -> Ite
     """Name the transitions whose ties rounding may decide."""
     if compiled.inexact:
         yield Note(
-            f"the discrete delays of {_list_names(compiled.inexact)} have no common tick with the "
+            f"the discrete delays of {_list_names(list_statements(compiled.inexact))} have no common tick with the "
             "others; ties between them are decided by rounding"
         )
     # A measure such as E(#q | t) depends on the order of simultaneous firings.
     observed = {r.transition for r in rewards if isinstance(r, FiringRate) and places_of(r.value)}
     if rivals := find_rounded_races(net, compiled.clockwork, observed):
         yield Note(
-            f"a tie of {join_names(rivals[:3])} can be decided by rounding, not by priority, "
+            f"a tie of {join_names(list_statements(rivals)[:3])} can be decided by rounding, not by priority, "
             "because the net also has delays that can be extremely short or close together"
         )
 

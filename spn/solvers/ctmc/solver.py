@@ -34,6 +34,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
+from spn.core.net.names import get_statement
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
@@ -167,7 +168,7 @@ def check_transition(t: Timed) -> Iterator[Diagnostic]:
     if t.distribution.phase_type() is None:
         yield Diagnostic(
             code="E0610",
-            message=f"the distribution of {t.name} is {t.distribution.describe()}: not phase-type",
+            message=f"the distribution of {get_statement(t.name)} is {t.distribution.describe()}: not phase-type",
             span=t.delay_span,
             label="no Markov chain",
             help="use an exponential, Erlang, hypo-, hyperexponential, Coxian or phase-type "

@@ -21,6 +21,7 @@ from spn.core.grouping import group_pairs, sum_pairs
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.net import semantics
+from spn.core.net.arms import name_statements
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
     NEEDS,
@@ -75,8 +76,12 @@ class SourceHints:
     restored: Mapping[str, Set[str]] = field(default_factory=dict)
 
 
-def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
-    """Yield the warnings about a net, with source locations."""
+def lint_net(net: Net, hints: SourceHints) -> list[Diagnostic]:
+    """Return the warnings about a net, with source locations."""
+    return name_statements(_list_warnings(net, hints), net)
+
+
+def _list_warnings(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from check_dead_nodes(net, hints)
     yield from _check_servers(net, hints)
     yield from list(_check_joint_rows(net)) or _check_overlapping_steps(net)

@@ -1,0 +1,72 @@
+"""The calm before a retry storm is not reported as the long run."""
+
+import pytest
+
+import spn
+from spn.simulation.estimators.convergence.facts import NetFacts
+from spn.simulation.estimators.convergence.storms import find_feedback_queues
+
+# The threads complete 20 requests per second. In a storm, each call makes three requests.
+SERVICE = """units none
+    param load : number = 1  param limit : number = 1
+    place request[k in 1..3], pausing[k in 1..3], orphan
+    timed arrive : -> request[1] ~ exp(rate = load)
+    timed reply : any request[*] -> ~ lognormal(mean = 0.2, cv = 1) servers 4
+    timed discard : orphan -> ~ clock of reply
+    timed time_out[k in 1..3] : request[k] -> orphan, pausing[k] ~ det(limit) servers inf
+    timed retry[k in 1..2] : pausing[k] -> request[k + 1] ~ uniform(0, 2^k / 4) servers inf
+    immediate exhausted : pausing[3] ->
+    measure goodput = throughput(reply)"""
+THRASHING = """units none  place q
+    timed arrive : -> q ~ exp(rate = 0.4)
+    timed serve : q -> ~ lognormal(mean = 1, cv = 1) speed 1 / (1 + (#q / 30)^2)
+    measure served = throughput(serve)"""
+
+
+def list_storms(result):
+    return [note for note in result.notes if note.kind is spn.NoteKind.STORM]
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("load", [7.5, 9])
+def test_a_load_that_sustains_a_storm_has_no_calm_long_run(load, seed):
+    """Three times the load exceeds the capacity, so the true goodput is 0."""
+    result = spn.simulate(spn.parse(SERVICE, load=load), seed=seed, max_firings=400_000)
+    assert not result.converged
+    assert result.measures["goodput"].is_provisional
+    (note,) = list_storms(result)
+    assert "in request and orphan, the net does not recover" in note.message
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(("load", "limit"), [(6, 1), (10, 30)], ids=["recovers", "out of reach"])
+def test_a_service_that_cannot_be_expected_to_collapse_converges(load, limit, seed):
+    result = spn.simulate(spn.parse(SERVICE, load=load, limit=limit), seed=seed)
+    assert result.converged
+    assert not list_storms(result)
+    assert result["goodput"] == pytest.approx(load, rel=0.02)
+
+
+def test_a_server_that_slows_down_under_load_can_collapse_too():
+    result = spn.simulate(spn.parse(THRASHING), seed=0, max_firings=400_000)
+    assert not result.converged
+    assert list_storms(result)
+
+
+def test_a_horizon_gives_the_values_of_the_calm_period():
+    result = spn.simulate(spn.parse(SERVICE, load=7), seed=1, horizon=600)
+    assert result.converged
+    assert result["goodput"] == pytest.approx(7, rel=0.02)
+
+
+def test_a_requirement_is_not_met_by_the_calm_before_a_storm():
+    model = spn.parse(SERVICE)
+    table = spn.compare(model, {"load": [6, 7.5]}, require="goodput >= 5", seed=1, max_firings=2e6)
+    assert [row.meets for row in table] == [True, None]
+
+
+def test_callers_who_leave_for_good_need_no_trial():
+    model = spn.parse("""units none  place q order fifo
+        timed arrive : -> q ~ exp(rate = 1)  timed serve : q -> ~ det(1) memory restart
+        timed leave : q -> ~ det(5) servers inf""")
+    assert not find_feedback_queues(NetFacts(model.net, (), precision=0.01))
