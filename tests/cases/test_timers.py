@@ -56,7 +56,7 @@ def test_lifo_keeps_the_mean_wait_and_shortens_most_waits():
         return math.exp(-1.6 * t) * i1(2 * t * math.sqrt(0.6)) / (t * math.sqrt(0.6))
 
     result = spn.solve(spn.parse(QUEUE.format("lifo")), seed=1, precision=0.005)
-    assert_within_sampling_error(result.measures["wait"], 0.6 / 0.4, 0.03)
+    assert result["wait"] == pytest.approx(0.6 / 0.4)
     assert_within_sampling_error(
         result.measures["short"], 0.4 + 0.6 * quad(density, 0, 0.5)[0], 0.03
     )

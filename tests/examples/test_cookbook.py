@@ -12,10 +12,11 @@ from operator import mul
 
 import numpy as np
 import pytest
-from scipy import integrate, linalg, stats
+from scipy import integrate, linalg, optimize, stats
 
 import spn
 from tests.examples.documents import ROOT
+from tests.oracles.timers import Service
 from tests.test_readme import list_recipes
 
 MINUTE = 60
@@ -129,6 +130,7 @@ def simulate_queue_deadline(clients, threads, rate=1, calls=400_000):
 
 MEAN_LIFE = integrate.quad(lambda t: math.exp(-((t / 1000) ** 3)), 0, 800)[0]
 IDLE_WEIGHT = 1 / erlang_b(30, 30) - 1  # of the calls that find an agent, per lost call
+LATENCY = stats.lognorm(math.sqrt(math.log(5)), scale=0.02 / math.sqrt(5))
 # By recipe: the edits that enlarge it, and the right values in base units.
 SCALED = {
     "request_queue": (
@@ -158,6 +160,15 @@ SCALED = {
     "timeout": ({"count = 1": "count = 20"}, {"timed_out": math.exp(-2)}),
     "retry": ({"3/s": "300/s"}, {"failed": 4 / 9}),
     "back_off": ({"count = 5": "count = 20"}, {"failed": 4 / 9}),
+    "hedged_request": (
+        {"100/s": "3000/s", "= 30 ms": "= 50 ms"},
+        {
+            "extra_load": LATENCY.sf(0.05),
+            "p99": optimize.brentq(lambda t: LATENCY.sf(t) * LATENCY.sf(t - 0.05) - 0.01, 0.05, 1),
+        },
+    ),
+    "maximum_lifetime": ({"count = 10": "count = 100"}, {"connects": 100 / 61.5}),
+    "fifo_or_lifo": ({"idle = 1": "idle = 4", "60/s": "300/s"}, {"lost": 1 / 3}),
     "impatience": (
         {"idle = 1": "idle = 20", "1/min": "20/min"},
         {"abandoned": 1 / (1 / erlang_b(20, 20) + 40)},
@@ -187,7 +198,7 @@ SCALED = {
         {"available": 180, "after_2_min": -180 * math.expm1(-2 / 0.9)},
     ),
 }
-WITH_OWN_TEST = {"strict_order", "queue_deadline", "shifts", "interrupted_work"}
+WITH_OWN_TEST = {"strict_order", "queue_deadline", "retry_storm", "shifts", "interrupted_work"}
 
 
 def solve_recipe(name, edits):
@@ -249,11 +260,13 @@ def test_deadline_in_a_queue_with_more_clients(clients, threads):
 
 @pytest.mark.heavy
 def test_deadline_in_a_queue_with_open_arrivals():
-    text = re.sub(r"  timed call.*\n", "", list_recipes()["basics/queue_deadline.spn"])
-    text = text.replace(
-        "det(500 ms)", "det(500 ms) memory restart"
-    )  # A slot can be reused at once.
-    estimate = solve_quietly(text + read_fragment("Deadline in a queue")).measures["timed_out"]
+    text = re.sub(
+        r"timed call.*",
+        "timed call : -> calling ~ exp(rate = 12/s)",
+        list_recipes()["basics/queue_deadline.spn"],
+    )
+    text = text.replace("place ready = clients", "").replace("-> ready", "->")
+    estimate = solve_quietly(text.replace("param clients : count = 20", "")).measures["timed_out"]
     share, half_width = simulate_queue_deadline(None, 4, rate=12)
     assert abs(estimate.value - share) <= 2 * math.hypot(estimate.error, half_width)
 
@@ -267,3 +280,36 @@ def test_shifts_with_more_agents():
 def test_interrupted_work_on_several_machines():
     text = read_fragment("Interrupted work")
     assert_close(solve_quietly(text).measures["job_time"], 11 * HOUR)
+
+
+@pytest.mark.heavy
+def test_deadline_in_a_queue_whose_threads_are_tokens():
+    estimate = solve_quietly(read_fragment("Deadline in a queue")).measures["timed_out"]
+    share, half_width = simulate_queue_deadline(20, 4)
+    assert abs(estimate.value - share) <= 2 * math.hypot(estimate.error, half_width)
+
+
+@pytest.mark.heavy
+def test_retry_storm_with_more_threads_agrees_with_simpy():
+    result = solve_recipe("retry_storm", {"= 6/s": "= 12/s", "servers 4": "servers 8"})
+    _, times = Service(rate=12, threads=8, cv=1, timeout=1, deadline=1e3).run_simpy(1, 4000)
+    quantiles = [np.quantile(part, 0.9) for part in np.array_split(times, 20)]
+    estimate = result.measures["p90"]
+    error = math.hypot(estimate.error, 2 * stats.sem(quantiles))
+    assert abs(estimate.value - np.quantile(times, 0.9)) <= 2 * error
+
+
+def test_wear_that_pauses_gives_the_same_share_of_failures():
+    result = solve_quietly(read_fragment("Age replacement"))
+    assert_close(result.measures["unplanned"], -math.expm1(-(0.8**3)))
+
+
+def test_size_of_a_pool_that_reuses_its_newest_connection():
+    """Under LIFO, connection k is open if k calls have overlapped within the idle timeout."""
+    # The busy connections are an M/M/inf queue with the load 1, and the unit of time is 100 ms.
+    size = 0.0
+    for k in range(1, 15):
+        counts = np.arange(k)
+        below = np.diag(-1.0 - counts) + np.diag(np.ones(k - 1), 1) + np.diag(counts[1:], -1)
+        size += 1 - (stats.poisson.pmf(counts, 1) @ linalg.expm(100 * below)).sum()
+    assert_close(solve_quietly(read_fragment("FIFO or LIFO")).measures["connections"], size)

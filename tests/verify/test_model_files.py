@@ -26,6 +26,7 @@ ROUNDING = 1e-9  # of a deterministic cycle, whose interval has no width
 LIMIT = 1e-5
 # No exact method follows the order of their jobs. Their expectations are closed forms instead.
 SIMULATED_ONLY = {"queue_deadline", "rework", "service_level", "shared_queue", "strict_order"}
+SIMULATED_ONLY |= {"fifo_or_lifo", "hedged_request", "retry_storm"}
 
 
 @pytest.mark.parametrize("path", [f for f in FILES if f.stem != "kanban4"], ids=name)

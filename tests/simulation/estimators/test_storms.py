@@ -35,7 +35,7 @@ def test_a_load_that_sustains_a_storm_has_no_calm_long_run(load, seed):
     assert not result.converged
     assert result.measures["goodput"].is_provisional
     (note,) = list_storms(result)
-    assert "in request and orphan, the net does not recover" in note.message
+    assert "does not recover from a long queue in request and orphan" in note.message
 
 
 @pytest.mark.parametrize("seed", range(3))

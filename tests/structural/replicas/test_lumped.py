@@ -248,8 +248,6 @@ FILES = [
     for f in sorted([*FLAT, *ROOT.glob("tests/cases/nets/*.spn")])
     if "[" in f.read_text(encoding="utf-8") and load(f).net.folded
 ]
-# Its percentile depends on the order in a shared queue, which no chain represents.
-FILES.remove(ROOT / "models/basics/queue_deadline.spn")
 
 
 @pytest.mark.parametrize("path", [pytest.param(f, id=f"{f.parent.name}/{f.stem}") for f in FILES])

@@ -21,11 +21,10 @@ import numpy as np
 
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import ONE, as_node, places_of
-from spn.core.formatting import join_names
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import INFINITE, Marking, Timed, place_index, with_marking
-from spn.core.net.names import get_array
+from spn.core.net.names import name_arrays
 from spn.core.net.timers import group_declared_arms, job_input
 from spn.core.note import NoteKind
 from spn.simulation.engines.protocol import Engine, StopReason
@@ -123,12 +122,12 @@ class StormCheck:
         for queue in self._queues:
             names = [self.facts.net.places[p].name for p in queue.places]
             measures = self.facts.affected(*(("place", name) for name in names))
-            if not measures or not (backlog := self._find_storm(queue, runs)):
+            if not (measures and self._awaits_storm(queue, runs)):
                 continue
             message = (
-                f"the values may show only the calm before a storm: from a backlog of {backlog} in "
-                f"{join_names(list(dict.fromkeys(map(get_array, names))))}, the net does not recover; "
-                "lower the load, limit the queue, or set a horizon to get the values for that time"
+                f"the values may show only the calm before a storm: the net does not recover from a "
+                f"long queue in {name_arrays(names)}; lower the load, limit the queue, or set a "
+                "horizon to get the values for that time"
             )
             # The storm may come by itself. If the queue is limited, it may also end again, so that
             # long enough runs sample both states.
@@ -136,8 +135,8 @@ class StormCheck:
             growth = 2 if is_early or self._tried[queue] == math.inf else math.inf
             yield Problem(Severity.UNSAMPLED, message, measures, growth=growth, kind=NoteKind.STORM)
 
-    def _find_storm(self, queue: FeedbackQueue, runs: Sequence[Activity]) -> int:
-        """Return a backlog that starts a storm and that a run has never had, or else 0."""
+    def _awaits_storm(self, queue: FeedbackQueue, runs: Sequence[Activity]) -> bool:
+        """Return whether a storm starts from a backlog that some run has never had."""
         places = list(queue.places)
         initial = sum(self.facts.net.places[p].initial for p in places)
         calm = []
@@ -147,7 +146,7 @@ class StormCheck:
             if late.min() <= np.median(early):  # A queue that only grows is left to the drift rule.
                 calm.append((float(backlog.max()), float(np.median(backlog)), run))
         if not calm:
-            return 0
+            return False
         peak, usual, run = min(calm, key=lambda x: x[:2])
         has_timeouts = any(run.firings[list(queue.timeouts)].any() for run in runs)
         target = usual + (REACH_AFTER_TIMEOUTS if has_timeouts else REACH) * max(1.0, peak - usual)
@@ -157,8 +156,7 @@ class StormCheck:
                 SpnError
             ):  # The service may be what keeps the net from an invalid marking.
                 self._try_backlog(queue, run, target, peak, usual)
-        backlog_of_storm = self._storms.get(queue, 0)
-        return backlog_of_storm if backlog_of_storm > peak else 0
+        return self._storms.get(queue, 0) > peak
 
     def _try_backlog(
         self, queue: FeedbackQueue, run: Activity, target: float, peak: float, usual: float
