@@ -41,7 +41,7 @@ UNIX_FLAGS = [
     "-fno-wrapv",
     "-fno-tree-vectorize",  # most loops have one to three steps
     "--param=max-inline-insns-single=300",  # make GCC follow @inline; Clang ignores this
-    "--param=inline-unit-growth=80",  # also where that makes the module larger
+    "--param=inline-unit-growth=150",  # also where that makes the module larger
     '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))',  # import code; builds faster
 ]
 # mark_glue_code uses the macro earlier in the file than Cython would define it.

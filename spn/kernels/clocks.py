@@ -263,26 +263,28 @@ def run_clock(sim: pointer[Simulation], t: Index, clock: pointer[Clock], resumes
 @exceptval(check=False)
 def preempt_clock(sim: pointer[Simulation], t: Index, slot: Index) -> void:
     """Stop a running clock, and suspend it if the memory policy keeps its work."""
-    clock: Clock = stop_clock(sim, t, slot)
+    rest: pointer[Clock] = NULL
     if sim.net.transitions[t].keeps_work:
-        clocks_of(sim, t).suspended[sim.transitions[t].n_suspended] = clock
+        rest = clocks_of(sim, t).suspended + sim.transitions[t].n_suspended
         sim.transitions[t].n_suspended += 1
+    stop_clock(sim, t, slot, rest)
 
 
 @cfunc
 @inline
 @nogil
 @exceptval(check=False)
-def stop_clock(sim: pointer[Simulation], t: Index, slot: Index) -> Clock:
-    """Stop a running clock, and return what is left of it."""
+def stop_clock(sim: pointer[Simulation], t: Index, slot: Index, rest: pointer[Clock]) -> void:
+    """Stop a running clock, and store what is left of it in ``rest`` unless that is NULL."""
     transition = sim.net.transitions + t
-    clock: Clock = clocks_of(sim, t).running[slot]
+    clock = clocks_of(sim, t).running + slot
     reached: Instant = sim.state.now
     if transition.group >= 0 and not clock.delayed:
         reached = change_workload(sim, transition.group, -1)
-    clock.due = add_ticks(add_ticks(clock.due, -reached.high), -reached.low)
+    if rest != NULL:
+        rest[0] = clock[0]
+        rest.due = add_ticks(add_ticks(clock.due, -reached.high), -reached.low)
     remove_clock(sim, t, slot)
-    return clock
 
 
 @cfunc

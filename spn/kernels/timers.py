@@ -9,6 +9,7 @@ The functions take a timer place, which is called ``arm`` if it must have a tran
 """
 
 from cython import (
+    NULL,
     address,
     bint,
     cast,
@@ -150,7 +151,7 @@ def pause_ticket(sim: pointer[Simulation], place: Index, token: Index, is_moving
     """Suspend the clock of a token if it runs, and else take the token from those that wait."""
     own = ticket_clock(sim, place, token)
     if own.slot:
-        own.suspended = stop_clock(sim, sim.net.timer_places[place].arm, own.slot - 1)
+        stop_clock(sim, sim.net.timer_places[place].arm, own.slot - 1, address(own.suspended))
         own.is_suspended = True
         ticket = ticket_of(sim, place, token)
         ticket.stopped_at = sim.timers[sim.net.timer_places[place].timer].updates
@@ -219,9 +220,13 @@ def enter_line(sim: pointer[Simulation], place: Index, first: Index) -> void:
 def drop_ticket(sim: pointer[Simulation], place: Index, token: Index, may_pass_on: bint) -> void:
     """Take a token out of the line. Its clock ends, unless the timer passes it on."""
     member = sim.net.timer_places + place
-    pause_ticket(sim, place, token, False)
     own = ticket_clock(sim, place, token)
-    if may_pass_on and sim.net.timers[member.timer].passes_on and has_work(sim, place, token):
+    passes_on: bint = may_pass_on and sim.net.timers[member.timer].passes_on
+    if own.slot and not passes_on:
+        stop_clock(sim, member.arm, own.slot - 1, NULL)
+    else:
+        pause_ticket(sim, place, token, False)
+    if passes_on and has_work(sim, place, token):
         clocks_of(sim, member.arm).suspended[sim.transitions[member.arm].n_suspended] = (
             own.suspended
         )

@@ -35,6 +35,8 @@ def needs_clocks(route: JobRoute, compiled: CompiledNet, t: Transition) -> bool:
 
 def take_records(engine: Engine) -> tuple[bytes, bytes]:
     """Return the firings and departures since the last call."""
+    if isinstance(engine, CompiledTrajectory):  # Its arrays would only be copied back to bytes.
+        return engine.kernel.take_log(), engine.kernel.take_departures()
     return engine.take_log().tobytes(), engine.take_departures().tobytes()
 
 

@@ -66,7 +66,7 @@ def find_feedback_queues(facts: NetFacts) -> list[FeedbackQueue]:
     feedback = (
         (facts.families[i], i)
         for i, t in facts.timed.items()
-        if (t.servers == INFINITE and job_input(t)) or _slows_down(t)
+        if _slows_down(t) or (job_input(t) and not _is_service(t))
     )
     queues = []
     for members in group_pairs(feedback).values():
@@ -137,7 +137,7 @@ class StormCheck:
 
     def _awaits_storm(self, queue: FeedbackQueue, runs: Sequence[Activity]) -> bool:
         """Return whether a storm starts from a backlog that some run has never had."""
-        places = list(queue.places)
+        places = np.array(queue.places)
         initial = sum(self.facts.net.places[p].initial for p in places)
         calm = []
         for run in runs:
