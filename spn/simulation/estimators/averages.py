@@ -82,8 +82,8 @@ class AverageEstimation(Estimation):
     def _thresholds(self) -> list[Node]:
         """The conditions at which the net changes its behaviour, which the run also observes.
 
-        A server that collapses unless ``#q < 40`` looks stable in a run that never reaches 40 jobs.
-        No rule can detect that, so a note names the conditions that never changed.
+        A server that collapses unless ``#q < 40`` looks stable in a run that never has 5 jobs.
+        No rule waits for that, so a note names the conditions that never changed.
         """
         return list(dict.fromkeys(islice(find_thresholds(self.model.net), MAX_THRESHOLDS)))
 

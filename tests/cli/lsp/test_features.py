@@ -138,6 +138,7 @@ def test_every_name_of_a_shipped_model_is_known(path: Path) -> None:
         "to",
     }
     free |= {"always", "total", "shape", "scale", "completion", "means", "weights", "fifo"}
+    free |= {"lifo", "clock", "of"}
     free.add("size")  # a role
     free.add("W0310")  # the code of an accepted warning
     unknown = [

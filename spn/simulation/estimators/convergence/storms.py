@@ -43,11 +43,12 @@ from spn.simulation.estimators.convergence.trials import TRIALS, compile_net
 # The backlog of a trial exceeds the median this many times as far as the peak of a run does. That peak
 # is about the 99th percentile, so a queue with an exponential tail gets there once in 10^7 busy periods.
 REACH = 4
-# Once timeouts occur, they add to the load, so a long queue is much likelier than such a tail says.
-REACH_AFTER_TIMEOUTS = 10
+# If the runs already have timeouts or a slower service, a long queue is much likelier than that.
+REACH_WITH_FEEDBACK = 10
 RUNAWAY = 10  # A backlog that has grown by this factor since the start of a trial will not return.
 MIN_RECOVERY_FIRINGS = 20_000
 LOOK_SHARE = 0.05  # of its firings so far, after which a trial looks at its backlog again
+MIN_SLOWDOWN = 0.99  # of the work per second; `speed 1 / #q` with `servers inf` may round below 1
 MAX_QUEUES = 4
 
 
@@ -57,7 +58,7 @@ class FeedbackQueue:
 
     places: tuple[int, ...]
     services: frozenset[int]
-    timeouts: tuple[int, ...]
+    causes: tuple[int, ...]
 
 
 def find_feedback_queues(facts: NetFacts) -> list[FeedbackQueue]:
@@ -90,8 +91,8 @@ def _is_service(t: Timed) -> bool:
     return t.servers != INFINITE or t.transfer is not None or _slows_down(t)
 
 
-def _slows_down(t: Timed) -> bool:
-    """Return whether a transition completes less work if its place is very full, as in thrashing."""
+def _slows_down(t: Timed, length: int = LONG_QUEUE) -> bool:
+    """Return whether a transition does less work for a queue than for a shorter one, as in thrashing."""
     if (t.speed is ONE and t.scale is ONE) or not (place := job_input(t)):
         return False
     read = {*places_of(t.speed), *places_of(t.scale)}
@@ -102,7 +103,8 @@ def _slows_down(t: Timed) -> bool:
         work = evaluate_or_zero(t.scale, marking) or 1.0
         return servers * evaluate_or_zero(t.speed, marking) / work
 
-    return place in read and compute_capacity(LONG_QUEUE) < 0.99 * compute_capacity(1)
+    shorter = (compute_capacity(2**k) for k in range(length.bit_length()))
+    return place in read and compute_capacity(length) < MIN_SLOWDOWN * max(shorter, default=0.0)
 
 
 class StormCheck:
@@ -148,8 +150,13 @@ class StormCheck:
         if not calm:
             return False
         peak, usual, run = min(calm, key=lambda x: x[:2])
-        has_timeouts = any(run.firings[list(queue.timeouts)].any() for run in runs)
-        target = usual + (REACH_AFTER_TIMEOUTS if has_timeouts else REACH) * max(1.0, peak - usual)
+        has_begun = any(
+            _slows_down(self.facts.timed[i], int(peak))
+            if i in queue.services
+            else any(run.firings[i] for run in runs)
+            for i in queue.causes
+        )
+        target = usual + (REACH_WITH_FEEDBACK if has_begun else REACH) * max(1.0, peak - usual)
         if queue not in self._storms and target > self._tried.get(queue, 0):
             self._tried[queue] = target
             with suppress(
