@@ -11,7 +11,7 @@ from scipy import integrate, stats
 
 import spn
 from spn.cli.main import main
-from spn.simulation.timeline import record_clocks
+from spn.simulation.clock_periods import record_clocks
 from tests.datasets import DATA
 
 FOLDER = DATA / "clocks"

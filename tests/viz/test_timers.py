@@ -6,8 +6,9 @@ import pytest
 
 import spn
 from spn.cli.watch.plots import list_distributions
+from spn.simulation.clock_periods import ActivePeriod, record_clocks
 from spn.simulation.history import path
-from spn.simulation.timeline import ActivePeriod, record_clocks, write_timeline
+from spn.simulation.timeline import write_timeline
 from spn.viz.diagram.model import ALTERNATIVES_NOTE, TIMERS_NOTE, Look, name_timer
 from spn.viz.export import find_points
 from spn.viz.tokengame.frames import View

@@ -21,7 +21,7 @@ from spn.core.net.model import (
     find_arc_places,
     timed_transitions,
 )
-from spn.core.net.names import get_statement, list_statements, write_wildcards
+from spn.core.net.names import list_statements, write_wildcards
 from spn.core.net.timers import index_arms, owned_input, split_resets
 from spn.core.net.token_clocks import find_clocked_places, is_ageing
 from spn.structural.incidence import constant
@@ -155,12 +155,11 @@ def _warn_about_clocks(
     message: str, advice: str, mover: Transition, others: tuple[str, ...]
 ) -> Diagnostic:
     """Create W0310. The advice ends with the case in which the model is right as it is."""
-    name = get_statement(mover.name)
     return Diagnostic(
         code="W0310",
-        message=message.replace(mover.name, name),
+        message=message,
         span=mover.span,
-        help=f"{advice.replace(mover.name, name)}, write `accept W0310 : {write_wildcards(mover.name)}`",
+        help=f"{advice}, write `accept W0310 : {write_wildcards(mover.name)}`",
         severity=Severity.WARNING,
         nodes=(mover.name, *others),
     )

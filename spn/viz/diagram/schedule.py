@@ -26,7 +26,7 @@ from spn.core.model import Model
 from spn.core.net.arms import group_alternatives
 from spn.core.net.model import Net, Timed, count_nodes
 from spn.lang.source.outline import Key, Outline
-from spn.simulation.timeline import ActivePeriod, record_clocks
+from spn.simulation.clock_periods import ActivePeriod, record_clocks
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.wording import Wording
 from spn.viz.diagram.written import list_members
