@@ -179,7 +179,9 @@ def fire(sim: pointer[Simulation], t: Index) -> bint:
         sim.state.firings += 1
     sim.state.firings_at_instant += 1
     sim.transitions[t].firings += 1
-    if sim.logging and counted:
+    if sim.logging and (counted or sim.logs_start):
+        if not counted:
+            sim.state.logged_at_start += 1
         sim.expired.time = sim.state.time
         sim.expired.transition = t
         sim.expired.instant = sim.state.now

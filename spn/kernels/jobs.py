@@ -237,7 +237,7 @@ class JobRule:
 class JobObserver(Observer):
     """Moves the jobs of one trajectory. ``words`` is the state of its own random stream.
 
-    `places` maps each JobPlace to the result of ``list_serials`` if it is tracked, and else to None.
+    `places` maps each JobPlace to whether it is tracked. Its tokens have serial numbers from 1.
     The jobs that start while ``is_measuring`` is False are followed, but not measured.
     """
 
@@ -262,14 +262,13 @@ class JobObserver(Observer):
         self.stream = stream_from_words(words)
         self.create_job()  # Entry 0 stands for no job.
         self.is_measuring = True
-        for place, serials in places.items():
+        for place, is_tracked in places.items():
             place.queue.size = place.n_dropped = place.n_gaps = 0
             place.vacated_after = -1
-            place.next_serial = serials[len(serials) - 1] if serials else 0
+            place.next_serial = self.context.marking[place.index] + 1 if is_tracked else 0
             for k in range(self.context.marking[place.index]):
                 append_token(address(place.queue), self.create_job(), 0)
-                if place.next_serial:
-                    get_tokens(address(place.queue))[k].serial = serials[k]
+                get_tokens(address(place.queue))[k].serial = k + 1
 
     def __dealloc__(self) -> None:
         free(self.pool.data)

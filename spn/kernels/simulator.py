@@ -43,7 +43,6 @@ from spn.kernels.net import NetTables, load_table, new_context
 from spn.kernels.rewards import integral_at, read_reward
 from spn.kernels.sampling import stream_from_words
 from spn.kernels.snapshots import allocate_simulation, load_state, save_state, state_size
-from spn.kernels.tokens import token_row
 
 
 @cfunc
@@ -207,16 +206,9 @@ class Trajectory:
         self.sim.departures.size = 0
         return self.sim.departures.data[:size] if size else b""
 
-    def list_serials(self, k: Index) -> list[int]:
-        """Return the serial numbers in token place ``k``, the oldest first, and then the next one."""
-        sim = address(self.sim)
-        tokens = sim.token_lists + k
-        row = token_row(sim, tokens, 0)
-        serials = []
-        while row.newer != 0:
-            row = token_row(sim, tokens, row.newer)
-            serials.append(row.serial)
-        return [*serials, tokens.arrivals + 1]
+    def log_from_start(self) -> None:
+        """Start both logs, and include the firings that resolve the initial marking."""
+        self.sim.logging = self.sim.logs_departures = self.sim.logs_start = True
 
     def clock_origins(self, transitions: Any) -> set[int]:
         """Return the firing numbers that future log entries of some transitions can name."""

@@ -153,6 +153,7 @@ cdef struct Progress:
     double time  # seconds
     Instant now
     int64_t firings
+    int64_t logged_at_start  # the firings in the log that have resolved the initial marking
     int64_t firings_at_instant
     int64_t token_moves  # firings with an arc to or from a token place
     bint initialised
@@ -257,6 +258,7 @@ cdef struct Simulation:
     void* owner  # the Trajectory, which refills the tapes
     bint logging
     Buffer log
+    bint logs_start
     bint logs_departures
     Buffer departures
     Firing expired

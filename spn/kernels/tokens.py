@@ -164,7 +164,8 @@ def remove_token(sim: pointer[Simulation], tokens: pointer[TokenList], token: In
     row = token_row(sim, tokens, token)
     place = sim.net.token_places + (tokens - sim.token_lists)
     if sim.logs_departures and place.keeps_clocks:
-        departure = Departure(place.place, sim.state.firings, row.position - 1, row.serial)
+        firing = sim.state.firings + sim.state.logged_at_start
+        departure = Departure(place.place, firing, row.position - 1, row.serial)
         if not append_bytes(address(sim.departures), address(departure), sizeof(Departure)):
             sim.status = Status.OUT_OF_MEMORY
     token_row(sim, tokens, row.older).newer = row.newer

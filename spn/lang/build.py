@@ -200,7 +200,8 @@ class Builder:
 
     def _expand_arms(self) -> None:
         """Replace statements by their arms, in the net and wherever the file names transitions."""
-        self.evaluator.names.verify()
+        if not self.report.errors:  # An invalid statement is missing too, but has its own error.
+            self.evaluator.names.verify()
         if self.report.errors:  # A missing transition would cause further errors.
             return
         expansion = ArmExpansion(self.transitions, self._arm_clauses)

@@ -268,6 +268,11 @@ class Checker(QueryChecker):
         elif arcs[-1].choice > 1:
             message = f"{quoted(t.name.text)} has two choices of places, but a clock has one token"
             self.report.error("E0440", message, span, help="to take from any of them, write `or`")
+        elif len(arcs) == 1 and not _has_wildcard(arcs[0].place):
+            help = (
+                f"for an array, write any {arcs[0].place.head}[*]; for several places, a or b or c"
+            )
+            self.report.error("E0440", "`any` is followed by only one place", span, help=help)
 
     def _shared_clock(self, t: ast.Transition, owner: ast.Name) -> None:
         self.scope.use(Kind.TRANSITION, owner, self.report)
@@ -330,3 +335,7 @@ class Checker(QueryChecker):
             self.condition(clause.value, where)
         else:
             self.quantity(clause.value, DIMENSIONS.get(clause.word, NUMBER), where)
+
+
+def _has_wildcard(name: ast.Name) -> bool:
+    return any(isinstance(index, ast.Star) for part in name.path for index in part.indices)

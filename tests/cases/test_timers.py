@@ -74,3 +74,34 @@ def test_a_counterexample_that_a_deadline_prevents_refutes_nothing():
     result = spn.solve(model, seed=1, max_firings=100_000)
     assert result["finished"] == 0
     assert result.properties["never_done"].holds is not False
+
+
+def test_a_run_converges_if_all_clocks_of_an_arm_start_in_another():
+    """An item reaches the fridge after the time x, and stays for at most 12 - x."""
+    model = spn.parse("""units none  place dock, fridge
+        timed deliver : -> dock ~ exp(rate = 0.5)
+        timed shelve : dock -> fridge ~ exp(mean = 1) servers inf
+        timed sell : fridge -> ~ exp(mean = 10) servers inf
+        timed spoil : dock -> ~ det(12) servers inf
+        timed spoil_cold : fridge -> ~ clock of spoil
+        measure stock = E(#fridge)""")
+    result = spn.simulate(model, seed=1, max_firings=2_000_000)
+    stay, _ = quad(lambda x: math.exp(-x) * -10 * math.expm1((x - 12) / 10), 0, 12)
+    assert result.converged
+    assert_within_sampling_error(result.measures["stock"], 0.5 * stay, 0.03)
+
+
+@pytest.mark.parametrize("engine", ["compiled", "python"])
+@pytest.mark.parametrize("timeout", ["", "timed leave : waiting -> ~ det(1000) servers inf"])
+def test_jobs_that_start_at_time_zero_are_within_the_horizon(engine, timeout):
+    """Ten jobs are released at once, and end after 10, 20, … and 100."""
+    model = spn.parse(f"""units none
+        place booked = 10, waiting order fifo, idle = 1, busy  {timeout}
+        immediate arrive : booked -> waiting
+        immediate start : waiting, idle -> busy
+        timed serve : busy -> idle ~ det(10)
+        measure wait = sojourn(waiting)
+        measure mean = E(time from arrive to serve)
+        measure longest = E(longest time from arrive to serve)""")
+    result = spn.simulate(model, horizon=15, replications=2, seed=1, engine=engine)
+    assert [result[name] for name in result] == pytest.approx([45, 55, 100])

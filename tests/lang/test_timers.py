@@ -41,6 +41,11 @@ def test_alternatives_form_one_timer(inputs, places):
         ("timed t : 2*a or b -> ~ det(1)", "E0112", "from which one token is taken"),
         ("timed t : a or ?b -> ~ det(1)", "E0112", "from which one token is taken"),
         ("timed t : a -> b or c ~ det(1)", "E0112", "not among outputs"),
+        ("timed t : any a, b -> ~ det(1) servers 1", "E0440", "only one place"),
+        ("timed t : a | b -> ~ det(1) servers 1", "E0101", "does not choose"),
+        ("timed t : a -> ~ clock src", "E0101", "`clock` needs `of`"),
+        ("timed t : a -> ~ det(1) memory resume in b or c", "E0101", "separated by commas"),
+        ("measure m = longest time from src to src", "E0122", "needs E(…)"),
         ("immediate t : a or b -> c", "E0440", "only a timed transition"),
         ("timed t : a or b -> ~ det(1)", "E0440", "must state its `servers`"),
         ("timed t : a or a -> ~ det(1) servers 1", "E0440", "names a place twice"),
@@ -171,3 +176,25 @@ def test_the_builder_refuses_servers_for_a_shared_clock():
     builder = spn.NetBuilder()
     with pytest.raises(spn.ModelError, match="u has the servers, memory, scale and links of t"):
         builder.timed("u", ["c"], clock_of="t", servers=2)
+
+
+def test_kept_work_is_offered_to_the_job_and_not_to_its_server():
+    model = spn.parse("""units none  place queued order fifo, gpus = 2, running, reclaimed
+        timed submit : -> queued ~ exp(rate = 0.5)
+        immediate start : queued, gpus -> running
+        timed finish : running -> gpus ~ uniform(1, 3) servers inf memory resume
+        timed preempt : running -> queued, reclaimed ~ exp(mean = 2) servers inf
+        timed back : reclaimed -> gpus ~ det(0.5) servers inf""")
+    (warning,) = model.warnings
+    assert re.findall(r"`memory resume in (\w+)`", warning.help) == ["queued"]
+
+
+def test_a_finished_job_that_keeps_its_deadline_is_asked_about():
+    text = """units none  place queue = 5 order fifo, serving, free = 2
+        immediate start : queue, free -> serving
+        timed give_up : queue -> queue ~ det(5) servers inf
+        timed abort : serving -> queue, free ~ clock of give_up
+        timed reply : serving -> queue, free ~ exp(mean = 1) servers inf"""
+    (warning,) = spn.parse(text).warnings
+    assert (warning.code, "`resets give_up`" in warning.help) == ("W0310", True)
+    assert not spn.parse(f"{text} resets give_up").warnings

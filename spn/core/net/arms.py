@@ -208,8 +208,8 @@ def _check_places(net: Net, arms: Sequence[Timed]) -> Iterator[Diagnostic]:
             takes = f"takes from {join_names(inputs)}" if inputs else "has no input"
             message = f"a clock of {timer} follows one token, but {name} {takes}"
             help = (
-                "take one token, and put back or only test any others; to take a server or a batch, "
-                "let an immediate transition first move the job to a place of its own"
+                "for one token from any of several places, write `a or b` or `any a[*]`; to take a "
+                "server or a batch, let an immediate transition first move the job to a place of its own"
             )
         elif place in takers:
             message = f"{takers[place]} and {name} both take from {place} on the clock of {timer}"

@@ -8,7 +8,7 @@ messages.
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import islice
+from itertools import islice, pairwise
 
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
@@ -311,6 +311,10 @@ def _of_waiting(m: ErrorContext) -> Diagnostic | None:
         return m.error(
             "E0122", "`time from` a transition needs `to` another", "write E(time from t1 to t2)"
         )
+    texts = [t.text for t in (*m.before, m.token, *m.after)]
+    if any(a in ("longest", "max") and b == "time" for a, b in pairwise(texts[-6:])):
+        message = "the longest delay is a time, and needs E(…), P(…) or quantile(…)"
+        return m.error("E0122", message, "write E(longest time from t1 to t2)")
     if m.last.text == "time" and m.token.kind == "word" and m.token.text not in ("until", "from"):
         return m.error(
             "E0122",
@@ -909,6 +913,13 @@ def _infer_type(m: ErrorContext) -> str | None:
 
 def _alternative(m: ErrorContext) -> Diagnostic | None:
     """Diagnose an ``or`` among the outputs, or next to anything but plain input places."""
+    if m.keyword == "timed" and m.token.text == "or" and any(t.text == "memory" for t in m.before):
+        message = "the places after `in` are separated by commas"
+        return m.error("E0101", message, "write memory resume in a, b")
+    if m.keyword == "timed" and m.last.text == "clock" and m.before[-2].text == "~":
+        return m.error("E0101", "`clock` needs `of`", f"write ~ clock of {m.token.text}")
+    if _in_arcs(m) and m.token.text == "|" and not m.has("->"):
+        return m.error("E0101", "`|` does not choose between places", "write a or b")
     if not _in_arcs(m) or "or" not in (m.token.text, m.last.text):
         return None
     if m.has("->"):

@@ -184,8 +184,8 @@ class CompiledTrajectory:
     def take_departures(self) -> NDArray[np.void]:
         return np.frombuffer(self.kernel.take_departures(), dtype=DEPARTURE)
 
-    def list_serials(self, k: int) -> list[int]:
-        return self.kernel.list_serials(k)
+    def log_from_start(self) -> None:
+        self.kernel.log_from_start()
 
     def replay(self, start: Marking, fired: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return ``start`` and the markings after n logged firings, shape (n + 1, places)."""

@@ -55,8 +55,8 @@ class JobTracker:
         self._rng = rng
         net = route.net
         self._tracked = {  # see spn.kernels.jobs
-            clocked.place.name: k
-            for k, clocked in enumerate(compiled.token_places)
+            clocked.place.name
+            for clocked in compiled.token_places
             if clocked.ageing and clocked.place.name in route.places
         }
         self._places = {
@@ -74,12 +74,10 @@ class JobTracker:
     def restart(self) -> None:
         """Forget all jobs, after the trajectory has been restored to its start."""
         engine = self._engine
-        engine.run(0, np.inf)  # The log leaves out the firings that resolve the initial marking.
-        take_records(engine)
+        engine.log_from_start()
         if isinstance(engine, CompiledTrajectory):  # The reference engine ranks all clocks.
             engine.kernel.rank_clocks(self._ranked)
-        serials = {self._places[name]: engine.list_serials(k) for name, k in self._tracked.items()}
-        places = {place: serials.get(place) for place in self._places.values()}
+        places = {place: name in self._tracked for name, place in self._places.items()}
         self._kernel = kernels.JobObserver(
             self._compiled.tables, engine.marking, places, self._rules, seeds_of(self._rng)
         )
@@ -104,7 +102,7 @@ class JobTracker:
 
     def _is_undisturbed(self, t: Timed) -> bool:
         inputs = self._route.arcs[t.name].inputs
-        return is_undisturbed(self._route, t) and self._tracked.keys().isdisjoint(inputs)
+        return is_undisturbed(self._route, t) and self._tracked.isdisjoint(inputs)
 
     def _create_rule(self, t: Transition) -> Any:
         arcs = self._route.arcs[t.name]

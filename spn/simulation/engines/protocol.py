@@ -106,8 +106,8 @@ class Engine(Protocol):
         """Return the tokens with clocks that have left since the last call, as ``DEPARTURE``."""
         ...
 
-    def list_serials(self, k: int) -> list[int]:
-        """Return the serial numbers in token place ``k``, the oldest first, and then the next one."""
+    def log_from_start(self) -> None:
+        """Start both logs before the first run, with the firings that resolve the initial marking."""
         ...
 
     def snapshot(self) -> Snapshot:

@@ -149,6 +149,8 @@ class Trajectory:
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
         self._at_instant: list[int] = []
         self._started = False
+        self._logs_start = False
+        self._logged_at_start = 0
         self._limit = 0
 
     def _station(self, index: int, t: Timed) -> TransitionClocks:
@@ -193,9 +195,11 @@ class Trajectory:
         self._departures = []
         return np.array(departures, dtype=DEPARTURE)
 
-    def list_serials(self, k: int) -> list[int]:
-        """See :meth:`spn.simulation.engines.protocol.Engine.list_serials`."""
-        return [*self.token_lists[k].list_in_order(), self.token_lists[k].arrivals + 1]
+    def log_from_start(self) -> None:
+        """See :meth:`spn.simulation.engines.protocol.Engine.log_from_start`."""
+        self.on_firing = self._log_firing
+        self._departures = []
+        self._logs_start = True
 
     def _log_firing(self, t: int, _: Marking, time: float) -> None:
         number = self.expired.number if self.expired else 0
@@ -304,6 +308,7 @@ class Trajectory:
 
     def _start(self) -> None:
         self._started = True
+        self._logged_at_start = 0
         self._limit = zero_time_limit(self.rules.net, sum(self.marking))
         self._match_tokens({})
         for line in self.lines:
@@ -476,8 +481,10 @@ class Trajectory:
         if counted:
             self.firings += 1
             self.meter.fired(t, before)
-            if self.on_firing is not None:
-                self.on_firing(t, self.marking, self.time)
+        elif self._logs_start:
+            self._logged_at_start += 1
+        if self.on_firing is not None and (counted or self._logs_start):
+            self.on_firing(t, self.marking, self.time)
 
     def _get_station(self, name: str) -> TransitionClocks:
         return self.stations[transition_index(self.rules.net)[name]]
@@ -502,7 +509,8 @@ class Trajectory:
     def _remove_token(self, tokens: TokenList, token: int) -> None:
         if self._departures is not None and tokens.keeps_clocks:
             position = tokens.present.index(token)
-            self._departures.append((tokens.place, self.firings + 1, position, token))
+            firing = self._logged_at_start + self.firings + 1
+            self._departures.append((tokens.place, firing, position, token))
         tokens.remove(token)
 
     def _release_departed_tokens(self) -> None:

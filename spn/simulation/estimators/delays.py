@@ -182,6 +182,7 @@ class TokenDelayEstimation(Estimation):
                 AnalysisError,
                 "E0628",
                 f"token delays cannot be estimated where {self._describe_endings()}",
+                help="give a horizon, to measure the jobs that start within it",
                 span=self._first_delay().span,
             )
 
@@ -217,6 +218,7 @@ class TokenDelayEstimation(Estimation):
                 AnalysisError,
                 "E0628",
                 f"token delays cannot be estimated, since {error.why}",
+                help="give a horizon, to measure the jobs that start within it",
                 span=self._first_delay().span,
             ) from None
         except UnsupportedError as error:

@@ -34,6 +34,8 @@ from spn.simulation.streams import EngineChoice, Simulator
 # Delays from which quantiles are estimated. A run can have 100,000 replications.
 KEPT_PER_TRAJECTORY = 128
 KEPT_PER_GROUP = 2048
+# Trajectories in one replication. Each needs new observers, so larger groups would save no time.
+MAX_REPEATS = 32
 
 
 class HorizonDelayEstimation(AverageEstimation):
@@ -66,7 +68,7 @@ class HorizonDelayEstimation(AverageEstimation):
         self.simulator.follow_jobs(
             find_job_route(self.model.net, x[0]) for x in self._delays.values()
         )
-        repeats = self._fill_group()
+        repeats = min(self._fill_group(), MAX_REPEATS)
         self._cohorts = [self._create_cohort(count, repeats) for count in self._delays]
         task = partial(JobReplicator, cohorts=self._cohorts, start=start, horizon=horizon)
         sample = self._replicate(task, repeats, horizon - start)

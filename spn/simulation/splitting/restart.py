@@ -148,11 +148,11 @@ class Restart:
     def take_log(self) -> NDArray[np.void]:
         raise NotImplementedError("split paths have no single sequence of firings")
 
+    def log_from_start(self) -> None:
+        self.take_log()
+
     def take_departures(self) -> NDArray[np.void]:
         return self.take_log()
-
-    def list_serials(self, k: int) -> list[int]:
-        raise NotImplementedError("split paths have no single sequence of tokens")
 
     def snapshot(self) -> Snapshot:
         raise NotImplementedError("splitting does not support checkpoints")

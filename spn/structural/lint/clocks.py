@@ -22,7 +22,15 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.net.names import list_statements, write_wildcards
-from spn.core.net.timers import index_arms, owned_input, split_resets
+from spn.core.net.timers import (
+    find_timers,
+    index_arms,
+    job_input,
+    list_moved_places,
+    list_movers,
+    owned_input,
+    split_resets,
+)
 from spn.core.net.token_clocks import find_clocked_places, is_ageing
 from spn.structural.incidence import constant
 from spn.structural.token_identity import may_exceed, may_leave_tokens, may_meet, serves_several
@@ -43,6 +51,29 @@ def check_surviving_clocks(net: Net) -> Iterator[Diagnostic]:
                 others = (t for t in clocks[place] if t is not mover)
                 yield from check(net, mover, place, others)
     yield from _check_unowned_clocks(net)
+    yield from _check_endless_tokens(net)
+
+
+def _check_endless_tokens(net: Net) -> Iterator[Diagnostic]:
+    """Warn if no token ever leaves a timer, and a firing has the arcs of an arm but keeps the clock."""
+    for timer in find_timers(net):
+        if len(timer.arms) == 1 or not is_ageing(timer.first):
+            continue
+        movers = list_movers(net, timer)
+        if not all(all(list_moved_places(t, timer)) for t in movers):
+            continue
+        for t in movers:
+            arm = timer.arms.get(job_input(t))
+            if timer.has_arm(t) or timer.is_reset_by(t) or not arm or set(arm.arcs) != set(t.arcs):
+                continue
+            if job_input(t) not in find_arc_places(t, OUTPUT):  # `_check_self_loop` has the others.
+                yield _warn_about_clocks(
+                    f"{t.name} has the arcs of {arm.name}, but its token keeps the clock of {timer.name}",
+                    f"if the token begins a new job, add `resets {timer.name}` to {t.name}; if the "
+                    "clock should run on",
+                    t,
+                    (timer.name,),
+                )
 
 
 def _check_reset(

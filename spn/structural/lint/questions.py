@@ -146,15 +146,18 @@ class _Clock:
         )
         if not (ways if t.timer else is_unclear):
             return
-        lines = dict.fromkeys(
-            f"`memory {t.memory} in {write_wildcards(p)}`" for p in (*ways, place)
-        )
+        # A way through a place with initial tokens is rather that of a server than that of the job.
+        marked = {p.name for p in self.net.places if p.initial}
+        ways = [p for p in ways if marked.isdisjoint(self._find_way_back({p}))] or ways
+        if has_conditions or not ways:
+            ways.append(place)
+        lines = dict.fromkeys(f"`memory {t.memory} in {write_wildcards(p)}`" for p in ways)
         default = "it ends when its token leaves" if t.timer else "it passes to any next token"
         yield _ask(
             t,
             f"it is unclear which token continues the delay of {self.name} after "
             f"{name_arrays(u.name for u in self.rivals)}",
-            f"name the places in which a token keeps it, as in {' or '.join(lines)}; if {default}, "
+            f"name the places in which that token waits meanwhile, as in {' or '.join(lines)}; if {default}, "
             f"write `accept W0314 : {write_wildcards(t.name)}`",
         )
 

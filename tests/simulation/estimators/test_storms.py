@@ -70,3 +70,19 @@ def test_callers_who_leave_for_good_need_no_trial():
         timed arrive : -> q ~ exp(rate = 1)  timed serve : q -> ~ det(1) memory restart
         timed leave : q -> ~ det(5) servers inf""")
     assert not find_feedback_queues(NetFacts(model.net, (), precision=0.01))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_storm_is_found_before_any_timeout_if_the_threads_are_tokens(seed):
+    """The wait reaches the timeout about once in 30 hours, and three times the load is too much."""
+    model = spn.parse("""units none
+        place queued[k in 1..3] order fifo, pausing[k in 1..3], orphan order fifo, idle = 4, busy
+        timed arrive : -> queued[1] ~ exp(rate = 14)
+        immediate start[k in 1..3] : queued[k], idle -> busy
+        immediate waste : orphan, idle -> busy
+        timed finish : busy -> idle ~ exp(mean = 0.2) servers inf
+        timed time_out[k in 1..3] : queued[k] -> orphan, pausing[k] ~ det(2) servers inf
+        timed retry[k in 1..2] : pausing[k] -> queued[k + 1] ~ det(0.1) servers inf
+        immediate fail : pausing[3] ->
+        measure served = sum(throughput(start[k]) for k in 1..3)""")
+    assert list_storms(spn.simulate(model, seed=seed, max_firings=400_000))

@@ -65,6 +65,8 @@ def list_claims(node, label):
         unit = match[5] or ""
         if label[match.end() :].startswith(" down"):
             measures = [m for m, _ in downtimes]
+        elif label[match.end() :].startswith(" busy in all"):
+            measures = [m for m, _ in tooltip if " + utilisation(" in m]
         elif label[match.end() :].startswith(" waiting"):
             measures = [m for m, value in tooltip if "waiting" in value]
         elif node.is_closed or "in use" in label or label[: match.start()].endswith("link "):
@@ -73,11 +75,12 @@ def list_claims(node, label):
             measures = [f"E(#{name})" for name in node.members]
         elif unit == " %":
             measures = [m for m, value in tooltip if "%" in value and not m.startswith("util")]
-            measures = measures or [f"utilisation({name})" for name in node.members]
+            measures = measures or [f"utilisation({name})" for name in node.names]
         else:
-            measures = [f"throughput({name})" for name in node.members]
+            measures = [f"throughput({name})" for name in node.names]
         assert measures, (node.full, label)
-        yield match, measures
+        if not any(" from " in m for m in measures):  # No measure can name one place of an `or`.
+            yield match, measures
 
 
 def check_claim(match, estimates):

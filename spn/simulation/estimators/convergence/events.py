@@ -20,9 +20,8 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.formatting import count
-from spn.core.net.model import initial_marking, transition_index
+from spn.core.net.model import initial_marking
 from spn.core.net.names import list_statements
-from spn.core.net.timers import find_timers
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -84,12 +83,8 @@ class EventCheck:
         self.offers = facts.pool(counters[Counter.OFFERS])
         self.clocks = facts.pool(facts.active_time(counters)) / duration
         self.required = np.maximum(min_firings / facts.group_counts, MIN_RENEWALS * len(runs))
-        cancelled = facts.pool(counters[Counter.STARTS]) - self.firings - len(runs) * self.clocks
-        # A clock of a timer can start in one arm and end in another.
-        for timer in find_timers(facts.net):
-            arms = [transition_index(facts.net)[t.name] for t in timer.arms.values()]
-            if len(arms) > 1:
-                cancelled[arms] = counters[Counter.STARTS, arms].sum() - self.firings[arms]
+        ended = counters[Counter.FIRINGS] + len(runs) * facts.active_time(counters) / duration
+        cancelled = facts.pool_clocks(counters[Counter.STARTS] - ended)
         self.is_preempted = cancelled >= self.required
         self.expected = facts.expected_firings(counters, facts.is_memoryless | ~self.is_preempted)
         self.sampled = set(np.flatnonzero(self.firings >= self.required).tolist())

@@ -35,8 +35,9 @@ from spn.core.measure import (
     TimeAverage,
     measure_rewards,
 )
-from spn.core.net.model import Net, index_timed_transitions
+from spn.core.net.model import Net, index_timed_transitions, transition_index
 from spn.core.net.names import get_array
+from spn.core.net.timers import find_timers
 from spn.core.note import Note, NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.absorption import memoryless_rate
@@ -249,6 +250,18 @@ class NetFacts:
     def pool(self, values: Floats) -> Floats:
         """Replace the value of each transition by the total of its group."""
         return np.bincount(self.groups, values)[self.groups].astype(np.float64)
+
+    def pool_clocks(self, values: Floats) -> Floats:
+        """Like :meth:`pool`, but add up the arms of a timer, since a clock can end in another arm."""
+        totals = self.pool(values)
+        for arms in self._arms:
+            totals[arms] = totals[arms][np.unique(self.groups[arms], return_index=True)[1]].sum()
+        return totals
+
+    @cached_property
+    def _arms(self) -> list[list[int]]:
+        timers = (timer.arms.values() for timer in find_timers(self.net) if len(timer.arms) > 1)
+        return [[transition_index(self.net)[t.name] for t in arms] for arms in timers]
 
     def family_name(self, i: int) -> str:
         """Return the name of a transition without its indices."""

@@ -38,8 +38,8 @@ def check_renewals(
     for events, although they are only the early ones. The age of an exponential clock is
     irrelevant.
     """
-    clocks = facts.pool(facts.active_time(counters)) / duration
-    starts = facts.pool(counters[Counter.STARTS])
+    clocks = facts.pool_clocks(facts.active_time(counters)) / duration
+    starts = facts.pool_clocks(counters[Counter.STARTS])
     firings = facts.pool(counters[Counter.FIRINGS])
     is_young = (clocks > 1) & (starts < MIN_RENEWALS * runs * clocks) & ~facts.is_memoryless
     for i in facts.representatives:

@@ -40,12 +40,15 @@ from spn.simulation.estimators.convergence.facts import (
 from spn.simulation.estimators.convergence.trials import TRIALS, compile_net
 
 # All these values are judgements.
-# The backlog of a trial exceeds the median this many times as far as the peak of a run does. That peak
-# is about the 99th percentile, so a queue with an exponential tail gets there once in 10^7 busy periods.
-REACH = 4
+# The backlog of a trial exceeds the median this many times as far as the peak of the runs does. That
+# peak is one of some hundred samples, so an exponential tail gets there once in about 10^12.
+REACH = 5
 # If the runs already have timeouts or a slower service, a long queue is much likelier than that.
-REACH_WITH_FEEDBACK = 10
-RUNAWAY = 10  # A backlog that has grown by this factor since the start of a trial will not return.
+REACH_WITH_FEEDBACK = 7
+GROWING = (
+    2  # factor on the tokens at the end of a trial, from which its storm is taken to be endless
+)
+RUNAWAY = 10  # factor at which a trial ends early
 MIN_RECOVERY_FIRINGS = 20_000
 LOOK_SHARE = 0.05  # of its firings so far, after which a trial looks at its backlog again
 MIN_SLOWDOWN = 0.99  # of the work per second; `speed 1 / #q` with `servers inf` may round below 1
@@ -113,6 +116,7 @@ class StormCheck:
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self._tried: dict[FeedbackQueue, float] = {}  # the largest backlog; inf if it is the limit
+        self._endless: set[FeedbackQueue] = set()  # those whose storm keeps growing
         self._storms: dict[FeedbackQueue, int] = {}  # a backlog from which a trial did not return
 
     @cached_property
@@ -128,13 +132,13 @@ class StormCheck:
                 continue
             message = (
                 f"the values may show only the calm before a storm: the net does not recover from a "
-                f"long queue in {name_arrays(names)}; lower the load, limit the queue, or set a "
+                f"long queue in {name_arrays(names)}; lower the load, keep the queue shorter, or set a "
                 "horizon to get the values for that time"
             )
-            # The storm may come by itself. If the queue is limited, it may also end again, so that
-            # long enough runs sample both states.
+            # The storm may come by itself. If it stays limited, it may also end again, so that long
+            # enough runs sample both states.
             is_early = sum(run.firings.sum() for run in runs) < PATIENCE
-            growth = 2 if is_early or self._tried[queue] == math.inf else math.inf
+            growth = math.inf if queue in self._endless and not is_early else 2
             yield Problem(Severity.UNSAMPLED, message, measures, growth=growth, kind=NoteKind.STORM)
 
     def _awaits_storm(self, queue: FeedbackQueue, runs: Sequence[Activity]) -> bool:
@@ -150,13 +154,14 @@ class StormCheck:
         if not calm:
             return False
         peak, usual, run = min(calm, key=lambda x: x[:2])
+        highest = max(x[0] for x in calm)
         has_begun = any(
-            _slows_down(self.facts.timed[i], int(peak))
+            _slows_down(self.facts.timed[i], int(highest))
             if i in queue.services
             else any(run.firings[i] for run in runs)
             for i in queue.causes
         )
-        target = usual + (REACH_WITH_FEEDBACK if has_begun else REACH) * max(1.0, peak - usual)
+        target = usual + (REACH_WITH_FEEDBACK if has_begun else REACH) * max(1.0, highest - usual)
         if queue not in self._storms and target > self._tried.get(queue, 0):
             self._tried[queue] = target
             with suppress(
@@ -189,10 +194,14 @@ class StormCheck:
             return
         simulator = compile_net(with_marking(net, fullest))
         for trial in range(TRIALS):
-            steps = _run_in_steps(simulator.trajectory(trial), firings)
-            counts = (_count_backlog(queue, engine) for engine in steps)
-            if next((n for n in counts if not usual < n < RUNAWAY * backlog), math.inf) > usual:
+            for engine in _run_in_steps(simulator.trajectory(trial), firings):
+                growth = sum(engine.marking) / sum(fullest)
+                if _count_backlog(queue, engine) <= usual or growth > RUNAWAY:
+                    break
+            if _count_backlog(queue, engine) > usual:
                 self._storms[queue] = backlog
+                if growth > GROWING:
+                    self._endless.add(queue)
                 return
 
 

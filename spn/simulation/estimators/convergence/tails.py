@@ -87,12 +87,12 @@ def _is_preempted(facts: NetFacts, counters: Floats, running: Floats) -> NDArray
     a timeout ends it.
     """
     allowed = counters[Counter.FIRINGS] + MIN_RENEWALS * running
-    return facts.pool(counters[Counter.STARTS]) > facts.pool(allowed)
+    return facts.pool_clocks(counters[Counter.STARTS]) > facts.pool_clocks(allowed)
 
 
 def check_tails(facts: NetFacts, counters: Floats, duration: float) -> Iterator[Problem]:
     """Report tails from which too few draws are expected, given the totals of all runs."""
-    draws = facts.pool(counters[Counter.STARTS])
+    draws = facts.pool_clocks(counters[Counter.STARTS])
     firings = facts.pool(counters[Counter.FIRINGS])
     clocks = facts.pool(counters[Counter.CLOCK_TIME]) / duration
     for i in facts.representatives:
