@@ -212,7 +212,7 @@ def test_fitted_distributions_are_plotted_as_bars() -> None:
 def test_an_overloaded_bar_does_not_look_like_zero() -> None:
     grid = {"service": ["exp(mean = 0.5 s)", "exp(mean = 2 s)"]}
     (axes,) = spn.plot(spn.sweep(spn.parse(OPEN_QUEUE), grid, seed=1, n_jobs=1)).figure.axes
-    assert [(x.get_text(), x.get_position()) for x in axes.texts] == [(" no result", (0, 1))]
+    assert [(x.get_text(), x.get_position()) for x in axes.texts] == [(" infinite", (0, 1))]
 
 
 def test_two_histograms_on_one_axes_stay_apart():

@@ -68,7 +68,8 @@ class HorizonDelayEstimation(AverageEstimation):
         self.simulator.follow_jobs(
             find_job_route(self.model.net, x[0]) for x in self._delays.values()
         )
-        repeats = min(self._fill_group(), MAX_REPEATS)
+        # The reference engine is so slow that its set-up does not matter.
+        repeats = 1 if self.simulator.engine == "python" else min(self._fill_group(), MAX_REPEATS)
         self._cohorts = [self._create_cohort(count, repeats) for count in self._delays]
         task = partial(JobReplicator, cohorts=self._cohorts, start=start, horizon=horizon)
         sample = self._replicate(task, repeats, horizon - start)

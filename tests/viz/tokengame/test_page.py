@@ -74,9 +74,9 @@ def agrees(tab, game: Game) -> None:
     assert displayed["fired"] == game.now()["counts"]
     for t, (_, some) in s.clocks().items():
         times = re.findall(
-            r"([\d.]+(?:e-?\d+)?) (\w+)", displayed["able"][net.transitions[t].name].split("(")[0]
+            r"([\d.]+(?:e-?\d+)?) ?(\w*)", displayed["able"][net.transitions[t].name].split("(")[0]
         )
-        assert [float(x) * SECONDS[unit] for x, unit in times] == pytest.approx(
+        assert [float(x) * SECONDS[unit or "s"] for x, unit in times] == pytest.approx(
             [left for left, _ in some], rel=6e-3, abs=1e-12
         )
 
