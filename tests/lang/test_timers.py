@@ -198,3 +198,24 @@ def test_a_finished_job_that_keeps_its_deadline_is_asked_about():
     (warning,) = spn.parse(text).warnings
     assert (warning.code, "`resets give_up`" in warning.help) == ("W0310", True)
     assert not spn.parse(f"{text} resets give_up").warnings
+
+
+def test_two_outcomes_of_one_timeout_are_no_deadline_over_retries():
+    model = spn.parse("""units none  place waiting, pausing
+        timed call : -> waiting ~ exp(rate = 1)
+        timed reply : waiting -> ~ exp(mean = 1) servers inf
+        timed give_up : waiting -> ~ det(2) servers inf weight 0.4
+        timed retry : waiting -> pausing ~ det(2) servers inf weight 0.6
+        timed wake : pausing -> waiting ~ det(1) servers inf""")
+    assert not model.warnings
+
+
+def test_wear_is_offered_the_places_of_the_machine_and_not_those_of_its_jobs():
+    model = spn.parse("""units none  place ready = 5, queue, idle = 2, busy, down
+        timed ask : ready -> queue ~ exp(rate = 1) servers inf
+        immediate start : queue, idle -> busy
+        timed finish : busy -> ready, idle ~ exp(mean = 1) servers inf
+        timed fail : busy -> ready, down ~ weibull(shape = 3, scale = 100) servers inf
+        timed repair : down -> idle ~ exp(mean = 5) servers inf""")
+    (warning,) = model.warnings
+    assert "`memory resume in idle`" in warning.help

@@ -113,6 +113,13 @@ class _Clock:
         sources = group_pairs((p, place) for place in onward for p in follow(place))
         return set(find_reachable(self.places & set(onward), sources.__getitem__)) - self.places
 
+    def _find_own_loop(self, first: Set[str]) -> list[str]:
+        """Return the shortest way back through only one stock, such as that of the idle machines."""
+        marked = {p.name for p in self.net.places if p.initial} - self.places
+        stocks = sorted(marked & self._find_way_back(first))
+        ways = (sorted(self._find_way_back(first, marked - {stock})) for stock in stocks)
+        return min((way for way in ways if way), key=len, default=[])
+
     def ask_about_service(self) -> Iterator[Diagnostic]:
         """Ask whether one clock is the service of the oldest job, or a rhythm such as demand."""
         place = job_input(self.t)
@@ -171,9 +178,7 @@ class _Clock:
             avoided |= {p.name for p in self.net.places if p.initial}
         rivals = [u for u in self.rivals if not find_arc_places(u, FLUSH)]
         if not t.timer:  # With several places, the author may have forgotten one.
-            rivals = [
-                u for u in rivals if isinstance(u, Timed) and (is_deadline or _outlasts(t, u))
-            ]
+            rivals = [u for u in rivals if isinstance(u, Timed) and _may_span(t, u)]
         first = {p for u in rivals for p in find_arc_places(u, OUTPUT)}
         if not (loop := sorted(self._find_way_back(first, avoided - self.places))):
             return
@@ -185,7 +190,8 @@ class _Clock:
             places = dict.fromkeys(map(write_wildcards, (*sorted(self.places), *loop)))
             inputs = " or ".join(f"any {p}" if "*" in p else p for p in places)
             advice = f"for one deadline over all attempts, let it take from `{inputs}`"
-        elif not is_deadline and not t.timer:
+        elif not (is_deadline or t.timer or find_arc_places(t, FLUSH)):
+            loop = self._find_own_loop(first) or loop
             kept_in = ", ".join(dict.fromkeys(map(write_wildcards, loop)))
             advice = f"if it goes on, as wear does, add `memory resume in {kept_in}`"
         else:
@@ -198,8 +204,12 @@ class _Clock:
         )
 
 
-def _outlasts(t: Timed, u: Timed) -> bool:
+def _may_span(t: Timed, u: Timed) -> bool:
+    """Return whether the delay of `t` may be meant to cover several of those of its rival."""
     are_plain = all(x.speed == x.scale == ONE and not x.transfer for x in (t, u))
+    if isinstance(t.distribution, Deterministic):
+        is_constant = are_plain and isinstance(u.distribution, Deterministic)
+        return not is_constant or t.distribution.mean() > u.distribution.mean()
     return are_plain and t.distribution.mean() > WEAR_RATIO * u.distribution.mean()
 
 
@@ -243,6 +253,8 @@ def _ask_about_flicker(t: Timed, cause: Transition) -> Diagnostic:
 
 def _list_borrowed(t: Timed) -> set[str]:
     """Return the inputs that `t` only borrows, such as a server, unless it states its memory."""
+    if t.resets and len(find_arc_places(t, INPUT)) == 1:  # A retry works on its own job.
+        return set()
     return set() if t.states_memory else find_arc_places(t, INPUT) & find_arc_places(t, OUTPUT)
 
 
