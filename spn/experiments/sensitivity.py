@@ -339,10 +339,8 @@ def _vary_speeds(
 ) -> Iterator[_Factor]:
     capacities = {link.name: link.capacity for link in net.unfold().links}
     for t in timed_transitions(net):
-        if t.timer not in (
-            "",
-            t.name,
-        ):  # The arms of a timer have one delay, so they change together.
+        # The arms of a timer have one delay, so they change together.
+        if t.timer not in ("", t.name):
             continue
         # The speed of a transfer is set by its links, unless its cap is lower.
         if t.transfer is None or all(

@@ -11,6 +11,7 @@ from scipy.optimize import brentq
 
 import spn
 from spn.core import budget
+from spn.experiments.requirements import RequirementCheck
 from tests.experiments.queues import erlang_c, mean_response, single_server, source
 
 DESK = Path(__file__).parents[1] / "data/pictures/desk.spn"
@@ -346,3 +347,25 @@ def test_a_measure_in_backquotes_keeps_its_column_and_unit():
     model = spn.parse("timed t : -> ~ det(1 s)  measure `my rate` in 1/min = throughput(t)")
     table = spn.compare(model, require="`my rate` >= 50/min")
     assert table[0].meets and {n: e.unit for n, e in table.measures.items()} == {"my rate": "1/min"}
+
+
+def test_only_the_run_of_an_undecided_requirement_is_repeated(monkeypatch):
+    """The throughput is exactly its limit, whereas the median of about 1 is far from its own."""
+    model = spn.parse("""units none  place q
+        timed arrive : -> q ~ uniform(0, 2)  timed serve : q -> ~ uniform(0.5, 1.5) servers inf
+        measure median = quantile(0.5, time from arrive to serve)
+        measure rate = throughput(serve)""")
+    solved = []
+
+    def record(model, *arguments, **options):
+        solved.append(list(model.measure_names))
+        return spn.solve(model, *arguments, **options)
+
+    monkeypatch.setattr("spn.experiments.requirements.solve", record)
+    monkeypatch.setattr("spn.experiments.requirements.FIRST_FIRINGS", 1_500_000)
+    check = RequirementCheck(texts=("median <= 2", "rate <= 1"), n_points=1, max_firings=2_000_000)
+    monkeypatch.setattr("spn.experiments.requirements.RESOLUTION", 1e-6)
+    result = check(model, "simulate", seed=1)
+    assert solved == [["median", "rate"], ["rate"]]
+    assert [verdict.holds for verdict in result.properties.values()] == [True, None]
+    assert result["median"] == pytest.approx(1, rel=0.01)
