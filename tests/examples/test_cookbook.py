@@ -291,6 +291,7 @@ def test_deadline_in_a_queue_whose_threads_are_tokens():
 
 @pytest.mark.heavy
 def test_retry_storm_with_more_threads_agrees_with_simpy():
+    pytest.importorskip("simpy")
     result = solve_recipe("retry_storm", {"= 6/s": "= 12/s", "servers 4": "servers 8"})
     _, times = Service(rate=12, threads=8, cv=1, timeout=1, deadline=1e3).run_simpy(1, 4000)
     quantiles = [np.quantile(part, 0.9) for part in np.array_split(times, 20)]
