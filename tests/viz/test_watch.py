@@ -442,7 +442,10 @@ def test_measures_over_time_and_a_distribution(page, file):
     run_shown_command(page, "plot", file.parent)
     assert download(page, "plot", "SVG") == (file.parent / "plot.svg").read_bytes()
 
-    choose_plot(page, "as a distribution", "downtime")
+    page.get_by_label("Kind of plot").select_option("as a distribution")
+    # The page replaces a measure that has no distribution once the server has taken the change.
+    expect(page.get_by_label("Plotted measure")).not_to_have_value("busy")
+    page.get_by_label("Plotted measure").select_option("downtime")
     expect(page.locator("#plot")).to_contain_text("time from fail to repair")
     file.write_text(text + " +")
     expect(page.locator("#plot.outdated .badge")).to_have_text("out of date")
