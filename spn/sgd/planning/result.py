@@ -15,22 +15,14 @@ from dataclasses import asdict
 from typing import Any, NamedTuple
 
 from spn.core.display import ResultBlock
-from spn.core.formatting import count, format_memory
+from spn.core.formatting import count, format_amount, format_duration, format_memory
 from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.result_table import Row
 from spn.core.table import Table
 from spn.sgd.prediction.frameworks import Launch
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.result import (
-    Prediction,
-    convert_row,
-    describe_run,
-    find_cost,
-    format_amount,
-    format_duration,
-    tabulate,
-)
+from spn.sgd.prediction.result import Prediction, convert_row, describe_run, find_cost, tabulate
 
 SHOWN_PLANS = 7  # without --verbose: the chosen plan and three neighbours on each side
 # Plans that differ by less than this share count as equally good. It is a judgement, and small

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from spn.core.budget import TimeLimitError, limit
 from spn.core.errors import require
 from spn.core.expr.dimensions import BANDWIDTH, DATA
-from spn.core.formatting import count, format_memory
+from spn.core.formatting import count, format_count, format_memory, format_quantity
 from spn.core.grouping import group_pairs
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
@@ -64,7 +64,7 @@ from spn.sgd.prediction.request import (
     split_options,
     with_unknowns,
 )
-from spn.sgd.prediction.result import Assumption, Prediction, format_count, format_quantity
+from spn.sgd.prediction.result import Assumption, Prediction
 from spn.sgd.prediction.solve import add_interval, predict_plans
 from spn.simulation.estimators.base import PRECISION
 

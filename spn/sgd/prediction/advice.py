@@ -22,7 +22,7 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA
-from spn.core.formatting import join_names
+from spn.core.formatting import format_quantity, join_names
 from spn.core.result import Result
 from spn.experiments.paired import significant_difference
 from spn.lang.overrides import Setting
@@ -36,7 +36,7 @@ from spn.sgd.model.scenario import Results, TrainingPlan, parameter_values
 from spn.sgd.model.settings import Values
 from spn.sgd.prediction.checks import find_unequal_inputs
 from spn.sgd.prediction.frameworks import find_framework_name
-from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
+from spn.sgd.prediction.result import Change, ChangeKind, Prediction
 
 Simulate = Callable[[Sequence[TrainingPlan]], list[Result | None]]  # None if invalid
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
-from spn.core.formatting import count
+from spn.core.formatting import count, format_count, format_quantity, format_time
 from spn.core.model import Parameter
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile
@@ -34,7 +34,7 @@ from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.model.variants import NEGLIGIBLE, choose_graph, is_traced_bucket
 from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import Assumption, format_count, format_quantity, format_time
+from spn.sgd.prediction.result import Assumption
 from spn.sgd.prediction.sensitivity import describe_range
 
 Origins = dict[str, tuple[Origin, str]]  # by parameter name, with a note

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
-from spn.core.formatting import count
+from spn.core.formatting import count, format_time
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.profile import Profile
@@ -27,7 +27,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.variants import needs_schedule
 from spn.sgd.prediction.frameworks import ZERO3_CAVEAT
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
-from spn.sgd.prediction.result import Assumption, format_time
+from spn.sgd.prediction.result import Assumption
 from spn.traces.fitting.independence import independence
 
 # These values are judgements, and change no estimate. The bandwidth is 100 Gbit/s.

@@ -9,14 +9,14 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
-from spn.core.formatting import count
+from spn.core.formatting import count, format_quantity, format_time
 from spn.core.note import Note
 from spn.sgd.caveat import IMPLAUSIBLE_CODE, make_caveat
 from spn.sgd.model.inputs import SLOW_LINK_LIMIT
 from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.posterior import Scores
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import describe_value, format_quantity, format_time
+from spn.sgd.prediction.result import describe_value
 
 IMPLAUSIBLE_SCORE = 2.5  # A normal score exceeds this with a probability of 0.6 %.
 MAX_RESIDUAL = 3.0  # The three-sigma rule: a larger residual or score is a contradiction.

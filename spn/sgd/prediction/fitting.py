@@ -46,7 +46,7 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
-from spn.core.formatting import count
+from spn.core.formatting import count, format_time
 from spn.core.note import Note
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
@@ -72,7 +72,6 @@ from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summari
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import ListPriors, Posterior, Scores, convert_scores
 from spn.sgd.prediction.priors import MAX_SCORE, Prior
-from spn.sgd.prediction.result import format_time
 
 # The search makes discrete choices, and on some runs any threshold is close enough for noise to tip
 # it. Its simulations therefore have a seed of their own, so that equal runs give equal inputs.

@@ -17,7 +17,15 @@ from typing import Any, Literal, Self, get_args
 
 from spn.core.display import ResultBlock
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME, Dimension
-from spn.core.formatting import count, format_memory, number, quantity
+from spn.core.formatting import (
+    count,
+    format_amount,
+    format_duration,
+    format_memory,
+    format_quantity,
+    format_time,
+    number,
+)
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, value_to_json
@@ -694,48 +702,6 @@ def describe_run(measures: Mapping[str, Estimate]) -> str:
             f"{100 * (1 - measures['goodput'].value):.2g} % of the run"
         )
     return f"{text}."
-
-
-def format_duration(seconds: float) -> str:
-    """Format the length of a run, such as 33.3 h."""
-    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * length:
-            return f"{format_amount(seconds / length)} {unit}"
-    return format_time(seconds)
-
-
-def format_time(seconds: float) -> str:
-    """Format a time to three digits, or a dash if it is unknown."""
-    if math.isnan(seconds):
-        return "-"
-    if seconds >= 0.9994:  # Just above this, three digits would round to 1000 ms.
-        return f"{format_amount(seconds)} s"
-    decimals = 1 if seconds > 1e-3 else 2
-    return f"{number(round(max(0.0, seconds) * 1e3, decimals), 3)} ms"
-
-
-def format_quantity(value: float, dimension: Dimension, digits: int = 3) -> str:
-    """Format a value in base units, with link rates in bits per second as they are usually sold."""
-    if dimension != BANDWIDTH or not 1e3 <= 8 * value < 1e15:
-        return quantity(float(f"{value:.12g}"), dimension, digits)
-    power = int(math.log10(8 * value) // 3)
-    return f"{float(f'{8 * value / 1000**power:.{digits}g}'):g} {' kMGT'[power]}bit/s"
-
-
-def format_amount(value: float) -> str:
-    """Format a number to three significant digits, without an exponent."""
-    value = float(f"{value:.3g}")
-    decimals = 2 - math.floor(math.log10(value)) if 0 < value < math.inf else 0
-    return f"{value:,.{max(0, decimals)}f}"
-
-
-def format_count(value: float) -> str:
-    """Format a number as counts of parameters and tokens are usually written, such as 8.03B."""
-    rounded = float(f"{value:.3g}")
-    for suffix, unit in (("T", 1e12), ("B", 1e9), ("M", 1e6)):
-        if rounded >= unit:
-            return f"{rounded / unit:g}{suffix}"
-    return f"{value:,g}"
 
 
 def _format_percent(share: float) -> str:

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.formatting import count
+from spn.core.formatting import count, format_quantity
 from spn.core.shell import quote
 from spn.experiments.runner import Context
 from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
@@ -29,7 +29,6 @@ from spn.sgd.prediction.intervals import Outcome
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links
-from spn.sgd.prediction.result import format_quantity
 
 # An input is worth measuring if its ends differ by 20 % of a step. This is a judgement: the model's
 # own error is about as large, and no measurement of an input removes it.

@@ -21,7 +21,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
-from spn.core.formatting import count, format_memory
+from spn.core.formatting import count, format_amount, format_memory, format_quantity, format_time
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
@@ -48,14 +48,7 @@ from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.caveats import find_caveats
 from spn.sgd.prediction.fitting import MIN_LOAD
 from spn.sgd.prediction.replay import configure_traced
-from spn.sgd.prediction.result import (
-    Prediction,
-    describe_run,
-    find_rate,
-    format_amount,
-    format_quantity,
-    format_time,
-)
+from spn.sgd.prediction.result import Prediction, describe_run, find_rate
 from spn.sgd.prediction.sensitivity import (
     Effects,
     describe_cause,
