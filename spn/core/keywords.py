@@ -60,3 +60,9 @@ def list_names(names: str | Iterable[str]) -> list[str]:
 def convert_mapping(values: Mapping[str, T] | None) -> dict[str, T]:
     """Copy an optional mapping. A Series or a DataFrame has no truth value, but serves as one."""
     return {} if values is None else dict(values)
+
+
+def is_sequence(value: object) -> bool:
+    """Return whether a value holds several others, as a list, a range or an array does."""
+    is_scalar = isinstance(value, str | bytes | Mapping) or getattr(value, "ndim", 1) == 0
+    return isinstance(value, Iterable) and not is_scalar

@@ -57,6 +57,7 @@ def configurations(trace, *mechanisms):
     from spn.sgd.model.inputs import read_inputs
     from spn.sgd.model.scenario import TrainingPlan, evaluate
     from spn.sgd.model.settings import Settings
+    from spn.sgd.reading.sources import read_sources
 
     plans = [
         TrainingPlan(
@@ -67,7 +68,9 @@ def configurations(trace, *mechanisms):
         for k in range(125)
         for n in range(3, 11)
     ]
-    table = evaluate(read_inputs([trace], Settings()), plans, Context(seed=1, n_jobs=1))
+    table = evaluate(
+        read_inputs(read_sources(trace, {}), Settings()), plans, Context(seed=1, n_jobs=1)
+    )
     assert all(row.result.converged for row in table.rows)
     return read_usage()
 

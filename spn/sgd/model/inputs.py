@@ -12,11 +12,9 @@ samples of one step, which is the batch times the passes per step times the repl
 from __future__ import annotations
 
 import math
-import os
-from collections.abc import Iterable
+from collections.abc import Mapping
 from dataclasses import field, replace
 from functools import cached_property
-from pathlib import Path
 from typing import Any
 
 from spn.core.errors import ModelError, require
@@ -25,18 +23,15 @@ from spn.core.immutable import immutable
 from spn.lang.overrides import Params, Setting
 from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import Cluster, assemble_cluster, parse_quantity, read_cluster
-from spn.sgd.hardware.network import Level, read_benchmark
+from spn.sgd.hardware.network import Level
 from spn.sgd.job.profile import OperationGraph, Profile, Recording
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.settings import NODES, Settings, Values, is_sequence
+from spn.sgd.model.settings import NODES, Settings, Values
 from spn.sgd.model.terms import TERMS, Terms
-from spn.sgd.reading.read import read_profile
+from spn.sgd.reading.read import analyse_records
 from spn.sgd.reading.servers import attribute_pauses
-from spn.traces.readers.folders import list_files
-from spn.traces.records import Trace
+from spn.sgd.reading.sources import PARSER_OPTIONS, Records, Sources
 
-JobSource = StrPath | Trace | Profile
-JobSources = JobSource | Iterable[JobSource]
 ClusterSource = Cluster | StrPath
 
 # A link is reported below this share of its nominal rate. The limit is a judgement: healthy links also
@@ -313,19 +308,8 @@ class Inputs:
         return self.job.graph if self.job else None
 
 
-def list_sources(sources: Any) -> list[JobSource]:
-    """Return the files, traces and profiles of a request, or raise TypeError."""
-    # A DataFrame and a Trace are single objects, even if one can iterate over them.
-    is_several = is_sequence(sources) and not hasattr(sources, "columns")
-    items = list(sources) if is_several and not isinstance(sources, Trace) else [sources]
-    for item in items:
-        if not isinstance(item, str | os.PathLike | Trace | Profile):
-            raise TypeError(f"expected a path, a Trace or a Profile, got {type(item).__name__}")
-    return items
-
-
 def read_inputs(
-    sources: JobSources,
+    sources: Sources,
     settings: Settings,
     cluster: ClusterSource | None = None,
     job: Profile | None = None,
@@ -333,24 +317,22 @@ def read_inputs(
     has_server: bool = False,
     **options: Any,
 ) -> Inputs:
-    """Sort the sources into traces and network benchmarks, and analyse them.
+    """Analyse the largest job of the sources, and assemble its cluster.
 
-    A folder stands for the files in it. ``options`` go to :func:`spn.read_profile`, unless the
-    `job` has already been read. `has_server` says whether a parameter server is asked for.
+    ``options`` are those of :func:`spn.read_profile`, and apply unless the `job` has already been
+    analysed. `has_server` says whether a parameter server is asked for.
     """
     nominal = None
     if isinstance(cluster, Cluster):
         nominal = replace(cluster, name=cluster.name or "the cluster")
     elif cluster is not None:
         nominal = read_cluster(cluster)
-    items = list_sources(sources)
-    traces: list[JobSource] = [item for item in items if isinstance(item, Trace | Profile)]
-    named = [Path(item) for item in items if not isinstance(item, Trace | Profile)]
-    paths = list_files(named, is_wanted=read_benchmark)
-    links = {path: read_benchmark(path) for path in paths}
-    benchmarks = tuple(link for link in links.values() if link)
-    traces += [path for path, link in links.items() if link is None]
-    if job is None and (job := _read_job(traces, settings.size, options)):
+    benchmarks = sources.benchmarks
+    largest = sources.jobs[-1] if sources.jobs else None
+    if job is None and not isinstance(largest, Records):
+        _reject_options(options, has_profile=largest is not None)
+    if job is None and largest:
+        job = analyse_job(largest, options, settings.size)
         job = attribute_pauses(job, has_server, settings.size)
     per_node = settings.per_node
     # Processes on the CPUs of one host usually stand in for machines.
@@ -387,22 +369,20 @@ def _find_slow_link(
     return None
 
 
-def _read_job(traces: list[Any], size: float | None, options: dict[str, Any]) -> Profile | None:
-    """Return the profile of the traces, if there are any. `size` is the given bytes of gradients."""
-    profiles = [trace for trace in traces if isinstance(trace, Profile)]
-    if profiles and len(traces) > 1:
-        message = "a profile describes a whole job, so it cannot be joined with other recordings"
-        help = "give the files of all ranks to one call of spn.read_profile"
-        raise make_job_error(message, help=help)
-    if (profiles or not traces) and any(value is not None for value in options.values()):
-        help = "give them to spn.read_profile" if profiles else ""
+def _reject_options(options: Mapping[str, Any], *, has_profile: bool) -> None:
+    if any(value is not None for value in options.values()):
+        help = "give them to spn.read_profile" if has_profile else ""
         raise make_job_error("options for reading a trace need a trace", help=help)
-    if not traces:
-        return None
-    if profiles:
-        (job,) = profiles
+
+
+def analyse_job(
+    job: Records | Profile, options: Mapping[str, Any], size: float | None = None
+) -> Profile:
+    """Return the profile of a job, given the user's options and bytes of gradients."""
+    if isinstance(job, Profile):
         return job.with_size(size) if size and job.with_size else job
+    options = {name: value for name, value in options.items() if name not in PARSER_OPTIONS}
     if (step_time := options.get("step_time")) is not None:
         options["step_time"] = parse_quantity(step_time, "step_time", "time")
         require(options["step_time"] > 0, "step_time", "positive", step_time)
-    return read_profile(traces, size=size, **options)
+    return analyse_records(job, size=size, **options)

@@ -8,7 +8,6 @@ Values that are no parameters of a net are in :mod:`spn.sgd.model.terms`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field, fields, replace
 from typing import Any
@@ -18,6 +17,7 @@ import numpy as np
 from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
 from spn.core.errors import ModelError, require
 from spn.core.immutable import immutable
+from spn.core.keywords import is_sequence
 from spn.lang.evaluate import type_problem
 from spn.lang.overrides import Params, Setting
 from spn.sgd.hardware.cluster import parse_parameter
@@ -111,12 +111,6 @@ def _parse_setting(name: str, value: Setting) -> float:
     if kind == "bool":
         return bool(value)
     return int(value) if kind == "count" else float(value)
-
-
-def is_sequence(value: object) -> bool:
-    """Return whether a value holds several others, as a list, a range or an array does."""
-    is_scalar = isinstance(value, str | bytes | Mapping) or getattr(value, "ndim", 1) == 0
-    return isinstance(value, Iterable) and not is_scalar
 
 
 def split_values(value: Any) -> list[Any]:

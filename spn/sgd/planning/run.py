@@ -28,6 +28,7 @@ from spn.core.errors import require
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import count, format_count, format_memory, format_quantity
 from spn.core.grouping import group_pairs
+from spn.core.keywords import is_sequence
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
@@ -39,10 +40,10 @@ from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism
-from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
+from spn.sgd.model.inputs import ClusterSource, Inputs
 from spn.sgd.model.memory import MemoryVerdict
 from spn.sgd.model.scenario import TrainingPlan, try_plans
-from spn.sgd.model.settings import is_sequence, split_values
+from spn.sgd.model.settings import split_values
 from spn.sgd.model.terms import LENGTHS, MAX_PASSES, expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
 from spn.sgd.planning.devices import assign_clusters
@@ -66,6 +67,7 @@ from spn.sgd.prediction.request import (
 )
 from spn.sgd.prediction.result import Assumption, Prediction
 from spn.sgd.prediction.solve import add_interval, predict_plans
+from spn.sgd.reading.sources import JobSources, Sources, list_sources, read_sources
 from spn.simulation.estimators.base import PRECISION
 
 if TYPE_CHECKING:
@@ -158,8 +160,9 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
     require(bool(clusters), "cluster", "at least one cluster", cluster)
     with Context.from_options("simulate", options).session() as context:
         profiles = [
-            _read_variants(replace(request, params=values), files, clusters, measured is not None)
+            variants
             for files, values in _list_profiles(traces, request.params)
+            for variants in _read_profiles(request, files, values, clusters, measured is not None)
         ]
         first_network = next(iter(profiles[0]))
         lists = {n for n in _PER_PROFILE if len(split_values(request.params.get(n))) > 1}
@@ -176,18 +179,35 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
     return replace(plans, assumptions=tuple(assumptions))
 
 
+def _read_profiles(
+    request: Request,
+    files: JobSources,
+    values: Sequence[dict[str, Setting]],
+    clusters: Sequence[ClusterSource | None],
+    has_runs: bool,
+) -> Iterator[dict[str, Inputs]]:
+    """Parse some files, and yield the variants of their profile with each set of values."""
+    sources = read_sources(files, request.reader_options)
+    if len(sources.jobs) > 1:
+        message = "the traces must be of one job, but have different world sizes"
+        help = "give the ranks of a single run, and the folder of each other run as --measured"
+        raise make_job_error(message, help=help)
+    for params in values:
+        yield _read_variants(replace(request, params=params), sources, clusters, has_runs)
+
+
 def _read_variants(
-    request: Request, files: JobSources, clusters: Sequence[ClusterSource | None], has_runs: bool
+    request: Request, sources: Sources, clusters: Sequence[ClusterSource | None], has_runs: bool
 ) -> dict[str, Inputs]:
     """Return the inputs of one profile for each cluster and rate, by the name of that network."""
     networks = list(product(clusters, request.rates))
     values = _distribute(request.params, _PER_CLUSTER, len(networks))
     variants: dict[str, Inputs] = {}
-    job = None  # The trace is read once, for the first network.
+    job = None  # The trace is analysed once, for the first network.
     for (cluster, rate), params in zip(networks, values, strict=True):
         reader_options = request.reader_options | {"job": job}
         variant = replace(request, params=params, rates=[rate], reader_options=reader_options)
-        inputs = read_request(variant, files, cluster)
+        inputs = read_request(variant, sources, cluster)
         job = inputs.job
         # Runs can supply the time of a pass, unless the speed of another cluster is estimated.
         is_estimated = any("compute" in other.derived for other in variants.values())
@@ -238,19 +258,21 @@ def _distribute(params: Params, names: Sequence[str], copies: int) -> list[dict[
 
 def _list_profiles(
     traces: JobSources, params: Params
-) -> Iterator[tuple[JobSources, dict[str, Setting]]]:
-    """Pair the files and the values of each micro-batch size or tensor degree that was timed."""
+) -> list[tuple[JobSources, list[dict[str, Setting]]]]:
+    """Pair the files with the values of each micro-batch size or tensor degree that they timed."""
     sources = list_sources(traces)
     others = [source for source in sources if not _is_whole_job(source)]
     files = [[job, *others] for job in filter(_is_whole_job, sources)] or [others]
-    if len(files) == 1:
-        # Profiles can also be lists of values, as in -p batch=2,4 -p compute=1s,1.8s.
-        files *= max(1, len(split_values(params.get("compute"))))
     names = list(_PER_PROFILE)
+    if len(files) > 1:
+        values = _distribute(params, names, len(files))
+        return [(own, [x]) for own, x in zip(files, values, strict=True)]
+    # Profiles can also be lists of values, as in -p batch=2,4 -p compute=1s,1.8s.
+    copies = max(1, len(split_values(params.get("compute"))))
     batch = params.get("batch")
-    if len(files) == 1 and is_sequence(batch) and len(split_values(batch)) > 1:
+    if copies == 1 and is_sequence(batch) and len(split_values(batch)) > 1:
         names.remove("batch")  # It has one value for each worker.
-    return zip(files, _distribute(params, names, len(files)), strict=True)
+    return [(files[0], _distribute(params, names, copies))]
 
 
 def _is_whole_job(source: object) -> bool:

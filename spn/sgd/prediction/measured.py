@@ -12,23 +12,17 @@ which the net is built. docs/how-to/runs.md describes the formats.
 
 from __future__ import annotations
 
-import difflib
-import gzip
 import math
 import os
-import re
-import zlib
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import timedelta
-from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import numpy as np
 
-from spn.core.errors import DataError, ModelError, SpnError, make_error
+from spn.core.errors import ModelError
 from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.immutable import immutable
@@ -38,7 +32,7 @@ from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
 from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.configuration import find_pace
-from spn.sgd.model.inputs import Inputs, JobSources, list_sources
+from spn.sgd.model.inputs import Inputs, analyse_job
 from spn.sgd.model.scenario import (
     TrainingPlan,
     build_model,
@@ -47,11 +41,17 @@ from spn.sgd.model.scenario import (
     read_values,
     try_plans,
 )
-from spn.sgd.model.terms import expand_suffix
-from spn.sgd.reading.read import list_paths, read_profile
-from spn.traces.files import open_sources
+from spn.sgd.prediction.run_tables import (
+    SAMPLE_COLUMNS,
+    THROUGHPUT_COLUMNS,
+    TIME_COLUMNS,
+    Row,
+    list_rows,
+    make_run_error,
+)
+from spn.sgd.reading.read import analyse_records
+from spn.sgd.reading.sources import Sources, read_run
 from spn.traces.labels import UNITS
-from spn.traces.readers.csv_rows import numbered_rows
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -59,38 +59,10 @@ if TYPE_CHECKING:
     RunSource: TypeAlias = StrPath | Mapping[int, str | float] | DataFrame | Profile
     Measured: TypeAlias = RunSource | Sequence[RunSource]
 
-THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
-TIME_COLUMNS = {
-    "step_time": 1.0,
-    "step_s": 1.0,
-    "step_ms": 1e-3,
-    "step_time_s": 1.0,
-    "step_time_ms": 1e-3,
-}
-# Columns that label a run or report another of its results, and so are not settings. They are ignored
-# without a warning. Examples are run_id, p99_ms and an unnamed index, but not gpus_per_host.
-_DESCRIPTIVE = re.compile(
-    r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
-    r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
-)
 # These limits are judgements.
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
 MAX_REPETITION_RATIO = 1.15  # Runs that differ by more probably had different settings.
 MAX_SIZE_DIFFERENCE = 0.02  # between the gradients in two recordings of one job
-HEAD = 2**20  # bytes of a trace that hold its metadata
-SAMPLE_COLUMNS = ("samples_per_s", "tokens_per_s")
-_WORKERS = "workers|gpus|devices|ranks|world_size"
-_SAMPLES = "samples|images|examples|sequences"
-# "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
-_ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
-_SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
-# This distinguishes such text from a file name.
-_LISTED = re.compile(r"\d\s*[=:]| on \d")
-# A comma between digits, as in 72,000, does not separate runs.
-_SEPARATOR = re.compile(r"(?<=\D),|, | and ")
-_HELP = "write 8=910ms, 8=35samples/s or 8=72000tokens/s, summed over all 8 workers"
-
-Row = dict[str, Any]
 
 
 @immutable()
@@ -181,7 +153,7 @@ def read_runs(
     for source in _read_recordings(measured, None if held_out else inputs.job):
         if held_out and isinstance(source, Profile) and _is_same_recording(source, inputs.job):
             problem = "is the recording from which the model is built, so it cannot validate it"
-            raise _error(source.path, problem, "give --validate another run")
+            raise make_run_error(source.path, problem, "give --validate another run")
         for where, row in _list_rows(source, parameters, inputs, warnings):
             name = canonical_name(str(row.get("mechanism", mechanisms[0])))
             if (mechanism := _find_labelled(name, mechanisms)) is None:
@@ -192,11 +164,13 @@ def read_runs(
             plan = TrainingPlan(mechanism, _read_workers(where, row), params)
             repeats[plan].append(_read_rate(where, row, plan, inputs))
             is_ambiguous = inputs.job or row.keys().isdisjoint(SAMPLE_COLUMNS)
-            if is_ambiguous and not isinstance(source, Profile):
+            if is_ambiguous and (not isinstance(source, Profile) or source.logged_workers):
                 assumed[plan] = find_changed_passes(plan, inputs)
     if not repeats:
         others = f", only of {', '.join(sorted(skipped))}" if skipped else ""
-        raise _error("there", f"is no measured run of {', '.join(map(str, mechanisms))}{others}")
+        raise make_run_error(
+            "there", f"is no measured run of {', '.join(map(str, mechanisms))}{others}"
+        )
     if skipped:
         warnings.append(
             f"measured runs of {', '.join(sorted(skipped))} are not used, because no mechanism has "
@@ -250,45 +224,17 @@ def check_passes(runs: Sequence[Run], job: Profile | None, *, are_explained: boo
         "workers,accumulation,step_ms (or samples_per_s)"
     )
     if not are_explained:
-        raise _error(where, f"cannot be reconciled with {evidence} at {setting}", help)
+        raise make_run_error(where, f"cannot be reconciled with {evidence} at {setting}", help)
     yield f"{where} is assumed to have had {setting}: {help}"
 
 
-def separate_recordings(
-    traces: JobSources, measured: Measured | None, options: Mapping[str, Any]
-) -> tuple[JobSources, Measured | None]:
-    """Of recordings with different numbers of workers, keep the largest, and add all to the runs."""
-    sources = list_sources(traces)
-    sizes = [_peek_workers(source) for source in sources] if len(sources) > 1 else []
-    distinct = sorted(set(filter(None, sizes)))
-    if len(distinct) < 2:
-        return sources, measured
-    jobs = []
-    for size in distinct:
-        files: Any = [source for source, n in zip(sources, sizes, strict=True) if n == size]
-        jobs.append(files[0] if isinstance(files[0], Profile) else read_profile(files, **options))
-    # Size 0 stands for other files, such as benchmarks.
-    modelled_sources = [
-        source for source, n in zip(sources, sizes, strict=True) if n in (0, distinct[-1])
-    ]
-    return modelled_sources, [*jobs, *_list_items(measured)]
-
-
-def _peek_workers(source: object) -> int:
-    """Return the world size at the start of a PyTorch trace, 1 without one, or 0 for other input."""
-    if isinstance(source, Profile):
-        return source.layout.devices
-    if not isinstance(source, str | os.PathLike) or not _is_recording(Path(source)):
-        return 0
-    for path in list_paths(source):
-        opener: Any = gzip.open if path.suffix == ".gz" else open
-        with suppress(OSError, EOFError, zlib.error), opener(path, "rb") as stream:
-            head = stream.read(HEAD)
-            if world := re.search(rb'"world_size":\s*(\d+)', head):
-                return int(world[1])
-            if b'"traceEvents"' in head:
-                return 1
-    return 0
+def add_recordings(
+    measured: Measured | None, sources: Sources, options: Mapping[str, Any]
+) -> Measured | None:
+    """Add the recordings to the runs, if they have different numbers of workers."""
+    if len(sources.jobs) < 2:
+        return measured
+    return [*(analyse_job(job, options) for job in sources.jobs), *_list_items(measured)]
 
 
 def _list_items(measured: Measured | None) -> list[Any]:
@@ -298,16 +244,16 @@ def _list_items(measured: Measured | None) -> list[Any]:
 
 
 def _read_recordings(measured: Measured, modelled: Profile | None) -> list[RunSource]:
-    """Return the sources with each recording as a Profile.
+    """Return the sources with each recording, and each log that states its size, as a Profile.
 
-    If there are such recordings, the modelled one is a run too, unless it has a single worker or as
+    If there are recordings, the modelled one is a run too, unless it has a single worker or as
     many as one of them.
     """
     sources = _list_items(measured)
     for k, source in enumerate(sources):
-        if isinstance(source, str | os.PathLike) and _is_recording(Path(source)):
-            sources[k] = read_profile(source)
-    sizes = [source.workers for source in sources if isinstance(source, Profile)]
+        if isinstance(source, str | os.PathLike) and (records := read_run(Path(source))):
+            sources[k] = analyse_records(records)
+    sizes = [job.workers for job in sources if isinstance(job, Profile) and not job.logged_workers]
     if sizes and modelled and modelled.workers not in (1, *sizes):
         sources.append(modelled)
     return sources
@@ -330,30 +276,8 @@ def _list_rows(
     """Yield each run of one source, with a description of where it is."""
     if isinstance(source, Profile):
         yield source.path, _describe_recording(source, inputs)
-    elif isinstance(source, Mapping):
-        for workers, value in source.items():
-            row = _parse_speed(value) if isinstance(value, str) else {"step_time": value}
-            yield f"the run with {workers} workers", row | {"workers": workers}
-    elif isinstance(source, str) and _LISTED.search(source) and not os.path.exists(source):
-        yield from _parse_runs(source)
     else:
-        yield from _read_table(source, parameters, warnings)
-
-
-def _parse_runs(listed: str) -> Iterator[tuple[str, Row]]:
-    """Yield the runs in a text. One without a unit has that of the run before it."""
-    unit = ""
-    for text in map(str.strip, _SEPARATOR.split(listed)):
-        if not (match := _ASSIGNED.fullmatch(text) or _SPOKEN.fullmatch(text)):
-            raise _error(f"the run {text!r}", "cannot be read", _HELP)
-        row = {name: cell for name, cell in match.groupdict().items() if cell}
-        number = re.sub(r"[^\d.]+$", "", row["value"])
-        unit = row.pop("value").removeprefix(number) or unit
-        yield f"the run {text!r}", row | _parse_speed(number + unit)
-
-
-def _is_recording(path: Path) -> bool:
-    return path.is_dir() or (path.is_file() and bool({".json", ".sqlite"} & set(path.suffixes)))
+        yield from list_rows(source, parameters, warnings)
 
 
 def _describe_recording(job: Profile, inputs: Inputs) -> Row:
@@ -362,11 +286,13 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
     if modelled and modelled.size and job.size:
         difference = abs(job.size / modelled.size - 1)
         if difference > MAX_SIZE_DIFFERENCE:
-            raise _error(
+            raise make_run_error(
                 job.path, f"has other gradients than {modelled.path}, so it is another job"
             )
     workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
+    if job.logged_workers:  # A log shows neither the mechanism nor its settings.
+        return row | ({"tensor": job.layout.tensor} if job.layout.tensor > 1 else {})
     row["mechanism"] = job.mechanism
     requested = inputs.specialise(job.bundled_mechanism, workers).params
     for name in ("accumulation", "compression", "period"):
@@ -407,57 +333,7 @@ def _check_terms(where: str, row: Row, inputs: Inputs) -> None:
     for name, value in {"tensor": inputs.tensor, "sequence": inputs.terms.sequence}.items():
         if name in row and _read_number(where, row, name) != value:
             help = f"keep only the runs with one value, and give it as -p {name}=N"
-            raise _error(where, f"has {name} {row[name]}, unlike the request", help)
-
-
-def _parse_speed(text: str) -> Row:
-    """Convert "910 ms" or "72,000 tokens/s" to a cell in the column of its unit."""
-    plain = re.sub(r"(?<=\d),(?=\d{3}\b|\d{3}\D)", "", text.strip())
-    rate = re.fullmatch(rf"(.+?)\s*((?:tokens|steps|{_SAMPLES})/s)(?:ec)?", plain)
-    if rate:
-        return {_name_column(rate[2]): expand_suffix(rate[1])}
-    try:
-        return {"step_time": parse_quantity(plain, "step_time", "time")}
-    except SpnError:
-        raise _error(f"the measurement {text!r}", "is neither a time nor a rate", _HELP) from None
-
-
-def _name_column(title: str) -> str:
-    """Return the usual name for titles such as ``GPUs`` and ``tokens/s``."""
-    if re.fullmatch(_WORKERS, title, re.IGNORECASE):
-        return "workers"
-    name = re.sub(r"(?:/|_per_)s(?:ec(?:ond)?)?$", "_per_s", title)
-    return re.sub(rf"^(?:{_SAMPLES})_per_s$", "samples_per_s", name)
-
-
-def _read_table(
-    source: StrPath | DataFrame, parameters: Collection[str], warnings: list[str]
-) -> Iterator[tuple[str, Row]]:
-    """Yield the rows of a CSV file or a DataFrame, with the usual column names and no empty cells."""
-    if isinstance(source, str | os.PathLike):
-        path = os.fspath(source)
-        titles, rows, remarks = _read_rows(path)
-        warnings += remarks
-    else:
-        path = "the table of measured runs"
-        titles, rows = _convert_frame(source)
-    header = [title if _name_column(title) in titles else _name_column(title) for title in titles]
-    names = [*TIME_COLUMNS, *SAMPLE_COLUMNS, *THROUGHPUT_COLUMNS]
-    has_columns = "workers" in header and set(names) & set(header)
-    if not (rows and has_columns) or len(set(header)) < len(header):
-        problem = f"must have rows with distinct columns: workers and one of {', '.join(names)}"
-        raise _error(path, problem, "give the log of a run like a trace, without --measured")
-    used = (*parameters, *names, "workers", "mechanism", "tensor", "sequence")
-    unused = [name for name in header if name not in used]
-    warnings += _describe_unused(unused, parameters)
-    # Beside another column, `steps` is the length of the run.
-    ignored = "steps" if set(names[:-1]) & set(header) else ""
-    for line, cells in rows:
-        pairs = zip(header, cells, strict=False)
-        yield (
-            f"line {line} of {path}",
-            {n: cell for n, cell in pairs if cell != "" and n != ignored},
-        )
+            raise make_run_error(where, f"has {name} {row[name]}, unlike the request", help)
 
 
 def _read_number(where: str, row: Row, column: str) -> float:
@@ -468,14 +344,16 @@ def _read_number(where: str, row: Row, column: str) -> float:
     if not 0 < value < math.inf:
         help = "use a decimal point, and write no unit: step_time is in seconds, and step_ms in milliseconds"
         problem = f"must have a positive number for {column}"
-        raise _error(where, problem, help if column in TIME_COLUMNS else "write it like 1234.5")
+        raise make_run_error(
+            where, problem, help if column in TIME_COLUMNS else "write it like 1234.5"
+        )
     return value
 
 
 def _read_workers(where: str, row: Row) -> int:
     workers = _read_number(where, row, "workers")
     if workers % 1:
-        raise _error(where, "must have a whole number of workers")
+        raise make_run_error(where, "must have a whole number of workers")
     return int(workers)
 
 
@@ -495,18 +373,20 @@ def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> floa
                 "give the samples per device and pass as -p batch=N, and their tokens as -p "
                 "sequence=N"
             )
-            raise _error(where, f"has {name}, but how many a step processes is unknown", help)
+            raise make_run_error(
+                where, f"has {name}, but how many a step processes is unknown", help
+            )
     if not rates:
-        raise _error(where, "must have a positive number for its step time or throughput")
+        raise make_run_error(where, "must have a positive number for its step time or throughput")
     first = next(iter(rates))
     # A column `unit` must not contradict the name, as "ms" does step_time. UNITS has nanoseconds.
     if UNITS.get(row.get("unit", "")) not in (None, round(1e9 * TIME_COLUMNS.get(first, 0))):
         help = "remove that column, and name that of the times step_s or step_ms"
-        raise _error(where, f"has the unit {row['unit']} for {first}", help)
+        raise make_run_error(where, f"has the unit {row['unit']} for {first}", help)
     if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
         listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
         help = "keep one column; rates are summed over all workers"
-        raise _error(where, f"contradicts itself: {listed} steps/s", help)
+        raise make_run_error(where, f"contradicts itself: {listed} steps/s", help)
     return rates[first] * (1 if first in TIME_COLUMNS else _count_steps_per_applied(plan, inputs))
 
 
@@ -542,74 +422,5 @@ def _compare_work(plan: TrainingPlan, inputs: Inputs) -> float:
         return 1.0
     if inputs.terms.batch is None:
         help = "give the batch to predict for as -p batch=N"
-        raise _error("the measured runs", "have a batch, but the request has none", help)
+        raise make_run_error("the measured runs", "have a batch, but the request has none", help)
     return _read_batch(plan, 1) / inputs.terms.batch
-
-
-def _convert_frame(frame: DataFrame) -> tuple[list[str], list[tuple[int, list[Any]]]]:
-    """Return the header and the numbered rows. A named index counts as a column."""
-    if not hasattr(frame, "itertuples"):
-        raise TypeError(
-            f"measured must be a text, a path, a mapping or a DataFrame, got {type(frame).__name__}"
-        )
-    if levels := [name for name in frame.index.names if name and name not in frame.columns]:
-        frame = frame.reset_index(levels)
-    header = [str(name) for name in frame.columns]
-    cells = frame.astype(object).where(frame.notna(), "")
-    rows = [list(map(_convert_cell, header, row)) for row in cells.itertuples(index=False)]
-    return header, list(enumerate(rows, start=1))
-
-
-def _convert_cell(column: str, cell: object) -> object:
-    if isinstance(cell, timedelta):
-        return cell.total_seconds() / TIME_COLUMNS.get(column, 1.0)
-    return cell
-
-
-def _read_rows(
-    path: StrPath,
-) -> tuple[list[str], list[tuple[int, list[Any]]], list[str]]:
-    """Return the header, the numbered rows, and warnings about the file."""
-    warnings: list[str] = []
-    try:
-        source = next(open_sources(Path(path)))
-        lines = list(numbered_rows(source, lambda *texts: warnings.append(": ".join(texts))))
-    except DataError as error:
-        first = error.diagnostics[0]
-        raise _error(path, f"cannot be read: {first.message}", first.help) from None
-    (_, header), *rows = lines or [(0, [])]
-    return header, rows, warnings
-
-
-def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
-    """Warn about ignored columns that may be settings, such as bucket_mb for bucket."""
-    others = []
-    for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
-        if name := _match_parameter(column, parameters):
-            yield (
-                f"column {column} of the measured runs is ignored: if it holds the parameter "
-                f"{name}, name it {name}"
-            )
-        else:
-            others.append(column)
-    if others:
-        yield (
-            "the measured runs have columns that are not parameters and are ignored: "
-            f"{', '.join(others)}"
-        )
-
-
-def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
-    """Return the parameter that a word of the column names or abbreviates, or a similar one."""
-    names = sorted(set(parameters) - {"step", "workers"})
-    for word in re.findall(r"[a-z]{4,}", column.lower()):
-        for name in names:
-            if name.startswith(word) and "_" not in name:
-                return name
-    # A looser match would advise renaming `nodes` to `per_node`, or `model` to `delay`.
-    similar = difflib.get_close_matches(column.lower(), names, n=1, cutoff=0.75)
-    return similar[0] if similar else None
-
-
-def _error(path: StrPath, problem: str, help: str = "") -> SpnError:
-    return make_error(DataError, "E0842", f"{path} {problem}", help=help)

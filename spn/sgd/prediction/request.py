@@ -1,9 +1,9 @@
 """Stage 1 of a prediction: read the arguments and the files.
 
 :func:`parse_request` brings the arguments of ``spn.predict`` or ``spn.plan`` into one form, a
-:class:`Request`. :func:`read_request` then reads the traces, the benchmarks and a transformer's
-``config.json``, and combines them with the given values to :class:`Inputs`. These describe the job
-and its hardware for any number of workers. No net is built here.
+:class:`Request`. :func:`read_request` then combines the parsed traces, the benchmarks and a
+transformer's ``config.json`` with the given values to :class:`Inputs`. These describe the job and
+its hardware for any number of workers. No net is built here.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from pathlib import Path
 from statistics import median
 from typing import Any
 
@@ -31,23 +30,17 @@ from spn.lang.overrides import Params, Setting
 from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import Profile
-from spn.sgd.job.transformer import Transformer, read_transformer
+from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, is_zero3
 from spn.sgd.model.compute import advise_step_time, estimate_compute
-from spn.sgd.model.inputs import (
-    ClusterSource,
-    Inputs,
-    JobSource,
-    JobSources,
-    list_sources,
-    read_inputs,
-)
+from spn.sgd.model.inputs import ClusterSource, Inputs, read_inputs
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.settings import CORRECTIONS, SETTINGS, convert_value, split_values
 from spn.sgd.model.terms import Dtype, Terms, check_terms, convert_global_batch, parse_params
 from spn.sgd.prediction import intervals
 from spn.sgd.prediction.frameworks import ZERO3_CAVEAT
 from spn.sgd.prediction.priors import ALL
+from spn.sgd.reading.sources import PARSER_OPTIONS, Sources
 from spn.solvers import Simulation
 
 Mechanisms = MechanismSource | Iterable[MechanismSource]
@@ -60,7 +53,7 @@ RATE_TOLERANCE = 0.2
 # Counted as a usual transformer, an unknown architecture has had up to 8 times too many parameters.
 # A given number below this share of that count therefore cannot be the whole model.
 ADAPTER_SHARE = 0.05
-_READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
+_READER_OPTIONS = ("layout", "mark", "warmup", "step_time", *PARSER_OPTIONS)
 
 
 @immutable(kw_only=True, eq=False)
@@ -220,8 +213,8 @@ def _read_mechanisms(
     return mechanisms, shared
 
 
-def read_request(request: Request, sources: JobSources, cluster: ClusterSource | None) -> Inputs:
-    """Read the files, and add the given values and what follows from them.
+def read_request(request: Request, sources: Sources, cluster: ClusterSource | None) -> Inputs:
+    """Analyse the sources, and add the given values and what follows from them.
 
     Parameters that are to be fitted get no value.
     """
@@ -320,12 +313,12 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
 
 
 def _read_sources(
-    request: Request, sources: JobSources, cluster: ClusterSource | None, values: dict[str, Setting]
+    request: Request, sources: Sources, cluster: ClusterSource | None, values: dict[str, Setting]
 ) -> Inputs:
-    """Parse the values and read the files. A config.json supplies the size if nothing else does."""
+    """Parse the values and analyse the job. A config.json supplies the size if nothing else does."""
     terms, settings = parse_params(values, request.mechanisms)
     has_server = any(Trait.SERVER in mechanism.traits for mechanism in request.mechanisms)
-    sources, shape = _separate_shape(sources)
+    shape = sources.shape
     read = partial(
         read_inputs, sources, cluster=cluster, has_server=has_server, **request.reader_options
     )
@@ -348,19 +341,6 @@ def _read_sources(
             inputs, settings=settings, derived=frozenset(derived.keys() - values.keys())
         )
     return replace(inputs, given_terms=replace(terms, shape=shape), coarse=request.coarse)
-
-
-def _separate_shape(sources: JobSources) -> tuple[list[JobSource], Transformer | None]:
-    """Return the sources without the configuration of a model, and the shape that it describes."""
-    others = []
-    shapes = []
-    for source in list_sources(sources):
-        if isinstance(source, str | os.PathLike) and (shape := read_transformer(Path(source))):
-            shapes.append(shape)
-        else:
-            others.append(source)
-    require(len(shapes) < 2, "a model's configuration", "given once", [s.path for s in shapes])
-    return others, shapes[0] if shapes else None
 
 
 def _require_model_size(shape: Transformer, terms: Terms, values: Params) -> None:

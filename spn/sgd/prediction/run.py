@@ -25,10 +25,10 @@ from typing import TYPE_CHECKING, Any, Literal
 from spn.core import budget
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
-from spn.sgd.model.inputs import ClusterSource, JobSources
+from spn.sgd.model.inputs import ClusterSource
 from spn.sgd.prediction.basis import fit_basis
 from spn.sgd.prediction.breakdown import explain_prediction
-from spn.sgd.prediction.measured import separate_recordings
+from spn.sgd.prediction.measured import add_recordings
 from spn.sgd.prediction.memory_only import asks_only_memory, predict_memory
 from spn.sgd.prediction.plans import list_plans
 from spn.sgd.prediction.request import (
@@ -41,6 +41,7 @@ from spn.sgd.prediction.request import (
 from spn.sgd.prediction.result import Prediction
 from spn.sgd.prediction.solve import add_bandwidths, predict_plans
 from spn.sgd.prediction.validation import add_validation, read_held_out
+from spn.sgd.reading.sources import JobSources, read_sources
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.measured import Measured
@@ -139,8 +140,11 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
     request = parse_request(mechanism, workers, bandwidth, params, detail, reader_options)
     with Context.from_options("simulate", options).session() as context:
         # 1. Read
-        traces, measured = separate_recordings(traces, measured, reader_options)
-        inputs = read_request(request, traces, cluster)
+        sources = read_sources(traces, reader_options)
+        measured = add_recordings(measured, sources, reader_options)
+        sources = replace(sources, jobs=sources.jobs[-1:])
+        inputs = read_request(request, sources, cluster)
+        del sources  # The records of a trace can take gigabytes.
         if measured is None and validate is None and asks_only_memory(inputs, request.mechanisms):
             return predict_memory(request, inputs)
 

@@ -2,6 +2,7 @@
 
 ``read`` is the entry point. The other modules have these tasks:
 
+- Sort the files of a request, and parse each once: ``sources``.
 - Measure the steps: ``measurement`` for a profiler's trace, using ``phases`` and ``timeline``;
   ``chakra``, ``horovod`` and ``tables`` for the other formats.
 - Recognise how the workers cooperate: ``groups``, ``collectives``, ``pipelines``, ``servers`` and,

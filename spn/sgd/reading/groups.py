@@ -29,7 +29,7 @@ from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
 from spn.sgd.job.steps import POINT_TO_POINT, MeasuredStep, Transfer
 from spn.traces.ranks import Position
-from spn.traces.records import Collective, Trace
+from spn.traces.records import Collective, Origin, Trace
 
 # Reductions below this share of the bytes are losses or batch statistics. The value is a judgement.
 MIN_TRAFFIC = 0.1
@@ -101,16 +101,15 @@ def ask_for_layout(problem: str, example: str = "tensor=2,pipeline=4,data=8") ->
 
 def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
     """Combine the metadata of a trace with the degrees that the user states, which prevail."""
-    infos = [part.about.get("distributedInfo") for part in trace.parts]
-    recorded = [info if isinstance(info, dict) else {} for info in infos]
-    worlds = sorted({_read_count(info.get("world_size")) for info in recorded})
+    worlds = sorted(set(map(read_world_size, trace.parts)))
     if len(worlds) > 1 and worlds[-1] > 1:
         message = (
             f"the traces must be of one job, got world sizes {worlds[0] or 1} and {worlds[-1]}"
         )
         help = "give the ranks of a single run, and the folder of each other run as --measured"
         raise make_job_error(message, help=help)
-    process_groups = _list_process_groups(recorded[0].get("pg_config"))
+    info = trace.parts[0].about.get("distributedInfo")
+    process_groups = _list_process_groups(info.get("pg_config") if isinstance(info, dict) else None)
     degrees = _read_degrees(trace, process_groups)
     positions = {r: p for part in trace.parts for r, p in part.about.get("positions", {}).items()}
     degrees |= _count_positions(positions)
@@ -132,6 +131,12 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
         positions=positions,
         sizes=frozenset(size for _, size in process_groups),
     )
+
+
+def read_world_size(file: Origin) -> int:
+    """Return the ranks of the job that a profiler trace states, or else 0."""
+    info = file.about.get("distributedInfo")
+    return _read_count(info.get("world_size")) if isinstance(info, dict) else 0
 
 
 def _list_process_groups(config: Any) -> list[tuple[str, int]]:

@@ -1,6 +1,6 @@
 """Reading the files of one job as a profile.
 
-`read_profile` parses the files with :mod:`spn.traces`, and then goes through these stages:
+`read_profile` parses the files with `sources`, and `analyse_records` goes through these stages:
 
 1. `read_groups` collects what the metadata and the user say about the layout.
 2. `_read_steps` measures the steps, with the reader that suits the format. One rank is kept of each
@@ -18,7 +18,6 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from textwrap import shorten
 from typing import Any
 
@@ -59,6 +58,7 @@ from spn.sgd.reading.recording import (
     select_steps,
 )
 from spn.sgd.reading.servers import detect_server
+from spn.sgd.reading.sources import Records, read_records
 from spn.sgd.reading.tables import (
     check_level,
     check_same_columns,
@@ -69,16 +69,12 @@ from spn.sgd.reading.tables import (
     report_warmup,
     separate_runs,
 )
-from spn.traces import read
 from spn.traces import steps as find_steps
-from spn.traces.combine import combine
 from spn.traces.fitting import durations
 from spn.traces.kernels import count_process_devices
-from spn.traces.readers.folders import list_files
 from spn.traces.records import (
     GRAPH_RUN_FORMATS,
     OVERLAPPING_MARKS,
-    TABLE_FORMATS,
     WARMUP_STEP,
     Collective,
     Kind,
@@ -139,48 +135,33 @@ def read_profile(
     >>> spn.read_profile("examples/training_trace.json.gz").layout.devices
     2
     """
-    stated = parse_degrees(layout) if layout else {}
     sources = [files] if isinstance(files, str | os.PathLike | Trace) else list(files)
-    traces = [source for source in sources if isinstance(source, Trace)]
-    paths = list_paths([source for source in sources if not isinstance(source, Trace)])
-    if traces and any(value is not None for value in options.values()):
-        message = f"{', '.join(options)} cannot apply to a trace that has been read"
-        raise make_job_error(message, help="give such options to spn.read_trace")
-    origins = [Path(trace.parts[0].path) for trace in traces] + paths
-    recording = read_recording(origins) if origins else Recording()
-    if traces:
-        trace, unused = _join_traces([*traces, *map(read, paths)])
-    else:
-        trace, unused = _read_files(paths, options)
+    records = read_records(sources, options)
+    return analyse_records(
+        records, layout=layout, mark=mark, warmup=warmup, step_time=step_time, size=size
+    )
+
+
+def analyse_records(
+    records: Records,
+    *,
+    layout: Layout | Mapping[str, int] | str | None = None,
+    mark: str | None = None,
+    warmup: int | None = None,
+    step_time: float | None = None,
+    size: float | None = None,
+) -> Profile:
+    """Build the profile of parsed files. The options are those of `read_profile`."""
+    stated = parse_degrees(layout) if layout else {}
+    trace = records.trace
+    recording = read_recording(records.first_file)
     if step_time is not None:
         if trace.is_table():
             raise make_job_error("--step-time needs a profiler trace, not a log")
         recording = replace(recording, step_time=step_time, source="", jump=0.0, notes=())
-    analyse = partial(_analyse, trace, unused, recording, mark, warmup, stated)
+    analyse = partial(_analyse, trace, records.unused, recording, mark, warmup, stated)
     job = analyse(size)
     return job if job.size else replace(job, with_size=analyse)
-
-
-def _read_files(paths: list[Path], options: Mapping[str, Any]) -> tuple[Trace, list[str]]:
-    """Return the records of a job, and the logs that a profiler trace makes unnecessary."""
-    trace = read(paths[0] if len(paths) == 1 else paths, **options)
-    tables = [part.path for part in trace.parts if part.format in TABLE_FORMATS]
-    if not tables or trace.is_table():
-        return trace, []
-    return read([path for path in paths if str(path) not in tables], **options), tables
-
-
-def _join_traces(traces: list[Trace]) -> tuple[Trace, list[str]]:
-    """Combine traces that have been read, and list the logs that a profiler trace replaces."""
-    used = [trace for trace in traces if not trace.is_table()] or traces
-    unused = [trace.path for trace in traces if trace.is_table() and used is not traces]
-    if len(used) == 1:
-        return used[0], unused
-    if any(len(t.parts) > 1 for t in used) or len({t.origin.path for t in used}) < len(used):
-        message = "traces can be joined only if each was read from one file of its own"
-        help = "read all files of the job in one call of spn.read_trace"
-        raise make_job_error(message, help=help)
-    return combine(used, f"{len(used)} files"), unused
 
 
 def _analyse(
@@ -199,11 +180,6 @@ def _analyse(
     job = replace(job, recording=relate_pauses_to_epochs(job.recording, job.replicas))
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
     return job.with_notes(*map(doubt_recording, warnings))
-
-
-def list_paths(files: Files) -> list[Path]:
-    """Return the named files, and those in the named folders."""
-    return list_files(map(Path, [files] if isinstance(files, str | os.PathLike) else files))
 
 
 def _detect_job(

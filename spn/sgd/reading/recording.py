@@ -15,7 +15,7 @@ from __future__ import annotations
 import csv
 import json
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -71,12 +71,12 @@ _COUNTS = (
 )
 
 
-def read_recording(traces: Sequence[Path]) -> Recording:
-    """Read what the recorder wrote beside the first trace, if anything.
+def read_recording(trace: Path) -> Recording:
+    """Read what the recorder wrote beside a trace, if anything.
 
     One rank is enough, because ranks that wait for each other have the same mean step time.
     """
-    stem = traces[0].parent / traces[0].name.partition(".")[0]
+    stem = trace.parent / trace.name.partition(".")[0]
     file = Path(f"{stem}.recording.json")
     if not file.exists():
         return Recording()

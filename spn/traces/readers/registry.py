@@ -113,18 +113,30 @@ def read(
     if pattern is not None:
         options["pattern"] = pattern
     paths = list_files([path] if isinstance(path, str | Path) else path)
-    for file, times in Counter(Path(file).resolve() for file in paths).items():
-        if times > 1:
-            message = f"{file} is named {times} times, so its records would be counted repeatedly"
-            raise make_error(DataError, "E0801", message, help="name each file once")
-    sources = (source for file in paths for source in open_sources(file))
-    traces = [trace for source in sources for trace in _read(source, options)]
-    if not traces:
-        raise make_error(DataError, "E0801", "no trace was named", help="name at least one file")
+    traces = [trace for contents in read_each(paths, options) for trace in contents]
     return combine(traces, str(path) if isinstance(path, str | Path) else f"{len(paths)} files")
 
 
 read_trace = read  # as `spn.read_trace`
+
+
+def read_each(files: Sequence[Path], options: Options) -> list[list[Trace]]:
+    """Return the traces in each file, of which an archive has several, without combining them."""
+    if not files:
+        raise make_error(DataError, "E0801", "no trace was named", help="name at least one file")
+    for file, times in Counter(file.resolve() for file in files).items():
+        if times > 1:
+            message = f"{file} is named {times} times, so its records would be counted repeatedly"
+            raise make_error(DataError, "E0801", message, help="name each file once")
+    return [
+        [trace for source in open_sources(file) for trace in _read(source, options)]
+        for file in files
+    ]
+
+
+def find_reader(head: bytes) -> Reader | None:
+    """Return the first reader that recognises the start of a file."""
+    return next((reader for reader in READERS if reader.recognises(head)), None)
 
 
 def sound(trace: Trace) -> Trace:
@@ -141,11 +153,7 @@ def sound(trace: Trace) -> Trace:
 
 
 def _read(source: Source, options: Options) -> list[Trace]:
-    reader = (
-        LOG
-        if "pattern" in options
-        else next((r for r in READERS if r.recognises(source.head)), None)
-    )
+    reader = LOG if "pattern" in options else find_reader(source.head)
     if reader is None and b"\0" in source.head[:4096]:
         help = f"supported formats: {', '.join(r.name for r in READERS)}"
         raise make_content_error(f"{source.path} is a binary file of an unknown kind", help=help)
