@@ -84,6 +84,7 @@ def test_every_step_is_read(tmp_path: Path, name: str) -> None:
 # name: header, line, steps per line, part of a warning
 MEANS: dict[str, tuple[str, Line, int, str]] = {
     "fairseq": ("", lambda i, t, c: f"{stamp(c)} | INFO | train_inner | epoch 001: {i} / 120 loss=9.1, ups={1 / t:.3f}, num_updates={i}, wall={c:.0f}", 10, "10 steps apart"),
+    "sums with a clock": ("", lambda i, t, c: f"{stamp(c)} step {i} time {10 * t:.3f}s", 10, "from the timestamps"),
     "clock alone": ("", lambda i, _, c: f"[{stamp(c, '%m/%d %H:%M:%S.%f')} d2] iter: {i} total_loss: 1.2", 4, "4 steps apart"),
     "Estimator": ("", lambda i, t, _: f"global_step/sec: {1 / t:.4f}\nloss = 1.2, step = {i} ({10 * t:.3f} sec)", 10, "without step numbers"),
     "Keras": ("", lambda i, t, _: f"Epoch {i // 20}/6\n20/20 ━━━━ {20 * t:.0f}s {t * 1000:.0f}ms/step", 20, "smoothed"),
@@ -119,7 +120,6 @@ def test_mean_is_read_with_a_warning(tmp_path: Path, name: str) -> None:
 
 
 AMBIGUOUS: dict[str, tuple[str, Line, int]] = {
-    "sums with a clock": ("", lambda i, t, c: f"{stamp(c)} step {i} time {10 * t:.3f}s", 10),
     "Trax": ("", lambda i, t, _: f"Step {i}: Ran 10 train steps in {10 * t:.3f} secs", 10),
     "part in a log": ("", lambda i, t, _: f"step {i} | load batch time: {t:.3f}s", 1),
     "sums in a log": ("", lambda i, t, _: f"step {i} time {10 * t:.2f}s", 10),

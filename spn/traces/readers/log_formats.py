@@ -5,20 +5,21 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from spn.traces.errors import make_meaning_error
 from spn.traces.labels import STEP, Label, Role
 from spn.traces.readers.log_fields import MINUS, MULTIPLIER, UNIT, find_timers
 
-_NUMBER: Final = (
+NUMBER: Final = (
     rf"{MINUS}(?<![\d.])(?<!\d,)(?:[1-9]\d{{0,2}}(?:,\d{{3}})+|\d+)(?:\.\d+)?(?:e[+-]?\d+)?"
     rf"(?!\d|[,.:]\d){MULTIPLIER}"
 )
 DURATIONS: Final = ("time", "interval", "total")
 USER_FIELDS: Final = (*DURATIONS, "rate", "samples", "step")
 _FIELDS: Final = {
-    **dict.fromkeys((*USER_FIELDS, "backward", "update", "mean"), _NUMBER),
+    **dict.fromkeys((*USER_FIELDS, "backward", "update", "mean"), NUMBER),
     "unit": UNIT,
     "step": r"\d{1,3}(?:,\d{3}){1,5}\b|\d{1,18}(?:\b|(?=it \[))",
 }
@@ -40,12 +41,13 @@ class LogFormat(NamedTuple):
     """The step lines of a framework. Times without a unit are seconds.
 
     Besides the fields of ``--pattern``, there are ``backward`` and ``update``, which are added to
-    the time, its running ``mean``, and the ``length`` and ``clock`` of a progress bar.
+    the time, its running ``mean``, and the ``length``, ``clock`` and ``eta`` of a progress bar.
     """
 
     name: str
     sample: str
     pattern: str
+    keyword: str  # in lower case, in every such line; it spares most lines the search
     label: Label = _STEP_TIME
 
 
@@ -55,71 +57,98 @@ FORMATS: Final = (
         "Megatron",
         "iteration 100/ 100000 | consumed samples: 3200 | elapsed time per iteration (ms): 1308.8",
         r"elapsed.time.per.iteration.\(?{unit}\)?[:=] *{time}",
+        "elapsed",
     ),
     LogFormat(
         "nanoGPT",
         "iter 3: loss 10.8, time 469.40ms, mfu -100.00%",
         r"\biter {step}: loss \S+ time:? {time}{unit}, mfu",
+        ", mfu",
     ),
     LogFormat(
         "modded-nanogpt",
         "step:3/40 train_time:894ms step_avg:298.00ms",
         r"\bstep:{step}/\d+ .*train_time:{total}{unit}",
+        "train_time:",
     ),
     LogFormat(
         "llama2.c",
         "3 | loss 9.1042 | lr 1.500000e-06 | 250.00ms | mfu 30.10%",
-        r"^{step} \| loss \S+ \| lr \S+ \| {time}{unit} \| mfu",
+        r"(?<!\S){step} \| loss \S+ \| lr \S+ \| {time}{unit} \| mfu",
+        "| mfu",
     ),
     LogFormat(
         "tf_cnn_benchmarks",
         "10\timages/sec: 215.3 +/- 0.4 (jitter = 1.1)\t7.880",
         r"\b{step}\s+images/sec: {samples} \+/-",
+        "+/-",
     ),
     LogFormat(
         "DeepSpeed pipeline",
         "steps: 2 loss: 10.6521 iter time (s): 1.337 samples/sec: 23.934",
         r"\bsteps: {step} loss: \S+ iter time \({unit}\): {time}",
+        "iter time",
     ),
     LogFormat(
         "DeepSpeed timers",
         "[Rank 0] time (ms) | fwd: 288.00 | bwd: 624.00 | bwd_inner: 480.00 | step: 48.00",
         r"time \({unit}\).*\| (?:forward|fwd): {time} .*\| (?:backward|bwd): {backward} "
         r".*\| step: {update}",
+        "| step: ",
     ),
     LogFormat(
         "DeepSpeed",
         "epoch=0/micro_step=10/global_step=10, RunningAvgSamplesPerSec=110.8, CurrSamplesPerSec=111.3",
         r"(?:global_step=|\] \d+/){step},.* (?:Curr)?SamplesPerSec={samples}",
+        "samplespersec=",
     ),
     LogFormat(
         "torchvision",
         "Epoch: [0]  [ 100/3125]  eta: 0:20:14  lr: 0.1  loss: 4.1  time: 0.4160  data: 0.0110",
         _LAST_FRACTION + r"\].* eta: .*\btime: {time}",
+        " eta: ",
         _SMOOTHED,
     ),
     LogFormat(
         "Detectron2",
         "eta: 0:01:51  iter: 19  total_loss: 1.589  time: 0.1136  data_time: 0.0048",
         r"\beta: .* iter: {step} .* time: {time} ",
+        "eta: ",
         _SMOOTHED,
     ),
     LogFormat(
         "timm",
         "Train: 0 [  50/1251 (  4%)]  Loss: 6.9 (6.9)  Time: 0.320s,  400.00/s  (0.470s,  272.34/s)",
         _LAST_FRACTION + r"[^]]*\].*?(?<!data )\bTime:? +{time}(?:{unit}, +\S+/s)? +\( *{mean}",
+        "time",
     ),
     # Keras rounds a step to "1s", so the time of the whole bar is more precise.
     LogFormat(
         "Keras",
         "100/100 [==============================] - 139s 1s/step - loss: 0.3012",
         r"\b(?P<length>[1-9]\d*)/(?P=length) [-\[━].*? (?P<epoch>\d+)s .*?{time}{unit}/step",
+        "/step",
         _SMOOTHED,
     ),
     LogFormat(
         "Keras progress",
         " 50/100 ━━━━━━━━━━━━━━━━━━━━ 10s 201ms/step - loss: 0.3012",
-        r"\b{step}/(?P<length>\d+) [-\[━].* {time}{unit}/step",
+        r"\b{step}/(?P<length>\d+) [-\[━].*?(?: (?P<eta>\d+(?::\d\d)*)s?)? {time}{unit}/step",
+        "/step",
+        _SMOOTHED,
+    ),
+    LogFormat(
+        "Keras 2 progress",
+        " 50/100 [==============>...............] - ETA: 10s - loss: 0.3012",
+        r"\b{step}/(?P<length>\d+) \[[=>.]+\] - ETA: (?P<eta>\d+(?::\d\d)*)",
+        "] - eta: ",
+        _SMOOTHED,
+    ),
+    LogFormat(
+        "Rich",
+        "Epoch 0/9  ━━━━━━━━━━━━━━━━━━━━━━━━ 300/300 0:01:00 • 0:00:00 5.00it/s v_num: 0.000",
+        r"\b{step}/(?P<length>\d+|--) +(?P<clock>\d+:\d\d:\d\d)(?: \S+)?(?: [\d:-]+)? +{rate}it/s",
+        "it/s",
         _SMOOTHED,
     ),
     LogFormat(
@@ -127,23 +156,25 @@ FORMATS: Final = (
         "  7%|▋         | 3/40 [00:06<01:14,  2.00s/it]",
         r"\b{step}(?:/(?P<length>\d+|\?)|it) \[(?P<clock>\d+(?::\d\d)+)(?:<[\d:?]+)?, *"
         rf"(?:{{time}}{{unit}}/{STEP}|{{rate}} ?{STEP}/s)",
+        " [",
         _SMOOTHED,
     ),
 )
 _PATTERNS: Final = [compile_pattern(known.pattern) for known in FORMATS]
-_ALSO_FOR_EVALUATION: Final = ("torchvision", "timm", "tqdm")
+_ALSO_FOR_EVALUATION: Final = ("torchvision", "timm", "Rich", "tqdm")
 # A tqdm bar may show any activity, so it has no precedence over named numbers.
 _GENERIC_ORDER: Final = len(FORMATS) - 1
 _COMPOUND_TIME: Final = re.compile(
     r"(?<![\w.,])(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.\d+)?) ?s(?:ec(?:onds?)?)?\b|"
     r"(?<![\d:])(\d):(\d\d):(\d\d\.\d+)"  # a timedelta
 )
-_NUMBER_PATTERN: Final = re.compile(_NUMBER, re.IGNORECASE)
+_NUMBER_PATTERN: Final = re.compile(NUMBER, re.IGNORECASE)
 _COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?(?:[mu]?s|k)\b)"""
 STEP_NUMBER: Final = compile_pattern(
     rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?<!after_)(?:step|iter(?:ation)?){_COUNT}"
 )
 _BATCH_NUMBER: Final = compile_pattern(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}")
+_BATCH_RANGE: Final = compile_pattern(r":\d+-{step}batch:")  # ESPnet's "1epoch:train:1-100batch:"
 # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
 _FRACTION: Final = compile_pattern(rf"(?<!epoch)(?<!epoch[ :])(?<!epoch: ){_LAST_FRACTION}(?! \()")
 _NOT_TRAINING: Final = compile_pattern(
@@ -180,7 +211,8 @@ def compile_user_pattern(pattern: str) -> re.Pattern[str]:
 def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Timer, dict[str, str]]]:
     """Yield each timer of a line with its fields. Only a pattern can select an evaluation."""
     text = _COMPOUND_TIME.sub(_as_seconds, raw)
-    named_counter = STEP_NUMBER.search(text) or _BATCH_NUMBER.search(text)
+    named_counter = _BATCH_RANGE.search(text) or STEP_NUMBER.search(text)
+    named_counter = named_counter or _BATCH_NUMBER.search(text)
     counter = named_counter or _FRACTION.search(text)
     numbered = counter.groupdict() if counter else {}
     if pattern:
@@ -188,8 +220,9 @@ def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Time
             name = "pattern" if _is_training(counter or match) else "pattern in evaluation"
             yield Timer(name), numbered | _get_fields(match)
         return
+    lower = text.lower()
     for order, known in enumerate(FORMATS):
-        if match := _PATTERNS[order].search(text):
+        if known.keyword in lower and (match := _PATTERNS[order].search(text)):
             if known.name not in _ALSO_FOR_EVALUATION or _is_training(match):
                 timer = Timer(known.name, known.label, order, is_known_format=True)
                 yield timer, numbered | _get_fields(match)
@@ -201,7 +234,7 @@ def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Time
             order = _GENERIC_ORDER + 1 if label.role is Role.SAMPLE_RATE else _GENERIC_ORDER
             fields = {_FIELD_OF_ROLE[label.role]: value, "unit": unit}
             yield Timer(name, label, order), numbered | fields
-    if named_counter and "loss" in text.lower():
+    if named_counter and "loss" in lower:
         yield TIMESTAMPS, numbered
 
 
@@ -224,6 +257,7 @@ def _as_seconds(match: re.Match[str]) -> str:
     return f"{sum(float(part) * seconds for part, seconds in parts)}s"
 
 
+@lru_cache(maxsize=4096)
 def parse_number(text: str) -> float:
     """Parse a number such as 1,234.5 or 3.4K, or return NaN."""
     if not _NUMBER_PATTERN.fullmatch(text):

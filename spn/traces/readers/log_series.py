@@ -9,16 +9,34 @@ from typing import NamedTuple
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS
+from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number
 from spn.traces.readers.table_columns import MAX_TIME_NS
-from spn.traces.readers.timestamps import MIN_SPAN, check_timestamps, parse_clock, read_timestamp
-from spn.traces.statistics import TIMER_TOLERANCE, differentiate_total, is_running_total
+from spn.traces.readers.timestamps import (
+    CLOCK_WINS,
+    CONTRADICTED,
+    MIN_SPAN,
+    ClockCheck,
+    compare_with_clock,
+    find_resolution,
+    parse_clock,
+    read_timestamp,
+)
+from spn.traces.statistics import (
+    CLOCK_TOLERANCE,
+    TIMER_TOLERANCE,
+    differentiate_total,
+    is_running_total,
+)
 
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8
+_MEAN_ROUNDING = 1e-3  # seconds, to which timm and PyTorch's examples print a running mean
+_PER_DEVICE = "batch size that may be per device, read as global"
+_SMOOTHED = "smoothed step time, which understates the variance"
 
 
 class Line(NamedTuple):
@@ -34,6 +52,11 @@ class Line(NamedTuple):
     def read_seconds(self) -> float:
         """Return the time that the line states or that its rate implies, or NaN."""
         numbers = {name: parse_number(text) for name, text in self.fields.items()}
+        if "clock" in self.fields and self.step and numbers.get("rate", 1) < 0.5:
+            # A slow rate has few digits, so the elapsed time is more precise if the two agree.
+            mean = parse_clock(self.fields["clock"]) / self.step
+            if mean and abs(1 / mean - numbers["rate"]) <= 0.005:
+                return mean
         for name, work in (("rate", 1), ("samples", self.batch)):
             if numbers.get(name):
                 return work / numbers[name]
@@ -45,15 +68,6 @@ class Line(NamedTuple):
                 return mean
         return seconds if numbers.keys() & DURATIONS else math.nan
 
-    def read_clock(self) -> float:
-        """Return the timestamp, or the elapsed time that a bar or a running mean implies."""
-        if "clock" in self.fields:
-            return parse_clock(self.fields["clock"])
-        timestamp = read_timestamp(self.text)
-        if math.isnan(timestamp) and "mean" in self.fields:
-            return parse_number(self.fields["mean"]) * (self.step + 1)
-        return timestamp
-
 
 class Series:
     """The lines of one timer and rank.
@@ -62,13 +76,17 @@ class Series:
     ----------
     seconds : ndarray, shape (lines,)
         The step time that each line implies, or NaN.
+    clock : ClockCheck
+        What the log's clock says about the stated times.
+    passes : int
+        The counts of the line's counter in one step.
     problems : dict
         Warnings, each with an example.
     question : str
         What the user has to state before the times can be used, or "".
     """
 
-    def __init__(self, timer: Timer, lines: list[Line]) -> None:
+    def __init__(self, timer: Timer, lines: list[Line], facts: Facts) -> None:
         self.timer = timer
         self.first = lines[0]
         self.problems: dict[str, str] = {}
@@ -85,20 +103,73 @@ class Series:
             lines = distinct
             self.steps = np.array([line.step for line in lines])
         self.lines = lines
+        self.positions = np.array([line.position for line in lines])
         self.gaps = np.diff(self.steps, prepend=math.nan)
         self.gap = np.median(np.fmax(self.gaps, 1))
         self.is_per_step = timer.label.is_per_step or (self.is_numbered and self.gap == 1)
-        clock = np.array([line.read_clock() for line in lines])
-        self.seconds = self._read_seconds(clock)
-        self.valid = (self.seconds > 0) & (self.seconds < MAX_TIME_NS / 1e9)
-        self.median = np.median(self.seconds[self.valid]) if self.valid.any() else math.nan
-        agrees = check_timestamps(self.seconds, self.gaps, clock, self._report)
-        self.is_confirmed = agrees and self.is_numbered
-        self.question = "" if self.is_confirmed or timer.is_known_format else self._find_question()
+        self.paused = np.diff(np.searchsorted(facts.pauses, self.positions, "right"), prepend=0) > 0
+        self.is_total = False
+        clock, resolution = self._read_clock()
+        self._set_seconds(self._read_seconds(clock))
+        self.passes = 1
+        self.clock = self._check_clock(clock, resolution, facts.accumulation)
+        # DeepSpeed prints its timers in every step.
+        self.has_steps = self.is_numbered or timer.name == "DeepSpeed timers"
+        self.is_confirmed = self.clock.is_confirmed and self.is_numbered
+        self.is_overruled = self.clock.seconds is not None and self.has_steps
+        self.question = self._find_question()
         self._check_counters()
-        if timer.label.is_mean:
-            self._report("smoothed step time, which understates the variance")
-        elif not (self.is_numbered or timer.is_known_format or agrees):
+        self._check_spacing()
+
+    def __str__(self) -> str:
+        return f"{self.timer.name!r} in line {self.first.position + 1}: {self.first.text[:120]}"
+
+    def _report(self, what: str, example: str = "") -> None:
+        self.problems[what] = example or self.first.text[:80]
+
+    def _set_seconds(self, seconds: Floats) -> None:
+        self.seconds = seconds
+        self.valid: Flags = (seconds > 0) & (seconds < MAX_TIME_NS / 1e9)
+        self.median = np.median(seconds[self.valid]) if self.valid.any() else math.nan
+
+    def _read_clock(self) -> tuple[Floats, float]:
+        """Return the timestamps, or the elapsed times of a bar or a running mean, and their tick."""
+        fields = self.first.fields
+        if "clock" in fields:
+            return np.array([parse_clock(line.fields["clock"]) for line in self.lines]), 1.0
+        if self.timer.name == "Keras":  # Its lines are whole epochs, with all that lies between.
+            return np.full(len(self.lines), math.nan), 1.0
+        clock = np.array([read_timestamp(line.text) for line in self.lines])
+        if "mean" in fields and np.isnan(clock).all():
+            means = np.array([parse_number(line.fields["mean"]) for line in self.lines])
+            return means * (self.steps + 1), _MEAN_ROUNDING * (self.steps.max() + 1)
+        return clock, find_resolution(clock)
+
+    def _check_clock(self, clock: Floats, resolution: float, accumulation: int) -> ClockCheck:
+        check = compare_with_clock(self.seconds, self.gaps, clock, self.paused, resolution)
+        # ESPnet and older versions of DeepSpeed count passes, but time whole steps.
+        ratio = check.stated / check.elapsed
+        if accumulation not in (1, self.gap) and abs(ratio / accumulation - 1) < CLOCK_TOLERANCE:
+            self.passes = accumulation
+            return ClockCheck(is_confirmed=True)
+        return check
+
+    def settle_clock(self, is_named: bool) -> None:
+        """Replace times that the clock contradicts. A timer that the user has named stands."""
+        if self.clock.seconds is None:
+            return
+        if is_named or not self.is_overruled:
+            self._report(CONTRADICTED, str(self.clock))
+            return
+        self._set_seconds(self.clock.seconds)
+        self.paused = np.isnan(self.seconds)
+        self.problems.pop(_PER_DEVICE, None)
+        self._report(CLOCK_WINS, str(self.clock))
+
+    def _check_spacing(self) -> None:
+        if self.timer.label.is_mean:
+            self._report(_SMOOTHED)
+        elif not (self.is_numbered or self.timer.is_known_format or self.clock.is_confirmed):
             self._report("lines without step numbers, each read as one step")
         elif (self.gaps > 1).any():
             self._report(
@@ -106,12 +177,6 @@ class Series:
                 f"lines are up to {np.nanmax(self.gaps):g} steps apart, and means vary less than "
                 "single steps",
             )
-
-    def __str__(self) -> str:
-        return f"{self.timer.name!r} in line {self.first.position + 1}: {self.first.text[:120]}"
-
-    def _report(self, what: str, example: str = "") -> None:
-        self.problems[what] = example or self.first.text[:80]
 
     def _check_counters(self) -> None:
         """Report lines that count both passes and optimizer steps, as those of LitGPT do."""
@@ -131,9 +196,9 @@ class Series:
         if np.isnan(values).all():
             return self._time_by_clock(clock) if self.is_numbered else values
         if "samples" in fields and not self.first.batch_is_global:
-            self._report(
-                "batch size that may be per device, read as global", f"{self.first.batch:g}"
-            )
+            self._report(_PER_DEVICE, f"{self.first.batch:g}")
+        if "clock" in fields:  # A bar's rate includes an evaluation that has just ended.
+            return self._drop_pauses(values)
         if "interval" in fields:
             return values / np.where(self.gaps > 0, self.gaps, math.nan)
         if self.timer.name == "tf_cnn_benchmarks":  # The rate is the mean since the first step.
@@ -143,17 +208,39 @@ class Series:
             self.is_per_step = self.is_numbered
         elif "total" not in fields:
             return values
+        self.is_total = True
         return differentiate_total(values, self.steps)
 
     def _time_by_clock(self, clock: Floats) -> Floats:
-        seconds = differentiate_total(clock, self.steps)
+        seconds = self._drop_pauses(differentiate_total(clock, self.steps))
         known = seconds >= 0
         if not known.any() or (clock % 1).any() or np.median(seconds[known]) * self.gap >= MIN_SPAN:
             return seconds
         self._report("timestamps in whole seconds, so all steps are given their mean")
         return np.where(known & (np.ptp(clock) >= MIN_SPAN), seconds[known].mean(), math.nan)
 
+    def _drop_pauses(self, seconds: Floats) -> Floats:
+        """Leave out the times that are prolonged by a pause that the log mentions."""
+        others = seconds[~self.paused & (seconds > 0)]
+        if not len(others):
+            return seconds
+        return np.where(self.paused & (seconds > np.quantile(others, 0.9)), math.nan, seconds)
+
     def _find_question(self) -> str:
+        if "validated" in self.first.fields:
+            return (
+                "each epoch's time includes its validation: give a log with verbose=1 or without "
+                'validation, or, if the validation is short, --pattern "{time}{unit}/step"'
+            )
+        if self.is_confirmed or self.timer.is_known_format:
+            return ""
+        if self.clock.seconds is not None and not self.has_steps and self.timer.name != "pattern":
+            return (
+                f"{self.clock.stated:.4g} s per step is logged, but the lines are "
+                f"{self.clock.elapsed:.4g} s apart, and the steps between them are unknown: give "
+                "a --pattern with {step} to use the timestamps, or one with {time} or {rate} to "
+                "use the logged value"
+            )
         if not self.is_per_step:
             return (
                 "give a --pattern with {step} and {time} if that is the time of one step, or with "
@@ -167,6 +254,8 @@ class Series:
         """Return the number of steps that the lines cover."""
         if "epoch" in self.first.fields:
             return len(self.lines) * float(self.first.fields["length"])
+        if self.timer.name == "Rich" and not self.is_numbered:  # A file gets only its last state.
+            return self.first.step
         return float(np.fmax(self.gaps, 1).sum())
 
     def agrees(self, other: Series) -> bool:
@@ -183,20 +272,26 @@ def choose_series(candidates: Sequence[Series], path: str, name: str | None) -> 
     by_duration = sorted(candidates, key=lambda s: s.median * s.count_steps())
     readings = list({s.timer: s for s in by_duration}.values())
     best = [s for s in readings if s.timer.name == name] if name else _select_plausible(readings)
-    if best and all(s.agrees(best[0]) for s in best):
+    is_named = bool(name) or any(s.timer.name.startswith("pattern") for s in best)
+    if best and not is_named and all(s.is_overruled for s in best):
+        # The clock answers every question, so the timers need not agree.
+        chosen = min(best, key=lambda s: abs(math.log(s.clock.stated / s.clock.elapsed)))
+    elif best and all(s.agrees(best[0]) for s in best):
         # Of timers that agree, a later one is usually a running average.
         chosen = min(best, key=lambda s: (s.timer.label.is_mean, candidates.index(s)))
-        if not chosen.question:
-            return chosen
-        message = f"the time in {path} can be read in several ways"
-        raise make_error(DataError, "E0806", message, notes=[str(chosen)], help=chosen.question)
-    raise make_error(
-        DataError,
-        "E0806",
-        f"which timer of {path} is that of a whole step?",
-        notes=[f"{s.median:.4g} s from {s}" for s in readings[:MAX_LISTED]],
-        help=f"name it with --column, or {PATTERN_HELP}",
-    )
+        if chosen.question:
+            message = f"the time in {path} can be read in several ways"
+            raise make_error(DataError, "E0806", message, notes=[str(chosen)], help=chosen.question)
+    else:
+        raise make_error(
+            DataError,
+            "E0806",
+            f"which timer of {path} is that of a whole step?",
+            notes=[f"{s.median:.4g} s from {s}" for s in readings[:MAX_LISTED]],
+            help=f"name it with --column, or {PATTERN_HELP}",
+        )
+    chosen.settle_clock(is_named)
+    return chosen
 
 
 def _select_plausible(readings: Sequence[Series]) -> list[Series]:
@@ -211,8 +306,10 @@ def _select_plausible(readings: Sequence[Series]) -> list[Series]:
             if part.first.position == series.first.position
         )
 
-    ranks = {
-        s: (bool(s.question), s.timer.order, not s.is_confirmed) for s in readings if is_whole(s)
-    }
+    def rank(s: Series) -> tuple[bool, int, bool, bool]:
+        is_open = bool(s.question) and not s.is_overruled
+        return is_open, s.timer.order, not s.is_confirmed, s.is_overruled
+
+    ranks = {s: rank(s) for s in readings if is_whole(s)}
     best = min(ranks.values(), default=None)
     return [s for s in ranks if ranks[s] == best]
