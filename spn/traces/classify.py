@@ -42,7 +42,7 @@ _COLLECTIVE_KERNEL = re.compile(
     re.IGNORECASE,
 )
 _COLLECTIVE_RANGE = re.compile(
-    r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$|^nccl(Send|Recv|Reduce)$"
+    r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$|^nccl(Send|Recv|Reduce|Gather|Scatter)$"
 )
 _WAIT = re.compile(r"wait|barrier|synchronize|idle|^negotiate", re.IGNORECASE)
 _UPDATE = re.compile(
@@ -76,12 +76,14 @@ _COLLECTIVES = tuple(
     )
 )
 
-_SIZES = {
-    "float": 4, "float32": 4, "double": 8, "float64": 8, "half": 2, "float16": 2, "bfloat16": 2, "c10::half": 2, "c10::bfloat16": 2,
-    "long": 8, "int64": 8, "long int": 8, "int": 4, "int32": 4, "short": 2, "int16": 2, "char": 1, "int8": 1, "signed char": 1,
-    "byte": 1, "uint8": 1, "unsigned char": 1, "bool": 1, "float8_e4m3fn": 1, "float8_e5m2": 1, "c10::float8_e4m3fn": 1,
-    "c10::float8_e5m2": 1, "complexfloat": 8, "complexdouble": 16, "c10::complex<float>": 8, "c10::complex<double>": 16,
+# PyTorch names a type as its ScalarType or as the C++ compiler does, which may add "unsigned" or "int".
+_WIDTHS = {
+    "bool": 1, "byte": 1, "char": 1, "short": 2, "half": 2, "int": 4, "float": 4, "long": 8,
+    "long long": 8, "double": 8,
 }  # fmt: skip
+_QUALIFIER = re.compile(r"c10::(dummy_)?|\b(struct|signed|unsigned) |(?<=\w) (unsigned )?int$")
+# All other names start with their bits. Narrower values, as in float4_e2m1fn_x2, are packed in a byte.
+_BITS = re.compile(r"_*(?:q?u?int|b?float|b?complex|bits)(\d{1,3})")
 
 
 @lru_cache(maxsize=1 << 16)
@@ -178,8 +180,8 @@ def size(arguments: JsonObject) -> int:
     kind = arguments.get("dtype")
     if isinstance(shape := arguments.get("shape"), str):  # Horovod writes "[128, 10]".
         elements = math.prod(map(int, re.findall(r"-?\d{1,18}", shape)))
-    if isinstance(elements, int) and elements >= 0 and str(kind).lower() in _SIZES:
-        return _size_or_unknown(elements * _SIZES[str(kind).lower()])
+    if isinstance(elements, int) and elements >= 0 and (item_bytes := width(str(kind))):
+        return _size_or_unknown(elements * item_bytes)
     return _size_or_unknown(
         _input_size(
             arguments.get("Input Dims", arguments.get("Input dims")), arguments.get("Input type")
@@ -194,11 +196,7 @@ def _size_or_unknown(size: int) -> int:
 def _input_size(dims: object, types: object) -> int:
     if not isinstance(dims, list) or not isinstance(types, list):
         return -1
-    sizes = [
-        _elements(d) * _SIZES[str(t).lower()]
-        for d, t in zip(dims, types, strict=False)
-        if str(t).lower() in _SIZES
-    ]
+    sizes = [_elements(d) * n for d, t in zip(dims, types, strict=False) if (n := width(str(t)))]
     return sum_known(sizes)
 
 
@@ -212,9 +210,15 @@ def _elements(dims: object) -> int:
     return math.prod(extents) if len(extents) == len(dims) else -1
 
 
+@lru_cache(maxsize=1 << 10)
 def width(dtype: str) -> int:
-    """Return the item size in bytes of a lower-case dtype name, or 0 if unknown."""
-    return _SIZES.get(dtype, 0)
+    """Return the bytes of an element of a type such as "c10::BFloat16", or 0 if it is unknown."""
+    name = _QUALIFIER.sub("", dtype.lower())
+    if bits := _BITS.match(name):
+        return math.ceil(int(bits[1]) / 8)
+    if part := re.fullmatch(r"complex<?(\w+) ?>?", name):
+        return 2 * width(part[1])
+    return _WIDTHS.get(name, 0)
 
 
 def sum_known(sizes: list[int]) -> int:

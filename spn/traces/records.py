@@ -82,6 +82,11 @@ class Layer(IntEnum):
     DEVICE = 2
 
 
+# These send each rank a part of a tensor. Their size is that of the whole, unless the group is unknown
+# and the file's ``about`` has ``scatters_parts``.
+SCATTERING = (Collective.REDUCE_SCATTER, Collective.SCATTER, Collective.ALL_TO_ALL)
+
+
 @immutable(kw_only=True)
 class Problem:
     """A non-fatal defect in the data, with its count, its first example and that one's column."""

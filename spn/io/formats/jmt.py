@@ -17,7 +17,7 @@ from functools import reduce
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, make_error
-from spn.core.expr.nodes import Node, Number, Tokens
+from spn.core.expr.nodes import ONE, Node, Number, Tokens, call
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.check import check
@@ -152,17 +152,17 @@ class _Reader:
         strategy = _item(timing, "timingStrategies", i)
         priority, weight = (_item(timing, k, i) for k in ("firingPriorities", "firingWeights"))
         firing_weight = Number(Fraction(_number(_text(weight) or "1", weight)))
+        servers = _value(_item(timing, "numbersOfServers", i), 1)
+        if servers == 0 or servers < -1:
+            raise _unsupported_error(f"{name} has {servers} servers", strategy)
         if _class(strategy) == "ZeroServiceTimeStrategy":
             return Immediate(
                 name=name,
                 arcs=arcs,
                 priority=max(0, _value(priority, 0)) + 1,
-                weight=firing_weight,
+                weight=_weigh_busy_servers(firing_weight, arcs, servers),
                 span=strategy.span,
             )
-        servers = _value(_item(timing, "numbersOfServers", i), 1)
-        if servers == 0 or servers < -1:
-            raise _unsupported_error(f"{name} has {servers} servers", strategy)
         return Timed(
             name=name,
             distribution=_distribution(strategy, name),
@@ -210,7 +210,7 @@ class _Reader:
         ]
         strategies = _parameter(_section(e, "RandomSource"), "ServiceStrategy")
         for c, strategy in _class_entries(strategies):
-            if _class(strategy) != "ServiceTimeStrategy":
+            if _class(strategy) != "ServiceTimeStrategy" or _text(strategy) == "null":
                 continue  # customers of this class do not come from here
             if len(targets) != 1 or self._place_name(targets[0], c) not in places:
                 raise _unsupported_error(
@@ -259,6 +259,23 @@ class _Reader:
                     code="W0503", message=message, span=self.sim.span, severity=Severity.WARNING
                 )
             )
+
+
+def _weigh_busy_servers(weight: Node, arcs: tuple[Arc, ...], servers: int) -> Node:
+    """Return the weight of an immediate mode. JMT draws among one event for each busy server."""
+    degrees: list[Node] = [
+        Tokens(arc.place)
+        if arc.multiplicity == ONE
+        else call("floor", Tokens(arc.place) / arc.multiplicity)
+        for arc in arcs
+        if arc.kind is ArcKind.INPUT
+    ]
+    if servers == 1 or not degrees:
+        return weight
+    if servers > 1:
+        degrees.append(Number(Fraction(servers)))
+    busy = call("min", *degrees) if len(degrees) > 1 else degrees[0]
+    return busy if weight == ONE else weight * busy
 
 
 # --- the parts of a file --------------------------------------------------------------------------
@@ -365,6 +382,12 @@ _DISTRIBUTIONS: Mapping[str, Callable[[Mapping[str, float]], Distribution]] = {
     "CoxianDistr": lambda v: distribution(
         "coxian", rates=[v["lambda0"], v["lambda1"]], completion=[v["phi0"], 1.0]
     ),
+    "GammaDistr": lambda v: distribution("gamma", shape=v["alpha"], scale=v["beta"]),
+    "Lognormal": lambda v: distribution("lognormal", mu=v["mu"], sigma=v["sigma"]),
+    "Weibull": lambda v: distribution("weibull", shape=v["r"], scale=v["alpha"]),
+    "Pareto": lambda v: distribution("pareto", alpha=v["alpha"], scale=v["k"]),
+    # JMT also draws again if a time is negative.
+    "Normal": lambda v: distribution("normal", location=v["mean"], sd=v["standardDeviation"]),
 }
 
 

@@ -131,12 +131,14 @@ def find_schedule(steps: Sequence[MeasuredStep], world: int) -> Schedule:
     # Reductions that last into the update, as in nanogpt_hook, are not awaited together.
     deferred = gradient & ~blocks & ends_before_update
     times = np.array([_time_issue_and_wait(cycle, blocks, deferred) for cycle in cycles])
+    # An all-gather records the size of one rank's part. With context parallelism, there are more
+    # such ranks than workers.
+    parts = [max(world, t.group) for t, _ in first]
     return Schedule(
         period=period,
         cycles=cycles,
         patterns=patterns,
-        # An all-gather records the size of one rank's part.
-        payloads=sizes * [world if p == "all_gather" else 1 for p in patterns],
+        payloads=sizes * np.where(np.isin(patterns, "all_gather"), parts, 1),
         is_gradient=gradient,
         deferred=deferred,
         issued=times[:, 0],

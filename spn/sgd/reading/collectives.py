@@ -27,10 +27,10 @@ from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, list_reductions
-from spn.sgd.job.steps import NS
+from spn.sgd.job.steps import NS, Transfer
 from spn.sgd.mechanism import ZERO_STAGES
 from spn.sgd.reading.groups import Groups, ask_for_layout
-from spn.traces.records import Collective
+from spn.traces.records import SCATTERING, Collective
 
 # 32-bit gradients that are sent in 16 bits, as by DDP's fp16_compress_hook, or in 8 bits.
 COMPRESSION_RATIOS = (0.5, 0.25)
@@ -87,6 +87,29 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         overheads=overheads,
         notes=tuple(_check_schedule(job, schedule, mechanism)),
     )
+
+
+def complete_scatters(job: Profile, groups: Groups) -> Profile:
+    """Convert the sizes of one rank's part, as NCCL states them, to those of the whole tensors."""
+
+    def is_part(transfer: Transfer) -> bool:
+        return transfer.pattern in SCATTERING and transfer.group < 0 < transfer.size
+
+    parts = {(t.size, t.communicator) for step in job.steps for t in step.transfers if is_part(t)}
+    if not parts:
+        return job
+    layout = groups.complete()
+    # Hybrid sharding reduces each part again, in another group.
+    reduced = {t.size: t.communicator for t in list_reductions(job.steps[0]) if not is_part(t)}
+    if layout.shard == 1 and all(reduced.get(size, own) != own for size, own in parts):
+        problem = "the job shards within groups, but the trace does not record their size"
+        raise ask_for_layout(problem, "data=2,shard=4")
+    ranks = layout.shard if layout.shard > 1 else layout.data
+    steps = []
+    for step in job.steps:
+        transfers = (replace(t, size=t.size * ranks) if is_part(t) else t for t in step.transfers)
+        steps.append(replace(step, transfers=tuple(transfers)))
+    return replace(job, steps=steps)
 
 
 def _is_compression(ratio: float) -> bool:

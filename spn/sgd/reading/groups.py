@@ -43,6 +43,7 @@ _DESCRIPTIONS = {
     "context": "mesh_cp|CONTEXT_PARALLEL_GROUP",
     "pipeline": "mesh_(pp|pipeline)|PIPELINE_MODEL_PARALLEL_GROUP",
     "shard": "mesh_(dp_shard|shard|fsdp)",
+    "data": "mesh_(dp_replicate|replicate)",
     "expert": "mesh_ep|EXPERT_MODEL_PARALLEL_GROUP",
 }
 # DeepEP compiles its kernels for the number of nodes, each of which has 8 devices (deepseek_ep64).
@@ -110,7 +111,7 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
         raise make_job_error(message, help=help)
     info = trace.parts[0].about.get("distributedInfo")
     process_groups = _list_process_groups(info.get("pg_config") if isinstance(info, dict) else None)
-    degrees = _read_degrees(trace, process_groups)
+    degrees = _read_degrees(trace, process_groups, worlds[-1])
     positions = {r: p for part in trace.parts for r, p in part.about.get("positions", {}).items()}
     degrees |= _count_positions(positions)
     # Both degrees divide the same ranks, so stating one invalidates the recorded value of the
@@ -147,7 +148,9 @@ def _list_process_groups(config: Any) -> list[tuple[str, int]]:
     return [(str(group.get("pg_desc")), _read_count(group.get("pg_size"))) for group in groups]
 
 
-def _read_degrees(trace: Trace, process_groups: Sequence[tuple[str, int]]) -> dict[str, int]:
+def _read_degrees(
+    trace: Trace, process_groups: Sequence[tuple[str, int]], world: int
+) -> dict[str, int]:
     """Return the degrees that the names of process groups and of kernels reveal."""
     degrees = {}
     for axis, pattern in _DESCRIPTIONS.items():
@@ -156,8 +159,13 @@ def _read_degrees(trace: Trace, process_groups: Sequence[tuple[str, int]]) -> di
                 degrees[axis] = size
     if kernel := next(filter(None, map(_DEEP_EP.search, trace.operations)), None):
         degrees.setdefault("expert", 8 * int(kernel[1]))
-    if "context" in degrees:  # Such devices also compute each layer together.
-        degrees["tensor"] = degrees.pop("context") * degrees.get("tensor", 1)
+    replicas = degrees.pop("data", 1)  # A layout counts the remaining ranks itself.
+    if context := degrees.pop("context", 0):
+        # torchtitan's mesh "fsdp" includes the context-parallel ranks, and so leaves them no room.
+        if "shard" in degrees and replicas * Layout(**degrees).devices == world:
+            degrees["shard"] = max(1, degrees["shard"] // context)
+        # Such devices also compute each layer together.
+        degrees["tensor"] = context * degrees.get("tensor", 1)
     return degrees
 
 

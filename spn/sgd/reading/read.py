@@ -39,7 +39,7 @@ from spn.sgd.reading.checks import (
     check_work,
     lacks_backward,
 )
-from spn.sgd.reading.collectives import detect_collectives
+from spn.sgd.reading.collectives import complete_scatters, detect_collectives
 from spn.sgd.reading.groups import (
     Groups,
     find_subgroup_collectives,
@@ -205,6 +205,8 @@ def _detect_job(
     warnings = list(job.notes)
     job = _count_gradients(_count_devices(job, trace, groups), trace)
     check_work(trace, job)
+    if trace.parts[0].about.get("scatters_parts"):
+        job = complete_scatters(job, groups)
     job = _detect_mechanism(job, trace, groups, size)
     check_one_model(trace, job)
     if job.logged_workers > 1 and not (size or job.link):

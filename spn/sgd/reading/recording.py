@@ -16,6 +16,7 @@ import csv
 import json
 import math
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -85,6 +86,7 @@ def read_recording(trace: Path) -> Recording:
         _check_format(facts, file)
         sizes = {key: int(facts[key]) for key in RECORDED_SIZES if key in facts}
         facts |= {key: int(facts[key]) for key in _COUNTS if key in facts}
+        facts |= _count_local_ranks(file, facts)
         rows = list(csv.DictReader(decode_text(read_input(f"{stem}.steps.csv")).splitlines()))
         times = np.array([float(row["duration_s"]) for row in rows])
         numbers = np.array([int(row.get("step", i)) for i, row in enumerate(rows)])
@@ -120,6 +122,21 @@ def read_recording(trace: Path) -> Recording:
         notes=(*map(doubt_recording, _warn_incomplete(file.parent, facts)), *doubts),
     )
     return _add_pauses(recording, times, numbers, is_pause) if is_pause.any() else recording
+
+
+def _count_local_ranks(file: Path, facts: Mapping[str, Any]) -> dict[str, int]:
+    """Return the ``local_world_size``, if more ranks recorded the same host than it states.
+
+    ``torch.multiprocessing.spawn`` tells its processes nothing, and they may inherit Slurm's count
+    of one task per node.
+    """
+    ranks = 0
+    for other in file.parent.glob("rank*.recording.json"):
+        with suppress(OSError, ValueError, KeyError, TypeError):  # Only `file` has to be intact.
+            ranks += json.loads(read_input(other))["host"] == facts["host"]
+    # Containers on several machines can have the same name.
+    ranks = min(ranks, facts.get("machine_devices") or ranks)
+    return {"local_world_size": ranks} if ranks > facts.get("local_world_size", 1) else {}
 
 
 def _check_format(facts: Mapping[str, Any], file: Path) -> None:

@@ -25,6 +25,7 @@ from spn.traces import classify
 from spn.traces.errors import make_content_error, make_damage_error
 from spn.traces.files import SQLITE, Options, Source, digest_of
 from spn.traces.readers.chrome import describe_collectives, launches_of
+from spn.traces.readers.nccl_ranges import NcclRanges
 from spn.traces.records import OPAQUE_GRAPH, JsonObject, Origin, Trace
 from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of, to_rows
 
@@ -53,6 +54,7 @@ _LAUNCHERS = (  # variables of the world size and the rank
     ("PMI_SIZE", "PMI_RANK"),
     ("SLURM_NTASKS", "SLURM_PROCID"),
 )
+_NODES = ("PET_NNODES", "NNODES", "SLURM_NNODES", "SLURM_JOB_NUM_NODES")
 _DIRECTIONS = {1: "HtoD", 2: "DtoH", 8: "DtoD", 10: "PtoP"}
 
 
@@ -76,13 +78,12 @@ def read(source: Source, options: Options) -> list[Trace]:
     with TemporaryDirectory() as folder:
         if source.head.startswith(_REPORT):
             file = _export(file, Path(folder, "export.sqlite"))
-        processes, world, rank = _read_database(file, source.path)
-    # A launcher such as torchrun starts several processes for each task of the scheduler.
-    if len(processes) > 1:
-        rank = max(rank, 0) * len(processes)
-        if world < len(processes):
-            world = max(world, 1) * len(processes)
-    about = {"distributedInfo": {"world_size": world}} if world else {}
+        processes, variables = _read_database(file, source.path)
+    world, rank = _find_ranks(variables, len(processes))
+    world = max(world, *(max(p.nccl.ranks.values(), default=0) for p in processes))
+    about: dict[str, Any] = {"scatters_parts": True}
+    if world:
+        about["distributedInfo"] = {"world_size": world}
     return [p.build(source.path, digest, about, rank + i) for i, p in enumerate(processes)]
 
 
@@ -100,26 +101,41 @@ def _export(report: Path, database: Path) -> Path:
     raise make_content_error(f"{report} is a report of Nsight Systems, and {reason}", help=help)
 
 
-def _read_database(file: Path, path: str) -> tuple[list[_Process], int, int]:
-    """Return the processes, the world size (0 if unknown) and the first rank (-1 if unknown)."""
+def _read_database(file: Path, path: str) -> tuple[list[_Process], dict[str, int]]:
+    """Return the processes, and the numbers in the environment of nsys."""
     address = f"file:{quote(str(file.resolve()))}?mode=ro"
     try:
         with closing(sqlite3.connect(address, uri=True)) as connection:
             query = "SELECT name FROM sqlite_master WHERE type = 'table'"
             present = {name for (name,) in connection.execute(query)}
-            return _read_processes(connection, present, path), *_read_launcher(connection, present)
+            return _read_processes(connection, present, path), _read_variables(connection, present)
     except sqlite3.Error as error:
         raise make_damage_error(path, "SQLite database", error, "export it again") from None
 
 
-def _read_launcher(connection: sqlite3.Connection, present: set[str]) -> tuple[int, int]:
+def _read_variables(connection: sqlite3.Connection, present: set[str]) -> dict[str, int]:
     tables = sorted(present & {"TARGET_INFO_SYSTEM_ENV", "META_DATA_CAPTURE"})
     text = ";".join(str(row.get("value")) for name in tables for row in _select(connection, name))
-    variables = dict(re.findall(r'\b(\w+)="?(\d{1,9})\b', text))
-    for world, rank in _LAUNCHERS:
-        if world in variables:
-            return int(variables[world]), int(variables.get(rank, -1))
-    return 0, -1
+    return {name: int(value) for name, value in re.findall(r'\b(\w+)="?(\d{1,9})\b', text)}
+
+
+def _find_ranks(variables: Mapping[str, int], processes: int) -> tuple[int, int]:
+    """Return the world size (0 if unknown) and the first rank (-1 if unknown) of a report.
+
+    If it has several processes, nsys ran a launcher such as torchrun. The variables then count
+    those launchers, as in ``srun nsys profile torchrun``.
+    """
+    size_name, rank_name = next((names for names in _LAUNCHERS if names[0] in variables), ("", ""))
+    tasks = variables.get(size_name, 0)
+    rank = variables.get(rank_name, -1)
+    if processes == 1:
+        return tasks, rank
+    nodes = next((variables[name] for name in _NODES if name in variables), 0)
+    if size_name == "WORLD_SIZE" and tasks != nodes and tasks % processes == 0:
+        tasks //= processes  # A script has set it to the number of all ranks.
+    elif size_name in ("SLURM_NTASKS", "") and "SLURM_STEP_ID" not in variables:
+        tasks = nodes or tasks  # Outside srun, the tasks are only reserved.
+    return max(tasks, 1) * processes, max(rank, 0) * processes
 
 
 def _read_processes(connection: sqlite3.Connection, present: set[str], path: str) -> list[_Process]:
@@ -155,6 +171,7 @@ class _Process:
     table: Table = field(default_factory=Table)
     launches: list[tuple[int, int]] = field(default_factory=list)
     steps: list[tuple[Row, re.Match[str], int]] = field(default_factory=list)
+    nccl: NcclRanges = field(default_factory=NcclRanges)
     events: int = 0
 
     def add(self, table_name: str, row: Row, text: str) -> None:
@@ -186,9 +203,7 @@ class _Process:
         if table_name == _CALL and key >= 0:
             self.launches.append((key, row["start"]))
         if row["jsonText"] and text.startswith("nccl"):
-            payload = dict(re.findall(r'"([^"]+)": ?(\d{1,20})', str(row["jsonText"])))
-            size = int(payload.get("Message size [bytes]", "-1")[:18])
-            self.table.communicators[entry] = payload.get("NCCL communicator ID", "")
+            size = self.nccl.add(self.table, text, str(row["jsonText"]), entry)
         label = _label(self.table, table_name, text)
         thread = self.table.thread(*_node_and_thread(table_name, row))
         self.table.add(label, thread, row["start"], row["end"] - row["start"], size, -1, key, entry)
@@ -218,6 +233,7 @@ class _Process:
         pairs = to_rows(self.launches, 2)
         layer = by_label(table, columns, 2)
         launched, dependencies = launches_of(columns, layer, pairs, table)
+        self.nccl.complete(table, columns, dependencies)
         describe_collectives(columns, table, layer, dependencies)
         origin = Origin(
             path=path, format="Nsight Systems", events=self.events, sha256=digest, about=about
