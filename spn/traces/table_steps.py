@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from itertools import product
 from textwrap import shorten
 from typing import NamedTuple
 
 import numpy as np
 
-from spn.core.arrays import Flags, Ints
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import duration, join_names
 from spn.traces.classify import by_name
 from spn.traces.labels import is_step_time
+from spn.traces.readers.log_parts import classify_part
 from spn.traces.records import Kind, Trace
 from spn.traces.statistics import CLOCK_TOLERANCE
 from spn.traces.steps import count_warmup
@@ -25,6 +27,7 @@ _INPUT = re.compile(r"(?i)data|load|input|batch")
 # loss and the logging, whereas a profiler lists dozens of operators that call each other.
 MAX_UNKNOWN_PHASES = 10
 MAX_EXCESS = 0.1  # share by which the phases may exceed a whole step, as their timers differ
+MAX_TIMED_SHARE = 0.999  # of a step, so that timers leave some of it to the passes
 MAX_LISTED = 160  # characters of a list of operations in a message
 
 
@@ -32,7 +35,8 @@ class Run(NamedTuple):
     """The steps of one rank in one file, as arrays of shape (steps,) with times in ns.
 
     ``number`` is the step number if all are known and rising, and otherwise the position.
-    ``skipped`` counts the warm-up steps, which are not in the arrays.
+    ``skipped`` counts the warm-up steps, which are not in the arrays. ``timers`` has those of
+    "loading", "update" and "communication" that were timed. They are parts of the same steps.
     """
 
     rank: int
@@ -42,6 +46,7 @@ class Run(NamedTuple):
     is_numbered: bool
     skipped: int
     part: int  # the position of the file in the trace
+    timers: dict[str, Floats]
 
 
 class TableSteps(NamedTuple):
@@ -183,17 +188,47 @@ def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int
     if len(names) > 1 and marks.min() >= 0:  # a step may have several rows, as of micro-batches
         marks = marks[np.diff(marks, prepend=-1) != 0]
     times = np.zeros((2, len(marks)), dtype=np.int64)
+    timers: dict[str, Floats] = {}
     for name in names:
         rows = trace.duration_ns[own & trace.select(name)]
         is_update = len(names) > 1 and (by_name(name) is Kind.UPDATE or name == "step")
-        times[int(is_update)] += _distribute(rows, trace.step[own & trace.select(name)], marks)
+        per_step = _distribute(rows, trace.step[own & trace.select(name)], marks)
+        times[int(is_update)] += per_step
+        if len(names) > 1 and classify_part(name)[0] == "loading":
+            timers["loading"] = per_step + timers.get("loading", 0.0)
     numbers = np.append(trace.mark_number, -1)[marks]
     is_numbered = bool(numbers.min() >= 0 and (np.diff(numbers) > 0).all())
     numbers = numbers if is_numbered else np.arange(len(marks))
     first = count_warmup(times.sum(axis=0)) if warmup is None else min(warmup, len(marks))
     rank = int(trace.rank[own][0])
     part = int(trace.part[own][0])
-    return Run(rank, numbers[first:], times[0, first:], times[1, first:], is_numbered, first, part)
+    compute, update = times[:, first:]
+    timers = {kind: values[first:] for kind, values in timers.items()}
+    if len(names) == 1 and (logged := trace.parts[part].about.get("timers")) and len(compute):
+        timers = _select_timers(logged, trace.entry[own & main][first:], compute)
+        update = timers.get("update", update).astype(np.int64)
+        compute = compute - update
+    return Run(rank, numbers[first:], compute, update, is_numbered, first, part, timers)
+
+
+def _select_timers(logged: Mapping[str, Floats], entries: Ints, steps: Ints) -> dict[str, Floats]:
+    """Return the nanoseconds that a file's timers give to the steps at these entries.
+
+    A step without a value gets the mean share. A timer that does not fit into what the others have
+    left of the steps measures something else, such as work in the background.
+    """
+    rows = np.searchsorted(logged["entry"], entries).clip(max=len(logged["entry"]) - 1)
+    left = MAX_TIMED_SHARE * steps
+    timers = {}
+    for kind in ("loading", "update", "communication"):
+        if kind in logged:
+            times = np.where(logged["entry"][rows] == entries, 1e9 * logged[kind][rows], np.nan)
+            known = times >= 0
+            if known.any() and times[known].sum() < left[known].sum():
+                share = times[known].sum() / steps[known].sum()
+                timers[kind] = np.minimum(np.where(known, times, share * steps), left)
+                left = left - timers[kind]
+    return timers
 
 
 def _distribute(rows: Ints, marks: Ints, steps: Ints) -> Ints:

@@ -33,6 +33,8 @@ DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 # Pauses below this share of a step do not suggest a hidden server, since any Python program spends
 # some time between its operators. The value is a judgement.
 MIN_UNEXPLAINED = 0.1
+# Share of a step. Even a batch that is ready takes some time to fetch (kineto_resnet50_w4).
+MIN_LOADER_WAIT = 0.05
 RECORDED_SIZES = {
     "trainable_bytes": "trainable parameters",
     "frozen_bytes": "frozen parameters",
@@ -138,6 +140,32 @@ class Recording:
             yield f"{name}: {text} ({note})" if note else f"{name}: {text}"
 
 
+@immutable(kw_only=True)
+class Timers:
+    """The mean seconds per step of a logged run, and of the parts that its log has timers for.
+
+    Attributes
+    ----------
+    step : float
+    loading, update, communication : float or None
+        The wait for data, the optimizer, and the exchange of gradients and parameters.
+    passes, shards : float
+        The passes in a step, and the workers that share the update, as the request implies them.
+    """
+
+    step: float
+    loading: float | None = None
+    update: float | None = None
+    communication: float | None = None
+    passes: float = 1
+    shards: float = 1
+
+    @property
+    def wait(self) -> float:
+        """The seconds for which a step waits for the data loader, or 0 if that keeps up."""
+        return self.loading if self.loading and self.loading >= MIN_LOADER_WAIT * self.step else 0.0
+
+
 @immutable(kw_only=True, eq=False)
 class OperationGraph:
     """The n operations of a server's worker, and its k transfers in each direction.
@@ -195,6 +223,10 @@ class Profile:
         steps do not show their communication, so ``workers`` is 1.
     smaller_runs : dict
         The mean seconds per step in any logs of smaller runs, by their number of devices.
+    lacks_size : bool
+        Whether such a log or table leaves its devices open. ``logged_workers`` is then a lower bound.
+    timers : dict
+        The `Timers` of the logged run and of the smaller ones, by their number of devices.
     logged_rates : dict
         The median ``tokens`` and ``samples`` per second that a log or table states, each as a list
         with a value for every such column.
@@ -238,6 +270,8 @@ class Profile:
     layout: Layout = field(default_factory=Layout)
     logged_workers: int = 0
     smaller_runs: dict[int, float] = field(default_factory=dict)
+    lacks_size: bool = False
+    timers: dict[int, Timers] = field(default_factory=dict)
     logged_rates: dict[str, list[float]] = field(default_factory=dict)
     machine_devices: int = 0
     process_devices: int = 1

@@ -43,6 +43,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -52,7 +53,8 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
-from spn.sgd.job.profile import Profile
+from spn.sgd.empirical import RUN_ERROR
+from spn.sgd.job.profile import MIN_LOADER_WAIT, Profile
 from spn.sgd.job.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.traces.fitting.independence import independence
@@ -63,8 +65,6 @@ from spn.traces.fitting.independence import independence
 # independent variation, and so understates the cost of a barrier.
 SIGNIFICANCE = 0.01
 WARM_UP_SIGNIFICANCE = 0.05  # level of the test that waits for the loader have ended
-# Share of a step. Even a batch that is ready takes some time to fetch (kineto_resnet50_w4).
-MIN_LOADER_WAIT = 0.05
 # A rank is a straggler in a step if it lags behind the fastest by this multiple of the median lag.
 STRAGGLER_LAG = 5
 NEGLIGIBLE_CV = 1e-4  # A smaller coefficient of variation is treated as rounding.
@@ -134,7 +134,32 @@ def find_loader(job: Profile) -> Loader | None:
     # This is the ratio estimator, with its standard error.
     period = float(seconds.sum() / batches.sum())
     error = float(np.linalg.norm(seconds - period * batches) / seconds.sum())
-    return Loader(period, error, is_steady=True)
+    # The lines of a log may be means or samples, which do not show when the buffer was empty.
+    return Loader(job.step_time if job.timers else period, error, is_steady=True)
+
+
+def find_batch_time(job: Profile, devices: int, per_node: int) -> float:
+    """Return the seconds in which a worker's loader prepares a pass, or 0 if it keeps up.
+
+    Each worker gets a loader like the recorded one, unless logs of several sizes show that it slows
+    down with more devices. These then share the processors or the disk of their node, so the time
+    is interpolated between the logged runs, and beyond them grows until a node is full.
+    """
+    loader = find_loader(job)
+    # A data loader that has caught up was only slow while it warmed up.
+    period = loader.period if loader and not loader.has_caught_up else 0.0
+    runs = {n: run for n, run in sorted(job.timers.items()) if run.loading is not None}
+    if job.devices not in runs:
+        return period / job.passes
+    times = {n: run.step / run.passes if run.wait else 0.0 for n, run in runs.items()}
+    largest = times[job.devices] = period / runs[job.devices].passes
+    if devices in times or not any(times.values()):
+        return times.get(devices, 0.0)
+    for n, above in reversed(list(pairwise(runs))):  # A loader that kept up has no measured time.
+        times[n] = times[n] or min(runs[n].step / runs[n].passes, times[above] * n / above)
+    if devices > job.devices and times[min(times)] < (1 - 2 * RUN_ERROR) * largest:
+        return largest * max(1.0, min(devices, per_node) / job.devices)
+    return float(np.interp(devices, list(times), list(times.values())))
 
 
 def list_loader_waits(job: Profile, steps: Sequence[MeasuredStep]) -> Floats:

@@ -55,7 +55,7 @@ from spn.sgd.empirical import COARSE_LAYERS, CONTENTION, SPREAD
 from spn.sgd.errors import make_parameter_error
 from spn.sgd.hardware.cluster import CURVE_SIZES
 from spn.sgd.job.profile import DEFAULT_BUCKET, OperationGraph, Profile, select_typical
-from spn.sgd.job.variation import count_observed_steps, find_loader, fit_mixture
+from spn.sgd.job.variation import count_observed_steps, find_batch_time, fit_mixture
 from spn.sgd.job.workload import (
     Table,
     Workload,
@@ -363,10 +363,9 @@ def _describe_job(
 ) -> _Traced:
     """Express a traced job in the parameters of `model`, which is `mechanism` or its variant."""
     values: dict[str, Setting] = {}
-    # A data loader that has caught up was only slow while it warmed up.
-    if (loader := find_loader(job)) and not loader.has_caught_up:
-        passes = 1 if "steps_per_cycle" in model.parameters else job.passes
-        values["loading"] = float(f"{loader.period / passes:.6g}")
+    if seconds := find_batch_time(job, workers * inputs.tensor, inputs.per_node * inputs.tensor):
+        passes = job.passes if "steps_per_cycle" in model.parameters else 1
+        values["loading"] = float(f"{seconds * passes:.6g}")
     size = job.size or inputs.gradient_bytes
     values["size"] = size
     if job.frozen:
@@ -613,7 +612,9 @@ def _find_update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, worke
     and predicted for 8, it is 1/4. For plain all-reduce from the same trace, it is 2.
     """
     was_sharded = Trait.SHARDED_OPTIMIZER in job.traits
-    traced_shards = job.layout.shard if was_sharded else 1
+    traced_shards: float = job.layout.shard if was_sharded else 1
+    if job.devices in job.timers:
+        traced_shards = job.timers[job.devices].shards
     if Trait.SHARDED_OPTIMIZER not in mechanism.traits:
         return traced_shards
     if "shards" in mechanism.parameters and inputs.settings.shards:

@@ -28,7 +28,13 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import align_means
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
-from spn.sgd.prediction.fitting import find_logged_run, fit_runs
+from spn.sgd.prediction.fitting import fit_runs
+from spn.sgd.prediction.logged_runs import (
+    apply_timers,
+    describe_logged_runs,
+    find_logged_run,
+    restore_runs,
+)
 from spn.sgd.prediction.measured import Run, check_passes
 from spn.sgd.prediction.posterior import CalibratedInputs, Posterior
 from spn.sgd.prediction.priors import list_priors
@@ -112,11 +118,10 @@ def fit_basis(
         warnings += map(make_caveat, remarks)
     inputs = align_means(inputs, plans[0].mechanism, plans[0].workers)
     smaller_runs = inputs.job.smaller_runs if inputs.job else {}
-    if logged:
-        mechanism = logged.plan.mechanism
-        smaller = [Run(TrainingPlan(mechanism, n), n / time) for n, time in smaller_runs.items()]
-        runs = [*smaller, logged, *runs]
-    elif smaller_runs:
+    inputs, logged_runs = describe_logged_runs(inputs, logged) if logged else (inputs, [])
+    logged_runs, substitutes = apply_timers(inputs, logged_runs, context)
+    runs = [*logged_runs, *runs]
+    if smaller_runs and not logged:
         options = " ".join(f"--measured {n}={time:.4g}s" for n, time in smaller_runs.items())
         message = (
             f"only the log of the largest run is used: to calibrate on the others, add {options}"
@@ -143,7 +148,7 @@ def fit_basis(
         warnings.append(Note(counted.disagreement, NoteKind.CONTRADICTION, code="W0801"))
 
     priors = partial(list_priors, plans=plans, runs=runs, unknown=unknown)
-    posterior = fit_runs(inputs, runs, priors, context)
+    posterior = restore_runs(fit_runs(inputs, runs, priors, context), substitutes, inputs)
     is_pass_timed = inputs.job or ("compute" in inputs.params and not is_timed_by_runs)
     is_contradicted = is_pass_timed and posterior.is_contradicted
     warnings += map(make_caveat, check_passes(runs, inputs.job, are_explained=not is_contradicted))

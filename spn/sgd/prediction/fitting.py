@@ -51,7 +51,7 @@ from spn.core.note import Note
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
 from spn.sgd.empirical import CONTENTION_ERROR, GUESS_ERROR, MEASUREMENT_ERROR, RUN_ERROR, SLOW_LINK
-from spn.sgd.mechanism import Mechanism, Trait
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
     TrainingPlan,
@@ -933,45 +933,6 @@ def _choose_second_value(prior: Prior, score: float, factor: float) -> float:
     if slower == value:  # The model allows no slower value.
         return prior.clip(value / factor)
     return slower
-
-
-def find_logged_run(
-    inputs: Inputs, mechanism: Mechanism, runs: Sequence[Run], context: Context
-) -> tuple[Run | None, list[str]]:
-    """Return a log of several workers as a run, if `compute` can be fitted to it, and warnings.
-
-    The training log of a job on 8 GPUs gives only whole steps, which include communication. If they
-    were taken as computation, the net would add the communication a second time.
-    """
-    job = inputs.job
-    if job is None or not job.logged_workers or {"compute", "step"} & {*inputs.params}:
-        return None, []
-    if job.link:  # The communication was recorded, and has been subtracted.
-        return None, []
-    workers = job.logged_workers
-    seconds = job.step_time
-    if workers == 1:  # Many logs do not state their workers, so there may have been more.
-        return None, [
-            f"the run with {r.workers} workers is no slower than the recorded steps: if these "
-            "already contain communication, give --bandwidth and -p compute=fit"
-            for r in runs
-            if r.workers > 1 and r.workers / r.value < (1 + RUN_ERROR) * seconds and not r.params
-        ][:1]
-    facts = f"the steps are of a run with {workers} workers and already contain communication"
-    if inputs.settings.bandwidth is not None or inputs.cluster.network:
-        # If the transfers alone take longer than the logged step, no `compute` can fit.
-        idle = TrainingPlan(mechanism, workers).with_params({"compute": 1e-6 * seconds})
-        network = workers / list_paces(try_plans(inputs, [idle], context))[0]
-        if network > (1 + RUN_ERROR) * seconds:
-            return None, [
-                f"{facts}, but this network alone needs {format_time(network)} for a step of "
-                f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
-                "slow: give the size, --bandwidth and -p per_node of that run, or -p compute=TIME"
-            ]
-    return Run(TrainingPlan(mechanism, workers), workers / seconds, is_modelled=True), [
-        f"{facts}, so compute is fitted as if that run had used {mechanism} with the inputs "
-        "below: to predict a change of these, also give the fitted value as -p compute=TIME"
-    ]
 
 
 def has_same_values(inputs: Inputs, run: Run) -> bool:

@@ -31,6 +31,7 @@ from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer
+from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, is_zero3
 from spn.sgd.model.compute import advise_step_time, estimate_compute
 from spn.sgd.model.inputs import ClusterSource, Inputs, read_inputs
@@ -228,10 +229,11 @@ def read_request(request: Request, sources: Sources, cluster: ClusterSource | No
     check_terms(inputs.given_terms, inputs.terms)
     inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
     if "compute" not in request.params:
+        _require_logged_size(inputs.job)
         _require_recorded_batch(inputs)
         inputs = _match_logged_rate(inputs)
     if not _is_unknown(request.params.get("compute")):
-        inputs = _divide_logged_step(inputs, has_layout=bool(request.reader_options.get("layout")))
+        inputs = _divide_logged_step(inputs)
     tensor = inputs.given_terms.tensor or inputs.tensor
     require(tensor == inputs.tensor, "tensor", f"the traced degree {inputs.tensor}", tensor)
     if exact:
@@ -239,6 +241,17 @@ def read_request(request: Request, sources: Sources, cluster: ClusterSource | No
     inputs = _add_peak_setup(inputs, mechanisms)
     is_timed = bool(inputs.job or request.params.keys() & {"compute", "step"})
     return _estimate_missing_time(inputs, mechanisms, is_timed)
+
+
+def _require_logged_size(job: Profile | None) -> None:
+    """Ask for the devices of a logged run, since its steps contain their communication."""
+    if job and job.lacks_size and not job.recording.facts:
+        message = f"{job.path} does not say on how many devices it ran"
+        help = (
+            'give their number as --layout data=N, or layout="data=N" in Python. For one device, '
+            "give --layout data=1"
+        )
+        raise make_job_error(message, help=help)
 
 
 def _require_recorded_batch(inputs: Inputs) -> None:
@@ -297,7 +310,7 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
     if not logged or is_logged(global_batch if is_single else global_batch * passes):
         return inputs
     if is_single and is_logged(global_batch * passes):
-        return inputs.with_params({"compute": job.step_time / passes})
+        return _divide_among_passes(inputs, job, passes)
     samples, rate, unit = max(logged)
     implied = global_batch * passes
     message = (
@@ -405,7 +418,7 @@ def _adopt_declared(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Inputs:
     return inputs
 
 
-def _divide_logged_step(inputs: Inputs, has_layout: bool) -> Inputs:
+def _divide_logged_step(inputs: Inputs) -> Inputs:
     """Divide a logged step among the passes of the global batch, which it already contains.
 
     If one device logs 8 s per step with a batch of 4 and a global batch of 32, a pass takes 1 s.
@@ -419,19 +432,17 @@ def _divide_logged_step(inputs: Inputs, has_layout: bool) -> Inputs:
     ):
         return inputs
     passes = global_batch / inputs.batch
-    if passes > 1 and not (has_layout or job.recording.facts):
-        message = (
-            f"{job.path} does not show its workers, so the passes that a logged step accumulates "
-            "are unknown"
-        )
-        help = (
-            "give the workers of the logged run, as in --layout data=8, or the time of one pass "
-            "as -p compute=TIME"
-        )
-        raise make_job_error(message, help=help)
     if job.recording.batch:  # Its batch is that of a whole step.
         return inputs
-    return inputs.with_params({"compute": job.step_time / passes})
+    return _divide_among_passes(inputs, job, passes)
+
+
+def _divide_among_passes(inputs: Inputs, job: Profile, passes: float) -> Inputs:
+    """Give each pass its share of a logged step, apart from the update and the wait for data."""
+    others = job.average(lambda step: step.update) + list_loader_waits(job, job.steps).mean()
+    timers = {n: replace(run, passes=passes) for n, run in job.timers.items()}
+    inputs = replace(inputs, job=replace(job, timers=timers))
+    return inputs.with_params({"compute": float(job.step_time - others) / passes})
 
 
 def _mark_exact(inputs: Inputs, exact: object, mechanisms: Sequence[Mechanism]) -> Inputs:

@@ -62,12 +62,9 @@ from spn.sgd.reading.sources import Records, read_records
 from spn.sgd.reading.tables import (
     check_level,
     check_same_columns,
-    convert_table,
-    count_logged_workers,
-    describe_source,
     make_step,
+    read_logged_job,
     report_warmup,
-    separate_runs,
 )
 from spn.traces import steps as find_steps
 from spn.traces.fitting import durations
@@ -257,25 +254,7 @@ def _read_steps(
         steps, groups = _merge_tensor_groups(steps, groups.with_defaults(tensor=1))
         return Profile(steps=steps, period=float(np.mean([s.duration for s in steps]))), groups
     if mark is None and (table := read_table_steps(trace, warmup)):
-        table, smaller_runs = separate_runs(trace, table, has_layout=bool(groups.degrees))
-        steps, warnings = convert_table(table, warmup)
-        workers = count_logged_workers(trace)
-        # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.
-        if not groups.degrees and (devices := trace.about.get("devices_per_worker", 1)) > 1:
-            groups = Groups(world=None, degrees={"tensor": devices, "data": workers})
-        if groups.degrees:
-            workers = groups.complete().devices
-        logged = 0 if table.is_local else workers
-        source = describe_source(trace, table)
-        job = Profile(
-            steps=steps,
-            logged_workers=logged,
-            smaller_runs=smaller_runs,
-            logged_rates=trace.about.get("rates", {}),
-            source=source,
-            notes=tuple(warnings),
-        )
-        return job, groups
+        return read_logged_job(trace, table, groups, warmup)
     if not (len(trace) or len(trace.mark_number)):
         durations(trace)  # raises the error that lists the invalid records
     complete = find_steps(trace, mark, warmup)

@@ -20,8 +20,10 @@ from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
 from spn.sgd.empirical import MEASUREMENT_ERROR, RUN_ERROR
 from spn.sgd.errors import make_job_error
+from spn.sgd.job.profile import Profile, Timers
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
+from spn.sgd.reading.groups import Groups
 from spn.traces.readers.table_roles import GROUP_RATIO
 from spn.traces.records import MIXED_SIZES, Origin, Trace
 from spn.traces.table_steps import Run, TableSteps, format_sum
@@ -31,10 +33,58 @@ from spn.traces.table_steps import Run, TableSteps, format_sum
 MIN_ALIGNMENT = 3.5
 
 
-def separate_runs(
+def read_logged_job(
+    trace: Trace, table: TableSteps, groups: Groups, warmup: int | None
+) -> tuple[Profile, Groups]:
+    """Return a profile with the steps of the largest run, and what the files say of its layout."""
+    has_layout = bool(groups.degrees)
+    table, timers = _separate_runs(trace, table, has_layout=has_layout)
+    steps, warnings = _convert_table(table, warmup)
+    about = trace.parts[table.runs[0].part].about
+    workers = _count_logged_workers(trace)
+    # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.
+    devices = max(part.about.get("devices_per_worker", 1) for part in trace.parts)
+    if not has_layout and devices > 1:
+        workers = max(1, *(_read_stated_size(part) // devices for part in trace.parts))
+        groups = Groups(world=None, degrees={"tensor": devices, "data": workers})
+    if groups.degrees:
+        workers = groups.complete().devices
+    smaller_runs = {size: own.step for size, own in timers.items()}
+    if steps and not table.is_local:
+        timers[workers] = _average_timers(table.runs)
+    job = Profile(
+        steps=steps,
+        logged_workers=0 if table.is_local else workers,
+        smaller_runs=smaller_runs,
+        lacks_size=not (table.is_local or has_layout or _shows_size(trace)),
+        timers=timers,
+        logged_rates=about.get("rates", {}),
+        source=f"{count(len(steps), 'step')} from {about.get('matched', format_sum(table.operations))}",
+        notes=tuple(warnings),
+    )
+    return job, groups
+
+
+def _shows_size(trace: Trace) -> bool:
+    """Return whether a file states the size of the run, or several ranks from 0 on have written."""
+    ranks = {rank for part in trace.parts for rank in part.about.get("ranks", ())}
+    has_all_ranks = len(ranks) == max(ranks, default=0) + 1 > 1
+    has_rank_column = len(np.unique(trace.rank)) > 1
+    states_size = any(map(_read_stated_size, trace.parts))
+    return not trace.is_table() or states_size or has_all_ranks or has_rank_column
+
+
+def _average_timers(runs: Sequence[Run]) -> Timers:
+    """Return the mean times of the files of one run. Each timer counts in the files that have it."""
+    parts = group_pairs((kind, times) for run in runs for kind, times in run.timers.items())
+    means = {kind: float(np.concatenate(own).mean()) * NS for kind, own in parts.items()}
+    return Timers(step=float(_list_seconds(runs).mean()), **means)
+
+
+def _separate_runs(
     trace: Trace, table: TableSteps, *, has_layout: bool
-) -> tuple[TableSteps, dict[int, float]]:
-    """Return the steps of the largest run, and the mean step time of each other by its workers.
+) -> tuple[TableSteps, dict[int, Timers]]:
+    """Return the steps of the largest run, and the mean times of each other by its workers.
 
     The logs of one run can disagree about its size, as when only rank 0 prints it. Their steps then
     take equally long, so such files stay together, unless each states the size of its whole run.
@@ -44,7 +94,7 @@ def separate_runs(
     if table.is_local:
         return table, {}
     if mixed := next((p for p in trace.problems if p.what == MIXED_SIZES), None):
-        help = "to calibrate on all of its runs, give the table to --measured"
+        help = "give each run in a file of its own, or give a table of the runs to --measured"
         raise make_job_error(
             f"{trace.path} mixes runs of different sizes: {mixed.example}", help=help
         )
@@ -70,7 +120,8 @@ def separate_runs(
         options = " ".join(f"--measured {size or 'WORKERS'}={means[size]:.4g}s" for size in smaller)
         help = f"give only {paths[largest]}, and add {options}"
         raise make_job_error(f"the files are of different runs, with steps of {steps}", help=help)
-    return table._replace(runs=by_size[largest]), {size: means[size] for size in smaller}
+    timers = {size: _average_timers(by_size[size]) for size in smaller}
+    return table._replace(runs=by_size[largest]), timers
 
 
 def _check_unlabelled_files(trace: Trace, runs: Sequence[Run]) -> None:
@@ -103,7 +154,7 @@ def _read_stated_size(file: Origin) -> int:
     return devices if file.about.get("states_size", devices > 1) else 0
 
 
-def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredStep], list[Note]]:
+def _convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredStep], list[Note]]:
     """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
     runs = table.runs
     first = table.runs[0]
@@ -124,7 +175,8 @@ def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredS
     else:
         labels = [(0, i) for i in range(sum(len(run.number) for run in runs))]
         warnings += map(doubt_recording, _compare_files(runs))
-    seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
+    columns = [(r.compute, r.update, r.timers.get("loading", 0 * r.update)) for r in runs]
+    seconds = np.hstack(columns).T * NS
     rows = zip(labels, seconds.tolist(), strict=True)
     return [make_step(*label, *row) for label, row in rows], warnings
 
@@ -150,13 +202,7 @@ def _align_ranks(runs: Sequence[Run]) -> tuple[list[tuple[int, int]], list[str]]
     return labels, warnings
 
 
-def describe_source(trace: Trace, table: TableSteps) -> str:
-    """Say what was read as a step."""
-    steps = count(sum(len(run.number) for run in table.runs), "step")
-    return f"{steps} from {trace.about.get('matched', format_sum(table.operations))}"
-
-
-def count_logged_workers(trace: Trace) -> int:
+def _count_logged_workers(trace: Trace) -> int:
     """Return the workers that a log or table mentions, or 0 for other traces."""
     counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
     return max(counts) if trace.is_table() else 0
@@ -218,11 +264,19 @@ def _compare_files(runs: Sequence[Run]) -> list[str]:
     ]
 
 
-def make_step(worker: int, number: int, compute: float, update: float) -> MeasuredStep:
-    """Return a step without communication, from times in seconds."""
+def make_step(
+    worker: int, number: int, compute: float, update: float, loading: float = 0.0
+) -> MeasuredStep:
+    """Return a step without communication, from seconds. The `loading` is a part of `compute`."""
     total = compute + update
     return MeasuredStep(
-        worker=worker, number=number, duration=total, local=total, optimizer=(compute, total)
+        worker=worker,
+        number=number,
+        duration=total,
+        local=total,
+        idle=loading,
+        loading=loading,
+        optimizer=(compute, total),
     )
 
 

@@ -174,7 +174,9 @@ STEP_NUMBER: Final = compile_pattern(
     rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?<!after_)(?:step|iter(?:ation)?){_COUNT}"
 )
 _BATCH_NUMBER: Final = compile_pattern(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}")
-_BATCH_RANGE: Final = compile_pattern(r":\d+-{step}batch:")  # ESPnet's "1epoch:train:1-100batch:"
+_BATCH_RANGE: Final = compile_pattern(
+    r":\d+-(?P<step>\d{1,12})batch:"
+)  # ESPnet's "1epoch:train:1-100batch:"
 # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
 _FRACTION: Final = compile_pattern(rf"(?<!epoch)(?<!epoch[ :])(?<!epoch: ){_LAST_FRACTION}(?! \()")
 _NOT_TRAINING: Final = compile_pattern(
