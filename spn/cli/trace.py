@@ -54,7 +54,7 @@ class ShowTrace(TraceCommand):
         from spn.traces.summary import summary
 
         paths = list_files(map(trace_path, self.files))
-        recording = read_recording(paths)
+        recording = read_recording(paths[0])
         trace = read(paths[0] if len(paths) == 1 else paths, **self.reader_options())
         require_durations(trace)
         if self.strict:

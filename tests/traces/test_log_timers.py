@@ -123,7 +123,9 @@ def test_timestamp_formats(tmp_path: Path, stamp: str, ms: int) -> None:
     """The lines are one second apart."""
     path = tmp_path / "train.log"
     path.write_text("".join(f"{stamp.format(i=i)} step {i} time {ms} ms\n" for i in range(10)))
-    assert ("timestamps" in str(spn.read_trace(path).problems)) == (ms == 600)
+    trace = spn.read_trace(path)
+    assert trace.duration_ns.mean() == pytest.approx(1e9)
+    assert ("from the clock" in str(trace.problems)) == (ms == 600)
 
 
 @pytest.mark.parametrize(

@@ -84,7 +84,7 @@ def test_every_step_is_read(tmp_path: Path, name: str) -> None:
 # name: header, line, steps per line, part of a warning
 MEANS: dict[str, tuple[str, Line, int, str]] = {
     "fairseq": ("", lambda i, t, c: f"{stamp(c)} | INFO | train_inner | epoch 001: {i} / 120 loss=9.1, ups={1 / t:.3f}, num_updates={i}, wall={c:.0f}", 10, "10 steps apart"),
-    "sums with a clock": ("", lambda i, t, c: f"{stamp(c)} step {i} time {10 * t:.3f}s", 10, "from the timestamps"),
+    "sums with a clock": ("", lambda i, t, c: f"{stamp(c)} step {i} time {10 * t:.3f}s", 10, "from the clock"),
     "clock alone": ("", lambda i, _, c: f"[{stamp(c, '%m/%d %H:%M:%S.%f')} d2] iter: {i} total_loss: 1.2", 4, "4 steps apart"),
     "Estimator": ("", lambda i, t, _: f"global_step/sec: {1 / t:.4f}\nloss = 1.2, step = {i} ({10 * t:.3f} sec)", 10, "without step numbers"),
     "Keras": ("", lambda i, t, _: f"Epoch {i // 20}/6\n20/20 ━━━━ {20 * t:.0f}s {t * 1000:.0f}ms/step", 20, "smoothed"),
@@ -319,7 +319,9 @@ def test_phases_of_several_devices(tmp_path: Path, column: str) -> None:
 
 def test_matched_line_is_shown(tmp_path: Path) -> None:
     path = write(tmp_path, lambda i, t, _: f"step {i} took 1.0 s")
-    prediction = spn.predict(path, workers=1, params={"size": 1}, bandwidth=1e9, explain=False)
+    prediction = spn.predict(
+        path, layout="data=1", workers=1, params={"size": 1}, bandwidth=1e9, explain=False
+    )
     assert "120 steps from 'took' in line 1: step 1 took" in str(prediction)
 
 

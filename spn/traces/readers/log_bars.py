@@ -26,6 +26,7 @@ def select_training(groups: Groups, facts: Facts) -> Groups:
     if len({length for _, _, length in bars}) < 2:
         return groups
     others = set()
+    interrupted = set()
     for outer_key, outer in bars.items():
         positions = [line.position for line in outer]
         steps = len({line.step for line in outer})
@@ -38,12 +39,14 @@ def select_training(groups: Groups, facts: Facts) -> Groups:
                 continue
             if steps > 2 * len(starts):  # The inner bar interrupts the outer one now and then.
                 others.add(key)
+                interrupted.add(outer_key)
                 facts.pauses += starts
             elif len(_list_starts(outer)) < len(starts):  # It runs in each step of the outer one.
                 others.add(outer_key)
     facts.pauses.sort()
     remaining = bars.keys() - others or bars.keys()
-    training = {key for key in remaining if _shows_loss(bars[key], facts.losses)} or remaining
+    training = {key for key in remaining if _shows_loss(bars[key], facts.losses)}
+    training = training or remaining & interrupted or remaining
     return {key: lines for key, lines in groups.items() if key in training or key not in bars}
 
 
@@ -54,9 +57,9 @@ def _list_starts(lines: list[Line]) -> list[int]:
 
 
 def _shows_loss(lines: list[Line], losses: list[int]) -> bool:
-    """Return whether a training loss is logged on a bar or while it advances."""
+    """Return whether a training loss is logged on a bar or during one of its runs."""
     counts = np.searchsorted(losses, [line.position for line in lines], "right")
-    return bool(((np.diff(counts) > 0) & (np.diff([line.step for line in lines]) > 0)).any())
+    return bool(((np.diff(counts) > 0) & (np.diff([line.step for line in lines]) >= 0)).any())
 
 
 def read_keras_epochs(groups: Groups) -> Groups:

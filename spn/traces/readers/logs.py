@@ -95,7 +95,9 @@ def read(source: Source, options: Options) -> Trace:
         table.problem(what, example)
     for other in usable:
         is_rival = other.timer.label.is_whole and other.timer is not TIMESTAMPS
-        if is_rival and not (other.question or other.is_overruled or other.agrees(chosen)):
+        # The clock has already decided between the timers of one line.
+        is_settled = other.is_overruled and other.first.position == chosen.first.position
+        if is_rival and not (other.question or is_settled or other.agrees(chosen)):
             example = f"{other.median:.4g} s from {other}"
             table.problem("line of another timer, left out", example, len(other.lines))
     run, mixture = describe_run(facts.sizes, {rank for _, rank, _ in groups}, chosen.positions)

@@ -15,7 +15,7 @@ from spn.traces.readers.csv_rows import Report
 from spn.traces.statistics import CLOCK_TOLERANCE
 
 MIN_SPAN = 10  # seconds, over which timestamps in whole seconds are accurate to 10 %
-CLOCK_WINS = "step time taken from the timestamps"
+CLOCK_WINS = "step time taken from the clock"
 CONTRADICTED = "step time that disagrees with the timestamps"
 # These limits are judgements.
 MIN_PAUSE_SPACING = 10  # steps; delays that recur sooner, as those of a data loader, are no pauses

@@ -102,11 +102,13 @@ def test_passes_add_up_to_the_mean_and_variance_of_a_step(tmp_path):
 
 def test_accumulation_of_a_log_is_unknown(table):
     params = {"accumulation": 4, "size": "1 MB"}
-    assert "multiplies" in str(spn.predict(table, workers=1, params=params, **QUICK))
+    assert "multiplies" in str(
+        spn.predict(table, layout="data=1", workers=1, params=params, **QUICK)
+    )
 
 
 def test_update_of_a_log_is_constant(table, tmp_path):
-    job = export_job(table, tmp_path, params={"size": "25 MB"}, **COARSE)
+    job = export_job(table, tmp_path, layout="data=1", params={"size": "25 MB"}, **COARSE)
     assert solve(job, update="100 ms") == pytest.approx(0.2 + 0.1 + 0.1)
 
 
@@ -199,7 +201,9 @@ def test_tables_with_and_without_step_numbers_are_pooled(tmp_path):
     (tmp_path / "b.csv").write_text(
         "step,duration_ms\n" + "".join(f"{i},96.4\n" for i in range(20))
     )
-    text = str(spn.predict([tmp_path / "b.csv", tmp_path / "a.csv"], workers=1, **QUICK))
+    text = str(
+        spn.predict([tmp_path / "b.csv", tmp_path / "a.csv"], layout="data=1", workers=1, **QUICK)
+    )
     assert "98.2 ms" in text and "not used" not in text and "0000" not in text
 
 
@@ -227,7 +231,9 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
 def test_prediction_warns_about_an_extrapolated_tail(tmp_path, mechanism, workers, warns):
     (tmp_path / "a.csv").write_text("step_ms\n" + "100\n101\n" * 6)
     options = {"mechanism": mechanism, "workers": workers, "precision": 0.1, **QUICK}
-    table = spn.predict(tmp_path / "a.csv", params={"size": 1, "overlap": True}, **options)
+    table = spn.predict(
+        tmp_path / "a.csv", layout="data=1", params={"size": 1, "overlap": True}, **options
+    )
     notes = " ".join(table.warnings())
     assert ("extrapolated from 12 steps" in notes) == warns and "overlap has no effect" in notes
 
@@ -278,7 +284,13 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
     times[list(positions)] += 3
     np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
     table = spn.predict(
-        tmp_path / "a.csv", workers=32, params={"size": 1}, seed=1, n_jobs=1, precision=0.03
+        tmp_path / "a.csv",
+        layout="data=1",
+        workers=32,
+        params={"size": 1},
+        seed=1,
+        n_jobs=1,
+        precision=0.03,
     )
     periodic = positions[0] == 49
     assert ("W0806" in str(table)) != periodic
@@ -286,7 +298,7 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
     expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
     assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=CALIBRATION_GUARD)
     assert np.isnan(table.breakdowns[0].median) == periodic
-    assert (read_values(tmp_path / "a.csv")["step"].cv() < 0.05) == periodic
+    assert (read_values(tmp_path / "a.csv", layout="data=1")["step"].cv() < 0.05) == periodic
 
 
 @pytest.mark.parametrize(
@@ -308,7 +320,7 @@ def test_periodic_patterns_leave_only_the_jitter(tmp_path, patterns):
     for period, remainder, low, high in patterns:
         times[remainder::period] += rng.uniform(low, high, len(times[remainder::period]))
     np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
-    parameters = read_values(tmp_path / "a.csv", warmup=0)
+    parameters = read_values(tmp_path / "a.csv", layout="data=1", warmup=0)
     assert parameters["compute"] == pytest.approx(times.mean())
     # Four standard errors of the deviation of a normal sample: a false-alarm probability of 1e-4.
     regular = sum(all(i % period != rest for period, rest, *_ in patterns) for i in range(600))

@@ -18,7 +18,7 @@ OPTIONS = {"seed": 1, "n_jobs": 1}
 
 @pytest.fixture
 def log(tmp_path):
-    (tmp_path / "steps.csv").write_text("step_time_ms\n" + "200\n" * 70)
+    (tmp_path / "steps.csv").write_text("step_time_ms,world_size\n" + "200,1\n" * 70)
     return tmp_path / "steps.csv"
 
 

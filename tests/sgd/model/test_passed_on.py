@@ -41,13 +41,15 @@ def extrapolates(model: spn.Model) -> bool:
 def test_own_mechanism_that_lacks_inputs(table: str) -> None:
     text = BARRIER.format(n="workers", work="det(compute)")
     Path("own.spn").write_text(f"param workers : count = 2  param compute : time = 1 s  {text}")
-    prediction = spn.predict(table, mechanism="all-reduce,own.spn", workers=4, params=JOB, **QUICK)
+    prediction = spn.predict(
+        table, layout="data=1", mechanism="all-reduce,own.spn", workers=4, params=JOB, **QUICK
+    )
     assert "own.spn gets only the mean of" in str(prediction)
     assert "no parameter size in own.spn" in str(prediction)
 
 
 def test_export_keeps_the_sample_size(table: str) -> None:
-    spn.predict(table, workers=8, params=JOB, **QUICK).focus.export("job.spn")
+    spn.predict(table, layout="data=1", workers=8, params=JOB, **QUICK).focus.export("job.spn")
     assert [extrapolates(spn.load("job.spn", workers=n)) for n in (10, 11)] == [False, True]
 
 
@@ -133,7 +135,9 @@ def test_repeated_option_of_a_fit(table: str) -> None:
 def test_trace_replaces_declarations_of_an_own_mechanism(table: str) -> None:
     Path("own.spn").write_text("""import "sgd/all_reduce.spn"
         param accumulation : count = 4  param compression : number = 0.5  dist step = det(compute)""")
-    prediction = spn.predict(table, mechanism="own.spn", workers=4, params=JOB, **QUICK)
+    prediction = spn.predict(
+        table, layout="data=1", mechanism="own.spn", workers=4, params=JOB, **QUICK
+    )
     assert "replace accumulation and step of own.spn" in str(prediction)
 
 
@@ -240,13 +244,15 @@ def test_mechanisms_on_different_networks(table: str, is_given: bool) -> None:
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  param bandwidth : bytes/s = 1 Gbit/s')
     params = {"size": "100 MB"} | ({"bandwidth": "1 Gbit/s"} if is_given else {})
     options = QUICK | {"explain": True, "params": params}
-    report = str(spn.predict(table, mechanism="own.spn,local-sgd", workers=4, **options))
+    report = str(
+        spn.predict(table, layout="data=1", mechanism="own.spn,local-sgd", workers=4, **options)
+    )
     assert ("each use their own bandwidth" in report) != is_given
     assert ("use local-sgd" in report) == is_given
 
 
 def test_sweep_of_an_exported_value(table: str) -> None:
-    export_job(table, Path(), mechanism="intro/ring.spn", workers=1, params=JOB)
+    export_job(table, Path(), layout="data=1", mechanism="intro/ring.spn", workers=1, params=JOB)
     text = 'import "job.spn"  sweep compute in [100 ms, 1 s]'
     model = spn.parse(text)
     assert list(spn.sweep(model)["steps"]) == pytest.approx([10, 1], rel=1e-4)
@@ -260,7 +266,7 @@ def test_declarations_without_effect_in_every_analysis(table: str) -> None:
     for result in (
         spn.solve(spn.load("own.spn")),
         spn.compare(["own.spn", "intro/ring.spn"], guarantees=False, n_jobs=1),
-        spn.predict(table, mechanism="own.spn", workers=4, params=JOB, **QUICK),
+        spn.predict(table, layout="data=1", mechanism="own.spn", workers=4, params=JOB, **QUICK),
     ):
         assert "bandwith is not used" in str(result)
         assert any(f"slow_factor {x}" in str(result) for x in ("is not used", "has no effect"))
@@ -268,7 +274,9 @@ def test_declarations_without_effect_in_every_analysis(table: str) -> None:
 
 @pytest.mark.parametrize("mechanism", ["all-reduce", "fsdp"])
 def test_edit_without_effect_in_an_export(table: str, mechanism: str) -> None:
-    spn.predict(table, mechanism=mechanism, workers=4, params=JOB, **QUICK).focus.export("job.spn")
+    spn.predict(
+        table, layout="data=1", mechanism=mechanism, workers=4, params=JOB, **QUICK
+    ).focus.export("job.spn")
     assert not check_overrides(spn.load("job.spn")).warnings
     edited = spn.parse(Path("job.spn").read_text() + "param slow_factor : number = 5", base=".")
     assert "slow_factor has no effect" in check_overrides(edited).warnings[0].message
@@ -281,7 +289,9 @@ def test_interval_allows_for_the_sampled_maximum(tmp_path: Path) -> None:
     for seed in range(40):
         path, times = tmp_path / f"{seed}.csv", 1 + np.random.default_rng(seed).exponential(1, 64)
         np.savetxt(path, times, header="step_time_s", comments="")
-        prediction = spn.predict(path, workers=16, params=JOB, detail="coarse", **QUICK)
+        prediction = spn.predict(
+            path, layout="data=1", workers=16, params=JOB, detail="coarse", **QUICK
+        )
         steps = prediction.rows[0].measures["steps"]
         covering += steps.low <= expected <= steps.high
     assert covering >= 30
@@ -293,7 +303,9 @@ def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
     rng = np.random.default_rng(1)
     times = rng.gamma(10, 0.02, 400).repeat(run_length)[:400] * rng.gamma(30, 1 / 30, 400)
     np.savetxt(table, times, header="step_time_s", comments="")
-    prediction = spn.predict(table, mechanism="gossip", workers=4, params=JOB, **QUICK)
+    prediction = spn.predict(
+        table, layout="data=1", mechanism="gossip", workers=4, params=JOB, **QUICK
+    )
     assert ("come in bursts" in " ".join(prediction.warnings())) == (run_length > 1)
 
 
@@ -305,7 +317,12 @@ def test_local_sgd_waits_for_runs_of_slow_steps(table: str) -> None:
     np.savetxt(table, times, header="step_time_s", comments="")
     slowest = resampled_maximum(np.convolve(times, np.ones(period), "valid"), 16)
     prediction = spn.predict(
-        table, mechanism="local-sgd", workers=16, params=JOB | {"period": period}, **QUICK
+        table,
+        layout="data=1",
+        mechanism="local-sgd",
+        workers=16,
+        params=JOB | {"period": period},
+        **QUICK,
     )
     steps = prediction.rows[0].measures["steps"].value
     assert steps == pytest.approx(16 * period / slowest, rel=CALIBRATION_GUARD)

@@ -11,6 +11,7 @@ from tests.sgd.prediction.test_predict import inputs_of, predict
 
 # A ring of 4 workers sends 2 * 3/4 of the gradients, which takes 150 ms.
 RING = {"bandwidth": "1 GB/s", "params": {"size": "100 MB"}}
+ONE = "world size: 1"
 
 
 def write_log(tmp_path, times=(0.5,) * 8, prefixes=("",), header=""):
@@ -84,11 +85,13 @@ def test_network_too_slow_for_the_logged_run(tmp_path):
 
 def test_measured_run_as_fast_as_the_log(tmp_path):
     (runs := tmp_path / "runs.csv").write_text("workers,step_time\n4,0.5\n")
-    assert "-p compute=fit" in str(predict(write_log(tmp_path), workers=4, measured=runs, **RING))
+    assert "-p compute=fit" in str(
+        predict(write_log(tmp_path, header=ONE), workers=4, measured=runs, **RING)
+    )
 
 
 def test_overlap_needs_layers(tmp_path):
-    prediction = predict(path := write_log(tmp_path), workers=4, **RING)
+    prediction = predict(path := write_log(tmp_path, header=ONE), workers=4, **RING)
     assert prediction["step_time"][0] == pytest.approx(0.65, rel=0.005)
     assert inputs_of(prediction)["overlap"] == ("false", "assumed")
     assert "bucket" not in inputs_of(prediction)
@@ -108,7 +111,7 @@ def test_change_of_level_names_the_warmup(tmp_path, is_table):
     warnings = str(spn.read_profile(path).warnings)
     assert "at step 41" in warnings
     assert "--warmup 40" in warnings
-    steady = spn.read_profile(path, warmup=40)
+    steady = spn.read_profile(path, warmup=40, layout="data=1")
     assert "changes" not in str(steady.warnings)
     # The log rounds each time to four decimals.
     assert read_values(steady)["compute"] == pytest.approx(times[40:].mean(), abs=5e-5)
@@ -142,7 +145,7 @@ def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
     """A batch takes (8 + 4 - 1) / 8 of the 0.125 s that each of 4 stages computes."""
     options = {"mechanism": "gpipe", "workers": 4, "bandwidth": "1 TB/s"}
     params = {"size": "1 kB", "activation": "1 kB", "microbatches": 8}
-    (line,) = predict(write_log(tmp_path), params=params, **options).summary
+    (line,) = predict(write_log(tmp_path, header=ONE), params=params, **options).summary
     assert float(line.removesuffix(" batches/s.").split()[-1]) == pytest.approx(5.82, rel=0.005)
 
 
@@ -150,7 +153,7 @@ def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
 def test_exports_of_tensorboard_and_wandb_are_in_seconds(tmp_path, header):
     rows = "".join(f"{100 + 0.4 * step:.1f},{step},2.1\n" for step in range(10, 300, 10))
     (path := tmp_path / "run.csv").write_text(f"{header}\n{rows}")
-    assert read_values(path)["compute"] == pytest.approx(0.4)
+    assert read_values(path, layout="data=1")["compute"] == pytest.approx(0.4)
 
 
 # Steps of 1 s with 512 samples of 1,024 tokens, as several programs print them.
@@ -163,7 +166,7 @@ RATES = {
 }
 
 
-def predict_logged(tmp_path, name, layout=None, **params):
+def predict_logged(tmp_path, name, layout="data=1", **params):
     file, header, line = RATES[name]
     lines = [header, *(line.format(i=i) for i in range(1, 21))]
     (tmp_path / file).write_text("\n".join(lines).strip())
@@ -182,7 +185,7 @@ def test_a_batch_must_agree_with_the_rate_in_the_log(tmp_path, name):
 @pytest.mark.parametrize(
     ("layout", "params", "logged_workers"),
     [
-        (None, {"batch": 64, "accumulation": 8}, 1),
+        ("data=1", {"batch": 64, "accumulation": 8}, 1),
         ("data=1", {"batch": 64, "global_batch": 512}, 1),
         ("data=8", {"batch": 64}, 8),
         ("data=2", {"batch": 64, "accumulation": 4}, 2),
