@@ -120,7 +120,7 @@ def apply_timers(
             inputs, run, seconds, context
         ):
             plan = _remove_work(run.plan, inputs)
-            runs.append(replace(run, plan=plan, value=run.workers / seconds))
+            runs.append(Run(plan, run.workers / seconds))
             substitutes[plan] = None
     return runs, substitutes
 

@@ -275,6 +275,11 @@ def _list_rows(
 ) -> Iterator[tuple[str, Row]]:
     """Yield each run of one source, with a description of where it is."""
     if isinstance(source, Profile):
+        if (timers := source.timers.get(source.devices)) and timers.wait:
+            warnings.append(
+                f"the steps of {source.path} wait {timers.wait:.3g} s for the data loader: to "
+                "model that, give the logs as files, without --measured"
+            )
         yield source.path, _describe_recording(source, inputs)
     else:
         yield from list_rows(source, parameters, warnings)

@@ -186,7 +186,8 @@ def list_priors(
     priors = {name: prior for name, prior in priors.items() if inputs.exact.isdisjoint({name, ALL})}
     shortest_step = min((run.step_time for run in runs), default=0.0)
     for name in unknown:
-        priors[name] = _describe_unknown(name, parameters.get(name), shortest_step)
+        if name not in inputs.params:  # A run may have a value of its own.
+            priors[name] = _describe_unknown(name, parameters.get(name), shortest_step)
 
     per_node = inputs.per_node
     if per_node == 1 and "per_node" in parameters:  # A hierarchical mechanism has its own default.

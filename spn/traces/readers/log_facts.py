@@ -21,7 +21,7 @@ _ACCUMULATION: Final = compile_pattern(
 )
 # The word must not be part of a path or of the name of a host, such as test-node-1.
 _PAUSE: Final = re.compile(
-    r"(?<![a-z])(?:(?:eval|valid|test|predict)[a-z]*|val|sav(?:e|ed|ing)|checkpoint\w*|ckpt)"
+    r"(?<![a-z])(?<!\w-)(?:(?:eval|valid|test|predict)[a-z]*|val|sav(?:e|ed|ing)|checkpoint\w*|ckpt)"
     r"(?:(?![-./\w])|\.(?!\w)|[-_/](?:loss|acc|runtime|checkpoint))"
 )
 _PAUSE_WORDS: Final = ("val", "test", "predict", "sav", "checkpoint", "ckpt")

@@ -179,9 +179,10 @@ _BATCH_RANGE: Final = compile_pattern(
 )  # ESPnet's "1epoch:train:1-100batch:"
 # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
 _FRACTION: Final = compile_pattern(rf"(?<!epoch)(?<!epoch[ :])(?<!epoch: ){_LAST_FRACTION}(?! \()")
+# A word with a hyphen is the name of a host or a container, such as test-job-0.
 _NOT_TRAINING: Final = compile_pattern(
-    r"\b(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
-    r"sav(?:ed|ing)|dataloader|map\b|mllog|callback method)"
+    r"\b(?<!\w-)(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
+    r"sav(?:ed|ing)|dataloader|map\b|mllog|callback method)(?![a-z]*-\w)"
 )
 
 

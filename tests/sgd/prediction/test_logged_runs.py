@@ -33,7 +33,7 @@ def test_timers_of_each_writer(tmp_path, name):
     lines = [line.format(i=i, clock=stamp(0.8 * i)) for i in range(10, 300, 10)]
     timers = spn.read_profile(write(tmp_path, lines, 8)).timers[8]
     found = [timers.step, timers.loading, timers.update, timers.communication]
-    assert found == pytest.approx([0.8, *expected], rel=1e-3)
+    assert found == [x and pytest.approx(x, rel=1e-3) for x in (0.8, *expected)]
 
 
 def test_counter_of_passes_contradicts_no_step(tmp_path):
@@ -105,6 +105,15 @@ def test_timer_of_communication_gives_the_link(tmp_path):
     assert prediction["step_time"] == pytest.approx([0.3, 0.549, 0.5905], rel=0.02)
     assert get_input(prediction, "bandwidth") == pytest.approx(1e9, rel=0.03)
     assert [run.step_time for run, _ in prediction.runs] == pytest.approx([0.549], rel=0.01)
+
+
+@pytest.mark.heavy
+def test_timers_of_two_runs_tell_computation_from_the_link(tmp_path):
+    """The link delivers 1 GB/s in both runs, but the larger one computes for 0.1 s longer."""
+    logs = [write_timed(tmp_path, 2, comm=0.166), write_timed(tmp_path, 8, comm=0.2905, fwd=0.1)]
+    prediction = predict(logs, [2, 8], params={"per_node": 1}, bandwidth="25 Gbit/s")
+    assert prediction["step_time"][1] == pytest.approx(0.6905, rel=0.02)
+    assert prediction.breakdowns[0].parts["network"] == pytest.approx(0.2905, rel=0.1)
 
 
 @pytest.mark.heavy
