@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import codecs
+import math
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
@@ -16,27 +16,27 @@ from spn.core.shell import advise_extra
 
 StrPath = str | os.PathLike[str]
 FileVersion = tuple[int, ...]
-UTF16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)  # Windows PowerShell writes UTF-16 with >.
-TRY_CP1252 = "spn.cp1252"  # an error handler for decoding, used like "replace"
+# Windows PowerShell writes UTF-16 with >, and Excel writes Windows-1252.
+UNICODE = ("utf_8", "utf_16")
+ENCODINGS = (*UNICODE, "cp1252")
 _read_files: ContextVar[dict[Path, FileVersion] | None] = ContextVar("files", default=None)
 
 
-def _decode_as_cp1252(error: Any) -> tuple[str, int]:
-    # Excel and Python on Windows write the code page 1252. Without its µ, "µs" would be seconds.
-    return error.object[error.start : error.end].decode("cp1252", "replace"), error.end
+def find_encoding(data: bytes, encodings: Sequence[str] = ENCODINGS) -> str:
+    """Return the first encoding in which a text is valid, or else UTF-8."""
+    if data.isascii():  # The import would add 20 ms to every command.
+        return "utf_8"
+    from charset_normalizer import from_bytes
+
+    matches = from_bytes(data, cp_isolation=list(encodings), threshold=math.inf)
+    # The library's own ranking takes UTF-8 with a few symbols, such as ×, for Windows-1252.
+    return min((match.encoding for match in matches), key=encodings.index, default="utf_8")
 
 
-codecs.register_error(TRY_CP1252, _decode_as_cp1252)
-
-
-def detect_encoding(head: bytes) -> str:
-    """Return the encoding of a text file, according to its byte order mark."""
-    return "utf-16" if head.startswith(UTF16) else "utf-8-sig"
-
-
-def decode_text(data: bytes, errors: str = "strict") -> str:
+def decode_text(data: bytes, errors: str = "strict", encodings: Sequence[str] = ENCODINGS) -> str:
     """Decode a user's file, in the same way on every system. Lines end with a line feed."""
-    return data.decode(detect_encoding(data), errors).replace("\r\n", "\n")
+    text = data.decode(find_encoding(data, encodings), errors)
+    return text.removeprefix("\ufeff").replace("\r\n", "\n")
 
 
 def read_version(path: Path) -> FileVersion:

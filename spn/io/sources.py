@@ -16,7 +16,15 @@ from typing import TextIO
 
 from spn.core import resources
 from spn.core.errors import DataError, ModelError, SpnError, closest_match, make_error
-from spn.core.files import FileVersion, StrPath, decode_text, open_input, record_reads, track
+from spn.core.files import (
+    UNICODE,
+    FileVersion,
+    StrPath,
+    decode_text,
+    open_input,
+    record_reads,
+    track,
+)
 from spn.core.source import Source
 from spn.io.formats import format_of
 
@@ -175,7 +183,7 @@ def _decode(data: bytes, path: Path | str) -> str:
     if data.lstrip()[:1] in (b"{", b"["):  # cannot start a statement
         raise _not_a_model_error(path, "JSON")
     try:
-        return decode_text(data)
+        return decode_text(data, encodings=UNICODE)
     except UnicodeDecodeError as e:
         from spn.traces.files import ARCHIVES, GZIP
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import codecs
 import hashlib
 import os
+import re
 import tarfile
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,7 +19,7 @@ from typing import IO
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
-from spn.core.files import TRY_CP1252, detect_encoding, open_input
+from spn.core.files import find_encoding, open_input
 from spn.traces.errors import make_content_error, make_damage_error
 
 Options = Mapping[str, str]  # what the user says about a file, such as its unit
@@ -31,6 +32,9 @@ MAX_LINE = 1 << 24  # characters in a line of a log or table
 MAX_MEMBERS = 10_000  # files in one archive
 SQLITE = b"SQLite format 3\0"
 PARQUET = b"PAR1"
+_WORKBOOK = re.compile(
+    rb"(?s)\xd0\xcf\x11\xe0|PK\x03\x04.*?(xl/(workbook|worksheets/)|opendocument\.spreadsheet)"
+)
 ARCHIVES = {
     b"PK\x03\x04": "a zip archive",
     b"\x28\xb5\x2f\xfd": "a zstd archive",
@@ -87,16 +91,16 @@ class Source:
             yield self._ahead.pop()
         yield from self.chunks
 
-    def text(self, errors: str = "replace") -> Iterator[str]:
+    def text(self, encoding: str = "utf_8_sig") -> Iterator[str]:
         """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
-        for text in codecs.iterdecode(self.unpacked(), detect_encoding(self.head), errors):
+        for text in codecs.iterdecode(self.unpacked(), encoding, "replace"):
             self.replaced += text.count("\ufffd")
             yield text
 
     def lines(self) -> Iterator[str]:
-        """Yield lines without their terminators. Bytes that are not UTF-8 are read as Windows-1252."""
+        """Yield lines without their terminators."""
         rest = ""
-        for chunk in self.text(TRY_CP1252):
+        for chunk in self.text(_find_head_encoding(self.head)):
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
             if len(rest) > MAX_LINE:
@@ -124,6 +128,23 @@ class Source:
     def sha256(self) -> str:
         """The hexadecimal digest of the bytes read so far."""
         return self.digest.hexdigest()
+
+
+def decode_head(head: bytes) -> str:
+    """Return the start of a file as text, or "" if the file is binary."""
+    text = head.decode(_find_head_encoding(head), "replace")
+    return "" if "\0" in text[:HEAD] else text
+
+
+def _find_head_encoding(head: bytes) -> str:
+    # The head may end within a character, unlike its last complete line.
+    end = max(map(head.rfind, b"\r\n")) if len(head) >= HEAD else None
+    return find_encoding(head[:end]).replace("utf_8", "utf_8_sig")
+
+
+def is_workbook(head: bytes) -> bool:
+    """Return whether a file was saved by Excel or LibreOffice in their own formats."""
+    return _WORKBOOK.match(head) is not None
 
 
 def open_sources(path: str | Path) -> Iterator[Source]:
@@ -271,7 +292,7 @@ def _open_member(archive: str, name: str, file: IO[bytes]) -> Source:
 
 def _reject_unsupported(data: bytes, path: str) -> None:
     file_type = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
-    if file_type:
+    if file_type and not is_workbook(data):
         raise make_content_error(
             f"{path} is {file_type}",
             help="extract it first; only gzip and tar are read directly",

@@ -11,14 +11,10 @@ from dataclasses import dataclass, field
 from xml.parsers import expat
 
 from spn.core.errors import DataError, SpnError, make_error
-from spn.core.files import detect_encoding
+from spn.core.files import decode_text
 from spn.core.source import Source, Span
 
 MAX_DEPTH = 200
-_DECLARED = re.compile(
-    rb"<\?xml[^>]*\sencoding\s*=\s*[\"'](iso-8859-\d+|windows-125\d|us-ascii|latin-?1)[\"']",
-    re.IGNORECASE,
-)
 MAX_ELEMENTS = 2_000_000
 
 
@@ -61,7 +57,8 @@ def parse(data: bytes, name: str) -> Element:
 class _Reader:
     def __init__(self, data: bytes, name: str) -> None:
         self.data = data
-        self.source = Source(name, _text(data))
+        # This text is only for diagnostics. The parser reads the declared encoding itself.
+        self.source = Source(name, decode_text(data, "backslashreplace").replace("\r", "\n"))
         self.lines = [0, *(match.end() for match in re.finditer("\n", self.source.text))]
         self.open: list[Element] = []
         self.top: Element | None = None
@@ -176,16 +173,3 @@ class _Reader:
             "this refers to another file; nothing is read from there",
             span=self._current_span(),
         )
-
-
-def _text(data: bytes) -> str:
-    """Decode for diagnostics, escaping invalid bytes and normalising line endings."""
-    encoding = detect_encoding(data)
-    declared = _DECLARED.match(data[:200])
-    if declared is not None:
-        encoding = declared[1].decode("ascii").lower()
-    try:
-        text = data.decode(encoding, "backslashreplace")
-    except (LookupError, ValueError):
-        text = data.decode("latin-1")
-    return text.replace("\r\n", "\n").replace("\r", "\n")

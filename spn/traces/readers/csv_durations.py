@@ -13,10 +13,9 @@ import numpy as np
 
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
-from spn.core.files import TRY_CP1252, decode_text
 from spn.traces.classify import by_name, find_pattern
 from spn.traces.errors import make_meaning_error
-from spn.traces.files import Options, Source
+from spn.traces.files import Options, Source, decode_head
 from spn.traces.ranks import Position
 from spn.traces.readers.csv_rows import Report, Row, detect_delimiter, is_number, numbered_rows
 from spn.traces.readers.table_columns import (
@@ -46,7 +45,7 @@ MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 
 def recognises(head: bytes) -> bool:
     """Detect a table by a numeric first row, a known column name, or names above numbers."""
-    text = decode_text(head, TRY_CP1252)
+    text = decode_head(head) or "\0"
     lines = [
         line
         for line in text.splitlines()[:_SNIFF_LINES]

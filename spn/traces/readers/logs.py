@@ -14,9 +14,8 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.core.files import TRY_CP1252, UTF16, decode_text
 from spn.traces.errors import make_content_error, make_meaning_error
-from spn.traces.files import Options, Source
+from spn.traces.files import Options, Source, decode_head
 from spn.traces.labels import UNITS, WORK_RATE
 from spn.traces.readers.log_bars import Groups, read_keras_epochs, select_training
 from spn.traces.readers.log_facts import Facts
@@ -61,9 +60,7 @@ class _Content(NamedTuple):
 
 def recognises(head: bytes) -> bool:
     """Detect text with at least two lines that have a timer, or with the last state of a bar."""
-    if b"\0" in head and head[:2] not in UTF16:
-        return False
-    text = decode_text(head, TRY_CP1252)
+    text = decode_head(head)
     groups = _collect(text.splitlines(), None).groups
     return any(
         timer.name == "Rich" or (len(lines) > 1 and timer is not TIMESTAMPS)
