@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from typer import Argument, BadParameter, Option
 
@@ -166,8 +166,13 @@ class TraceCommand(Command):
     """A command that reads profiling traces."""
 
     mark: Mark = None
-    column: Annotated[str | None, option("Column of a table, or timer of a log.", "NAME")] = None
+    column: Annotated[str | None, option('Column of a table, such as wait or "Closed - Opened", or timer of a log.', "NAME")] = None
     unit: Annotated[str | None, option("Unit of the durations in a table or log.", "U")] = None
+    where: Annotated[list[str] | None, option("Read only rows such as Agent=A1.", "CONDITION")] = None
+    counts: Annotated[str | None, option("Column that says how often a row occurred.", "NAME")] = None
+    dates: Annotated[Literal["dmy", "mdy", "ymd"] | None, option("Order of day, month and year.")] = None
+    decimal: Annotated[str | None, option("Decimal mark of a table: . or ,", "MARK")] = None
+    sheet: Annotated[str | None, option("Sheet of a workbook.", "NAME")] = None
     pattern: Annotated[
         str | None, option('Format of a log, such as "step {step} took {time}{unit}".', "REGEX")
     ] = None
@@ -175,7 +180,8 @@ class TraceCommand(Command):
 
     def reader_options(self) -> dict[str, Any]:
         """Return the keywords for :func:`spn.read_trace`."""
-        return self.values("column", "unit", "pattern")
+        options = self.values("column", "unit", "counts", "dates", "decimal", "sheet", "pattern")
+        return options | ({"where": " and ".join(self.where)} if self.where else {})
 
 
 @dataclass(kw_only=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Annotated, Any, Literal
 
 from typer import Argument
@@ -21,10 +20,9 @@ from spn.core.shell import format_command
 from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
-from spn.traces.fitting.inputs import require_durations
+from spn.traces.fitting.inputs import has_one_duration, read_named, require_durations
 from spn.traces.fitting.result import MAX_LITERAL
 from spn.traces.fitting.select import RANKED_FAMILIES
-from spn.traces.readers.registry import read
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
 from spn.traces.steps import PHASES, steps
@@ -40,6 +38,7 @@ class FitDurations(TraceCommand):
     Examples:
       spn fit trace.json.gz
       spn fit trace.json.gz --name compute -o fit.svg
+      spn fit tickets.csv --column "Closed - Opened" --where Agent=A1
     """
 
     file: Annotated[str, Argument(metavar="FILE", help="A trace or a table of durations.")]
@@ -76,16 +75,17 @@ class FitDurations(TraceCommand):
         if self.family not in RANKED_FAMILIES:
             self.reject(f"with --family {self.family}", "criterion")
         if self.name is None:
-            trace = read(path, **self.reader_options())
+            trace, _ = read_named(path, None, self._list_reading())
+            require_durations(trace)
             flags = [self.typed[n] for n in (*FIT_OPTIONS, "bootstrap", "plot") if n in self.typed]
-            if not flags and not (self.column and len(trace.operations) == 1):
+            is_single = has_one_duration(trace)
+            if not flags and not (is_single and self.typed.keys() & {"column", "where", "counts"}):
                 return self._list_contents(trace)
-            if len(trace.operations) != 1:
+            if not is_single:
                 message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
                 raise make_error(
                     DataError, "E0804", message, help=f"`{format_command('fit', path)}` lists them"
                 )
-            (self.name,) = trace.operations
         fit = fit_file(
             path, every=True, **self.values("name", "mark", *FIT_OPTIONS), **self.reader_options()
         )
@@ -101,17 +101,22 @@ class FitDurations(TraceCommand):
             from spn.viz.plot import Plot, fit_charts
 
             charts = fit_charts(self._sample(fit), fit.distribution.cdf, fit.distribution.quantile)
-            Plot(charts, f"{self.name}: {distribution_text(fit.distribution)}").save(self.plot)
+            Plot(charts, f"{fit.source.rpartition(' in ')[0]}: {distribution_text(fit.distribution)}").save(self.plot)
             print_note(f"wrote {self.plot}")
         print_json(data) if self.json else print_blocks(blocks)
         return Code.OK
 
+    def _list_reading(self) -> dict[str, str]:
+        return self.reader_options() | self.values("censored")
+
     def _sample(self, fit: Fit) -> list[float]:
-        values, _ = durations(read(Path(self.file), **self.reader_options()), self.name, self.mark)
+        trace, name = read_named(trace_path(self.file), self.name, self._list_reading())
+        values, _ = durations(trace, name, self.mark)
         return list(values[(values > 0) | bool(fit.zeros)].tolist())
 
     def _describe(self, fit: Fit) -> Iterator[ResultBlock]:
-        options = {n: getattr(self, n) for n in FILE_OPTIONS["fit"] if n in {"name", *self.typed}}
+        options = self.values(*FILE_OPTIONS["fit"]) | self.reader_options()
+        options = {name: value for name, value in options.items() if name in self.typed}
         arguments = [f'"{self.file}"', *(f'{n} = "{value}"' for n, value in options.items())]
         is_quotable = all(text.count('"') == 2 for text in arguments)
         if len(fit.literal()) > MAX_LITERAL and is_quotable:
@@ -119,7 +124,6 @@ class FitDurations(TraceCommand):
         return fit.blocks(self.verbose)
 
     def _list_contents(self, trace: Trace) -> int:
-        require_durations(trace)
         phases = self._phases(trace)
         operations = trace.to_records()
         if self.json:
@@ -128,8 +132,8 @@ class FitDurations(TraceCommand):
         for problem in trace.problems:
             print_note(str(problem))
         name, what = (
-            (operations[0]["name"], "it")
-            if len(operations) == 1 and not phases
+            (operations[0]["name"] if len(operations) == 1 else trace.about["matched"], "it")
+            if has_one_duration(trace) and not phases
             else ("NAME", "one of them")
         )
         print_blocks(

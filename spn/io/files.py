@@ -22,6 +22,7 @@ from spn.core.files import track
 from spn.core.source import Source
 from spn.io.sources import find, normalise_path, read_bundled_import, read_source, suggest_file
 from spn.lang.distributions import Fitted, Resolver
+from spn.lang.distribution_files import FILE_OPTIONS
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text
 
@@ -143,9 +144,7 @@ class Files(Resolver, Reader):
         from spn.traces import read_rows
         from spn.traces.fitting.clean import outlier_warnings
 
-        columns = read_rows(
-            self._find(file), options.get("mark"), options.get("unit"), self.warnings.append
-        )
+        columns = read_rows(self._find(file), warn=self.warnings.append, **options)
         totals: Any = sum(columns.values())
         self.warnings += outlier_warnings(totals / 1e9)
         self.sample_sizes.extend(len(values) for values in columns.values())
@@ -166,14 +165,15 @@ class Files(Resolver, Reader):
     @_remembered
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         """Read the durations for ``empirical``, in seconds."""
-        from spn.traces import read
-        from spn.traces.fitting import durations
         from spn.traces.fitting.clean import outlier_warnings
+        from spn.traces.fitting.inputs import durations, has_one_duration, read_named
 
-        reading = {k: v for k, v in options.items() if k in ("column", "unit", "pattern")}
-        trace = read(self._find(file), **reading)
-        seconds, label = durations(trace, options.get("name"), options.get("mark"))
-        if "name" not in options and len(trace.operations) > 1 and label != "step":
+        # The other options of fit(…) do not concern the reader.
+        reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["empirical"]}
+        name, mark = reading.pop("name", None), reading.pop("mark", None)
+        trace, name = read_named(self._find(file), name, reading)
+        seconds, label = durations(trace, name, mark)
+        if name is None and label != "step" and not has_one_duration(trace):
             self.warnings.append(f'a step of {file.value} is {label}; choose with name = "…"')
         self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]
         self.sample_sizes.append(len(seconds))

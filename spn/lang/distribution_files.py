@@ -7,11 +7,12 @@ from spn.core.expr.dimensions import Dimension
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.syntax import ast
 
-_READING = ("name", "mark", "column", "unit", "pattern")
+_TABLE = ("unit", "where", "counts", "dates", "decimal", "sheet")
+_READING = ("name", "mark", "column", "pattern", *_TABLE)
 FILE_OPTIONS = {
     "fit": (*_READING, "family", "criterion", "method", "zeros", "censored"),
     "empirical": _READING,
-    "joint": ("mark", "unit"),
+    "joint": ("mark", *_TABLE),
 }
 
 

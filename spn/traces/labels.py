@@ -7,6 +7,7 @@ other word may restrict it to a part of the step, as in ``optimizer step time``.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from enum import Enum, auto
 from functools import lru_cache
 from typing import NamedTuple
@@ -20,6 +21,18 @@ UNITS = {  # nanoseconds
         ("s sec secs second seconds", 10**9),
         ("min mins minutes", 60 * 10**9),
         ("h hours", 3600 * 10**9),
+    )
+    for name in names.split()
+}
+# In a log, these further words are more often something else than the unit of a timer.
+CELL_UNITS = UNITS | {
+    name: scale * UNITS["min"]
+    for names, scale in (
+        ("m minute", 1),
+        ("hr hrs hour", 60),
+        ("d day days", 24 * 60),
+        ("w wk week weeks", 7 * 24 * 60),
+        ("y yr yrs year years", 365 * 24 * 60),  # as in models
     )
     for name in names.split()
 }
@@ -51,6 +64,14 @@ _CAMEL_CASE_UNIT = re.compile(
 )
 # From the least to the most reliable: batches may be accumulated, and W&B counts calls in _step.
 _COUNTERS = ("_step", "batch", "it", "update", "step")
+# From the most to the least reliable. In a training script, num_workers belongs to the data loader.
+_DEVICE = "(gpu|device|rank|process|proc|replica|card|chip|tpu|accelerator)"
+_WORKER_COUNTS = (
+    "world ?size",
+    "workers",
+    rf"(n|nb|no|num|number|total)( of)? ?{_DEVICE}(e?s)?|{_DEVICE}e?s|{_DEVICE} (count|num)",
+    "(n|nb|no|num|number|total)( of)? ?workers?|worker count",
+)
 
 
 class Role(Enum):
@@ -147,3 +168,22 @@ def rank_counter(name: str) -> int:
     kind = name if name == "_step" else counters[0]
     rank = 2 * next(i for i, c in enumerate(_COUNTERS, 1) if kind.startswith(c))
     return rank + 1 if "global" in words else rank
+
+
+def is_index(name: str) -> bool:
+    """Return whether the name of a column is that of a step or row number."""
+    return rank_counter(name) > 0 or name.lower() in ("index", "id", "epoch", "unnamed: 0", "", "#")
+
+
+def find_worker_counts(names: Iterable[str], *, has_loader: bool) -> list[str]:
+    """Return the names that stand for the number of workers, the most reliable first.
+
+    `has_loader` says whether a name such as ``num_workers`` may belong to a data loader.
+    """
+    words = {name: " ".join(split_words(name.lower().replace("#", "num "))) for name in names}
+    return [
+        name
+        for pattern in _WORKER_COUNTS[: len(_WORKER_COUNTS) - has_loader]
+        for name, text in words.items()
+        if re.fullmatch(pattern, text)
+    ]

@@ -29,10 +29,11 @@ OPAQUE_GRAPH = "CUDA graph, counted as computation even if it contains collectiv
 INPUT_GRADIENTS = "gradients with the shape of a layer's input, not counted as parameters"
 DISPATCH_MARKS = "step marks that end before their work, ignored"
 NEGATIVE_DURATION = "negative duration"
-TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "training log"})
+TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "workbook", "DataFrame", "training log"})
 # In these formats, each step is one run of a TensorFlow graph, and nothing between runs is recorded.
 GRAPH_RUN_FORMATS = frozenset({"TensorFlow RunMetadata", "TensorFlow timeline"})
 CENSORING_IGNORED = "censored durations, read as complete"
+CHANGING_RATE = "the arrival rate changes over the day"
 ZERO_DURATION = "duration of 0"
 POOLED_GROUPS = "column whose groups differ but are pooled"
 _SEVERE = (

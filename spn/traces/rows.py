@@ -6,7 +6,7 @@ Joint distributions (:mod:`spn.core.distributions.joint`) sample entire rows of 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import numpy as np
@@ -14,17 +14,18 @@ import numpy as np
 from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.traces.errors import make_meaning_error
-from spn.traces.files import Source, open_sources
-from spn.traces.readers import csv_durations, table_columns
-from spn.traces.readers.csv_rows import Report, Row, is_index, is_number, numbered_rows
-from spn.traces.readers.registry import READERS, read
-from spn.traces.readers.table_meaning import report_groups
-from spn.traces.readers.table_roles import WEIGHT
+from spn.traces.files import open_sources
+from spn.traces.labels import is_index
+from spn.traces.readers.registry import choose_reader, read
 from spn.traces.records import Trace
-from spn.traces.statistics import is_running_total
 from spn.traces.steps import PHASES, members, steps
-
-RANK_COLUMNS = ("rank", "worker", "node")
+from spn.traces.tables.cells import parse_durations
+from spn.traces.tables.checks import check_counts, is_count_column, is_weight, report_groups
+from spn.traces.tables.columns import RATE, Column, find_column, find_scale, has_operation_column
+from spn.traces.tables.notation import Content
+from spn.traces.tables.records import shuffle_counted
+from spn.traces.tables.roles import Sample, names_duration
+from spn.traces.tables.selection import load_columns, select_rows
 
 
 def read_rows(
@@ -32,20 +33,23 @@ def read_rows(
     mark: str | None = None,
     unit: str | None = None,
     warn: Callable[[str], object] = warnings.warn,
+    **options: str,
 ) -> dict[str, Ints]:
     """Read the duration of every operation in every recorded step.
 
     Parameters
     ----------
     path : str or Path
-        A CSV file with one line per step and one column per operation (steps, ranks and rates are
-        ignored), or any trace accepted by :func:`spn.traces.read`, which :func:`rows` aggregates.
+        A table with one row per step and one column per operation (steps, ranks, rates, dates and
+        text are ignored), or any trace accepted by :func:`spn.traces.read`, which :func:`rows` aggregates.
     mark : str, optional
         Operation that starts each step.
     unit : str, optional
         Time unit for column names without one, such as ``forward`` instead of ``forward_ms``.
     warn : callable, optional
         Receives a message for each row that is left out and each doubtful column.
+    **options : str
+        ``where``, ``counts``, ``dates``, ``decimal`` and ``sheet``, as for :func:`spn.traces.read`.
 
     Returns
     -------
@@ -58,28 +62,22 @@ def read_rows(
         If a column has no unit (E0806), a cell is not a finite non-negative number (E0807) or there
         are no rows (E0803). See also :func:`spn.traces.read` and :func:`spn.traces.steps`.
     """
+    if unit is not None:
+        options["unit"] = unit
     source = next(open_sources(path))
-    if csv_durations.recognises(source.head) and not any(
-        r.recognises(source.head) for r in READERS if r.read is not csv_durations.read
-    ):
+    open_sheet = choose_reader(source, options).open_sheet
+    if open_sheet:
 
         def report(what: str, example: str, column: str = "") -> None:
             warn(f"{what}: {example}")
 
-        lines = numbered_rows(source, report)
-        names = next(lines, (0, []))[1]
-        header = table_columns.parse_header(names)
-        if not any(map(is_number, names)) and not table_columns.has_operation_column(header):
+        sample = Sample(select_rows(open_sheet(source, options, report)))
+        if sample.sheet.titles and not has_operation_column(sample.header):
             if mark is not None:
                 message = f"mark has no effect: each line of {source.path} is a step"
                 raise make_error(DataError, "E0804", message, help="leave out mark")
-            body = list(lines)
-            columns = _read_table(source, header, body, unit)
-            _check_labels(header, body, columns, report)
-            for name in (n for n, v in columns.items() if is_running_total((v / 1e9).tolist())):
-                warn(f"column {name} keeps rising like a running total, but is read as durations")
-            return columns
-    return rows(read(path, **({} if unit is None else {"unit": unit})), mark)
+            return _read_table(sample)
+    return rows(read(path, **options), mark)
 
 
 def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
@@ -104,56 +102,54 @@ def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
     return columns | {name: totals[i] for i, name in enumerate(trace.operations) if totals[i].any()}
 
 
-def _check_labels(
-    header: Sequence[table_columns.Column],
-    body: Sequence[Row],
-    columns: Mapping[str, Ints],
-    report: Report,
-) -> None:
-    """Report columns that make the rows unequal: weights, and ranks or groups that differ."""
-    for column in (c for c in header if WEIGHT.fullmatch(c.text)):
-        report("column of counts or weights, ignored", column.text)
-    rank = next((c for c in header if c.text.lower() in RANK_COLUMNS), None)
-    # Beside columns with units, those without are labels such as a batch size.
-    timed = [columns[c.base] for c in header if c.scale and c.base in columns]
-    labels = [c for c in header if c is rank or (timed and c.scale is None)]
-    cells = {c: [table_columns.get_cell(row, c) for _, row in body] for c in labels}
-    report_groups(cells, np.sum(timed or list(columns.values()), axis=0) / 1e9, rank, report)
-
-
-def _read_table(
-    source: Source, header: list[table_columns.Column], body: Sequence[Row], unit: str | None
-) -> dict[str, Ints]:
-    columns = [
-        c
-        for c in header
-        if c.text.lower() not in RANK_COLUMNS
-        and not (is_index(c.text) or table_columns.RATE.search(c.text))
-    ]
+def _read_table(sample: Sample) -> dict[str, Ints]:
+    sheet = sample.sheet
+    check_counts(sample, (), None)
+    name = sheet.options.get("counts", "1")
+    counts = [] if name == "1" else [find_column(sample.header, name, sheet.path)]
+    columns = [c for c in sample.header if c not in counts and _holds_durations(sample, c)]
     if len({c.base for c in columns}) < len(columns):
-        raise make_meaning_error(f"the columns of {source.path} must have distinct names")
+        raise make_meaning_error(f"the columns of {sheet.path} must have distinct names")
+    if not (sheet.sample and columns):
+        help = "a line for each step, a column for each operation"
+        raise make_error(DataError, "E0803", f"{sheet.path} holds no recorded step", help=help)
+    loaded = load_columns(sheet, columns + counts)
     # The unit is meant for the columns without one. If there are none, it must agree.
-    mixed = any(c.scale is None for c in columns)
-    scales = [
-        table_columns.scale_of(
-            c, {} if unit is None or (mixed and c.scale) else {"unit": unit}, source.path
-        )
-        for c in columns
-    ]
-    lines = [
-        [
-            table_columns.nanoseconds(row, c, s, line, source.path)
-            for c, s in zip(columns, scales, strict=True)
-        ]
-        for line, row in body
-    ]
-    if not lines or not columns:
-        raise make_error(
-            DataError,
-            "E0803",
-            f"{source.path} holds no recorded step",
-            help="a line for each step, a column for each operation",
-        )
-    return {
-        c.base: np.array([row[i] for row in lines], dtype=np.int64) for i, c in enumerate(columns)
+    is_mixed = any(c.scale is None for c in columns)
+    durations = {}
+    for column in columns:
+        options = {} if is_mixed and column.scale else sheet.options
+        times = parse_durations(loaded[column], find_scale(column, options, sheet.path))
+        if (times < 0).any():
+            help = "durations must be finite and non-negative"
+            raise loaded[column].make_error(np.argmax(times < 0), "is not a valid duration", help)
+        durations[column] = times
+    _check_columns(sample, durations)
+    order = shuffle_counted(loaded[counts[0]]) if counts else slice(None)
+    return {column.base: times[order] for column, times in durations.items()}
+
+
+def _holds_durations(sample: Sample, column: Column) -> bool:
+    is_label = column == sample.rank or is_index(column.text) or sample.has_timestamps(column)
+    is_text = sample.contents[column] is Content.TEXT and not column.scale
+    is_count = sample.sheet.options.get("counts") == "1" and is_count_column(column)
+    return not (is_label or is_text or is_count or RATE.search(column.text))
+
+
+def _check_columns(sample: Sample, durations: Mapping[Column, Ints]) -> None:
+    """Report columns that make the rows unequal: weights, clocks, and groups that differ."""
+    report = sample.sheet.report
+    for column in sample.header:
+        if is_weight(column):
+            report("column of weights, ignored", column.text)
+        elif column in durations and not names_duration(column) and sample.is_rising(column):
+            report("column that keeps rising like a running total, read as durations", column.base)
+    # Beside columns with units, those without are labels such as a batch size.
+    timed = [times for column, times in durations.items() if column.scale]
+    labels = {
+        c: texts
+        for c, texts in sample.texts.items()
+        if c not in durations or (timed and c.scale is None)
     }
+    seconds = np.sum(timed or list(durations.values()), axis=0) / 1e9
+    report_groups(labels, seconds[: len(sample.sheet.sample)], sample.rank, report)

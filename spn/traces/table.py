@@ -81,16 +81,11 @@ class Table:
         if len(self.flat) >= BLOCK * len(_ROW):
             self.flush()
 
-    def extend(self, label: int, thread: int, durations_ns: Ints, first: int) -> None:
-        """Append records that have only a duration, numbering them from ``first``."""
+    def extend(self, count: int, **columns: Ints | int) -> None:
+        """Append `count` records, with an array or a constant for each field that is known."""
         self.flush()
-        numbers = np.arange(first, first + len(durations_ns))
-        constant = {"label": label, "thread": thread, "start_ns": NO_TIME, "bytes": -1, "group": -1}
-        varying = {"duration_ns": durations_ns, "key": numbers, "entry": numbers}
         for name in _ROW:
-            column = (
-                varying[name] if name in varying else np.full(len(durations_ns), constant[name])
-            )
+            column = np.broadcast_to(columns.get(name, -1), count)
             self.blocks[name].append(column.astype(_NARROW.get(name, np.int64)))
 
     def flush(self) -> None:

@@ -24,13 +24,13 @@ import numpy as np
 
 from spn.core.errors import ModelError
 from spn.core.files import StrPath
-from spn.core.formatting import count
+from spn.core.formatting import count, duration
 from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
-from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
+from spn.sgd.mechanism import Mechanism, Trait, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.configuration import find_pace
 from spn.sgd.model.inputs import Inputs, analyse_job
 from spn.sgd.model.scenario import (
@@ -42,16 +42,17 @@ from spn.sgd.model.scenario import (
     try_plans,
 )
 from spn.sgd.prediction.run_tables import (
-    SAMPLE_COLUMNS,
-    THROUGHPUT_COLUMNS,
-    TIME_COLUMNS,
+    PER_WORKER,
+    SAMPLE_RATES,
+    STEP_TIME,
+    STEPS,
+    WORKER_STEPS,
     Row,
     list_rows,
     make_run_error,
 )
 from spn.sgd.reading.read import analyse_records
 from spn.sgd.reading.sources import Sources, read_run
-from spn.traces.labels import UNITS
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -163,7 +164,7 @@ def read_runs(
             params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
             plan = TrainingPlan(mechanism, _read_workers(where, row), params)
             repeats[plan].append(_read_rate(where, row, plan, inputs))
-            is_ambiguous = inputs.job or row.keys().isdisjoint(SAMPLE_COLUMNS)
+            is_ambiguous = inputs.job or not any(name.startswith(SAMPLE_RATES) for name in row)
             if is_ambiguous and (not isinstance(source, Profile) or source.logged_workers):
                 assumed[plan] = find_changed_passes(plan, inputs)
     if not repeats:
@@ -347,11 +348,7 @@ def _read_number(where: str, row: Row, column: str) -> float:
     except (KeyError, TypeError, ValueError):
         value = math.nan
     if not 0 < value < math.inf:
-        help = "use a decimal point, and write no unit: step_time is in seconds, and step_ms in milliseconds"
-        problem = f"must have a positive number for {column}"
-        raise make_run_error(
-            where, problem, help if column in TIME_COLUMNS else "write it like 1234.5"
-        )
+        raise make_run_error(where, f"must have a positive number for {column.rpartition(':')[2]}")
     return value
 
 
@@ -364,35 +361,47 @@ def _read_workers(where: str, row: Row) -> int:
 
 def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> float:
     """Return the worker steps per second of a run, on which all its columns must agree."""
-    rates = {name: _read_number(where, row, name) for name in THROUGHPUT_COLUMNS if name in row}
-    for name, unit_seconds in TIME_COLUMNS.items():
-        if name in row:
-            rates[name] = plan.workers / (_read_number(where, row, name) * unit_seconds)
-    for name in SAMPLE_COLUMNS:
-        if name not in row:
-            continue
-        if per_step := _count_per_step(name, plan, inputs):
-            rates[name] = _read_number(where, row, name) / per_step
-        elif not rates:
-            help = (
-                "give the samples per device and pass as -p batch=N, and their tokens as -p "
-                "sequence=N"
-            )
-            raise make_run_error(
-                where, f"has {name}, but how many a step processes is unknown", help
-            )
-    if not rates:
+    times = {}
+    rates = {}
+    unknown = ""
+    for column in row:
+        name = column.partition(":")[0]
+        if name == STEP_TIME:
+            times[column] = plan.workers / _read_number(where, row, column)
+        elif name in (STEPS, WORKER_STEPS):
+            rates[column] = _read_number(where, row, column)
+        elif (unit := name.removesuffix(PER_WORKER)) in SAMPLE_RATES:
+            total = _read_number(where, row, column) * (1 if unit == name else plan.workers)
+            if per_step := _count_per_step(unit, plan, inputs):
+                rates[column] = total / per_step
+            else:
+                unknown = unit
+    if STEPS in rates and plan.workers > 1 and Trait.SYNCHRONOUS in plan.mechanism.traits:
+        others = [rate for name, rate in (times | rates).items() if name != STEPS]
+        rates[STEPS] = _choose_reading(where, rates[STEPS], plan.workers, others)
+    if unknown and not (times or rates):
+        help = "give the samples per device and pass as -p batch=N, and their tokens as -p sequence=N"
+        raise make_run_error(where, f"has {unknown}, but how many a step processes is unknown", help)
+    values = [*times.values(), *rates.values()]
+    if not values:
         raise make_run_error(where, "must have a positive number for its step time or throughput")
-    first = next(iter(rates))
-    # A column `unit` must not contradict the name, as "ms" does step_time. UNITS has nanoseconds.
-    if UNITS.get(row.get("unit", "")) not in (None, round(1e9 * TIME_COLUMNS.get(first, 0))):
-        help = "remove that column, and name that of the times step_s or step_ms"
-        raise make_run_error(where, f"has the unit {row['unit']} for {first}", help)
-    if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
-        listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
+    if max(values) > MAX_DISAGREEMENT * min(values):
+        listed = ", ".join(f"{n.rpartition(':')[2]} gives {x:.4g}" for n, x in (times | rates).items())
         help = "keep one column; rates are summed over all workers"
         raise make_run_error(where, f"contradicts itself: {listed} steps/s", help)
-    return rates[first] * (1 if first in TIME_COLUMNS else _count_steps_per_applied(plan, inputs))
+    return values[0] * (1 if times else _count_steps_per_applied(plan, inputs))
+
+
+def _choose_reading(where: str, rate: float, workers: int, others: Sequence[float]) -> float:
+    """Return the steps of all synchronous workers, if another column shows how they were counted."""
+    if others:
+        return min(rate, rate * workers, key=lambda reading: abs(math.log(reading / others[0])))
+    problem = f"may have steps of {duration(1 / rate)} or of {duration(workers / rate)}"
+    help = (
+        f"write it/s if a step of all {workers} workers counts once, as in a progress bar, or "
+        "worker_steps/s if it counts for each of them, as in the output of spn"
+    )
+    raise make_run_error(where, problem, help)
 
 
 def _count_steps_per_applied(plan: TrainingPlan, inputs: Inputs) -> float:

@@ -9,39 +9,60 @@ from __future__ import annotations
 import difflib
 import os
 import re
-from collections.abc import Collection, Iterator, Mapping
-from datetime import timedelta
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+import numpy as np
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.files import StrPath
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.model.terms import expand_suffix
 from spn.traces.files import open_sources
-from spn.traces.readers.csv_rows import numbered_rows
+from spn.traces.labels import SAMPLES, UNITS, Role, find_worker_counts, parse_label, split_words
+from spn.traces.readers.registry import find_reader
+from spn.traces.records import NO_TIME
+from spn.traces.tables import frames, text
+from spn.traces.tables.cells import Series, parse_durations, parse_numbers
+from spn.traces.tables.columns import Column, parse_header
+from spn.traces.tables.notation import DIGITS, MISSING, NUMBER, Content, classify_column
+from spn.traces.tables.selection import load_columns
+from spn.traces.tables.sheet import Sheet
 
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
-TIME_COLUMNS = {
-    "step_time": 1.0,
-    "step_s": 1.0,
-    "step_ms": 1e-3,
-    "step_time_s": 1.0,
-    "step_time_ms": 1e-3,
+# The names of speeds in a row. A rate is that of all workers, unless its name ends with PER_WORKER.
+STEP_TIME = "step_time"  # seconds
+WORKER_STEPS = "worker_steps_per_s"
+STEPS = "steps_per_s"  # A synchronous job's step may be counted once, or for each worker.
+SAMPLE_RATES = ("samples_per_s", "tokens_per_s")
+PER_WORKER = "_per_worker"
+_BAR = "it_per_s"  # the inverse of the step time
+_RATE_NAMES = {
+    WORKER_STEPS: "worker steps?",
+    _BAR: "it|its|iters?|iterations?",
+    STEPS: "steps?|updates|batches",
+    SAMPLE_RATES[0]: f"{SAMPLES}|sample|image|sequences|seqs?",
+    SAMPLE_RATES[1]: "tok(en)?s?",
 }
+_EACH = re.compile(r" ?per (gpu|device|worker|rank|chip|card)\b")
+_PER_STEP = re.compile(r"(?i) ?(/| per )(it|iter|iteration|step|batch)$")
+_UNKNOWN_RATE = re.compile("throughput|speed|rate|value|perf")
+_SPEED_WORDS = re.compile(
+    r"\b(throughput|speed|rate|value|perf|performance|total|global|overall|aggregate|average|avg|mean|"
+    r"train|training|measured|in)\b"
+)
 # Columns that label a run or report another of its results, and so are not settings. They are ignored
 # without a warning. Examples are run_id, p99_ms and an unnamed index, but not gpus_per_host.
 _DESCRIPTIVE = re.compile(
     r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
-SAMPLE_COLUMNS = ("samples_per_s", "tokens_per_s")
-_WORKERS = "workers|gpus|devices|ranks|world_size"
-_SAMPLES = "samples|images|examples|sequences"
 # "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
 _ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
 _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
@@ -49,7 +70,8 @@ _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|devic
 _LISTED = re.compile(r"\d\s*[=:]| on \d")
 # A comma between digits, as in 72,000, does not separate runs.
 _SEPARATOR = re.compile(r"(?<=\D),|, | and ")
-_HELP = "write 8=910ms, 8=35samples/s or 8=72000tokens/s, summed over all 8 workers"
+_HELP = "write 8=910ms or 8=1.1it/s, or the sum of all 8 workers: 8=35samples/s, 8=72000tokens/s"
+_AMOUNT = re.compile(rf"(?P<number>{DIGITS})(?: ?(?P<suffix>[kKM])(?![a-z]))?\s*(?P<unit>.*)")
 
 Row = dict[str, Any]
 
@@ -73,101 +95,243 @@ def list_rows(
 def _parse_runs(listed: str) -> Iterator[tuple[str, Row]]:
     """Yield the runs in a text. One without a unit has that of the run before it."""
     unit = ""
-    for text in map(str.strip, _SEPARATOR.split(listed)):
-        if not (match := _ASSIGNED.fullmatch(text) or _SPOKEN.fullmatch(text)):
-            raise make_run_error(f"the run {text!r}", "cannot be read", _HELP)
+    for run in map(str.strip, _SEPARATOR.split(listed)):
+        if not (match := _ASSIGNED.fullmatch(run) or _SPOKEN.fullmatch(run)):
+            raise make_run_error(f"the run {run!r}", "cannot be read", _HELP)
         row = {name: cell for name, cell in match.groupdict().items() if cell}
         number = re.sub(r"[^\d.]+$", "", row["value"])
         unit = row.pop("value").removeprefix(number) or unit
-        yield f"the run {text!r}", row | _parse_speed(number + unit)
+        yield f"the run {run!r}", row | _parse_speed(number + unit)
 
 
-def _parse_speed(text: str) -> Row:
-    """Convert "910 ms" or "72,000 tokens/s" to a cell in the column of its unit."""
-    plain = re.sub(r"(?<=\d),(?=\d{3}\b|\d{3}\D)", "", text.strip())
-    rate = re.fullmatch(rf"(.+?)\s*((?:tokens|steps|{_SAMPLES})/s)(?:ec)?", plain)
-    if rate:
-        return {_name_column(rate[2]): expand_suffix(rate[1])}
+def _parse_speed(speed: str) -> Row:
+    """Convert "910 ms", "1.1 it/s" or "72,000 tokens/s" to a cell in the column of its unit."""
+    plain = re.sub(r"(?:(?<=[1-9])|(?<=\d0)),(?=\d{3}(?!\d))", "", speed.strip())
+    if (match := _AMOUNT.fullmatch(plain)) and (name := _name_rate(match["unit"])):
+        return _convert_rate(name, expand_suffix(match["number"] + (match["suffix"] or "")))
     try:
-        return {"step_time": parse_quantity(plain, "step_time", "time")}
+        return {STEP_TIME: parse_quantity(_PER_STEP.sub("", plain), STEP_TIME, "time")}
     except SpnError:
-        raise make_run_error(
-            f"the measurement {text!r}", "is neither a time nor a rate", _HELP
-        ) from None
+        problem = "is neither a time nor a rate"
+        raise make_run_error(f"the measurement {speed!r}", problem, _HELP) from None
 
 
-def _name_column(title: str) -> str:
-    """Return the usual name for titles such as ``GPUs`` and ``tokens/s``."""
-    if re.fullmatch(_WORKERS, title, re.IGNORECASE):
-        return "workers"
-    name = re.sub(r"(?:/|_per_)s(?:ec(?:ond)?)?$", "_per_s", title)
-    return re.sub(rf"^(?:{_SAMPLES})_per_s$", "samples_per_s", name)
+def _name_rate(title: str) -> str:
+    """Return the usual name of a rate such as "Throughput (img/s per GPU)", or ""."""
+    words = " ".join(_SPEED_WORDS.sub("", " ".join(split_words(title))).split())
+    words, is_each = _EACH.subn("", words)
+    for name, nouns in _RATE_NAMES.items():
+        # Without "per", step_s is a time. A digit would be a factor.
+        per = "(per )?" if name in SAMPLE_RATES else "per "
+        if re.fullmatch(rf"({nouns}) {per}(s|secs?|second)", words.strip()) and not re.search(r"\d", title):
+            if not is_each:
+                return name
+            return name + PER_WORKER if name in SAMPLE_RATES else _BAR
+    return ""
+
+
+def _convert_rate(name: str, value: Any) -> Row:
+    if name != _BAR:
+        return {name: value}
+    try:
+        return {STEP_TIME: 1 / float(value)}
+    except (ValueError, ZeroDivisionError):
+        return {STEP_TIME: 0}  # which is reported as not positive
 
 
 def _read_table(
     source: StrPath | DataFrame, parameters: Collection[str], warnings: list[str]
 ) -> Iterator[tuple[str, Row]]:
-    """Yield the rows of a CSV file or a DataFrame, with the usual column names and no empty cells."""
-    if isinstance(source, str | os.PathLike):
-        path = os.fspath(source)
-        titles, rows, remarks = _read_rows(path)
-        warnings += remarks
-    else:
-        path = "the table of measured runs"
-        titles, rows = _convert_frame(source)
-    header = [title if _name_column(title) in titles else _name_column(title) for title in titles]
-    names = [*TIME_COLUMNS, *SAMPLE_COLUMNS, *THROUGHPUT_COLUMNS]
-    has_columns = "workers" in header and set(names) & set(header)
-    if not (rows and has_columns) or len(set(header)) < len(header):
-        problem = f"must have rows with distinct columns: workers and one of {', '.join(names)}"
-        help = "a log counts as a run only if it states its size: otherwise write its step time, as in 8=910ms"
-        raise make_run_error(path, problem, help)
-    used = (*parameters, *names, "workers", "mechanism", "tensor", "sequence")
-    unused = [name for name in header if name not in used]
-    warnings += _describe_unused(unused, parameters)
-    # Beside another column, `steps` is the length of the run.
-    ignored = "steps" if set(names[:-1]) & set(header) else ""
-    for line, cells in rows:
-        pairs = zip(header, cells, strict=False)
-        yield (
-            f"line {line} of {path}",
-            {n: cell for n, cell in pairs if cell != "" and n != ignored},
-        )
-
-
-def _convert_frame(frame: DataFrame) -> tuple[list[str], list[tuple[int, list[Any]]]]:
-    """Return the header and the numbered rows. A named index counts as a column."""
-    if not hasattr(frame, "itertuples"):
-        raise TypeError(
-            f"measured must be a text, a path, a mapping or a DataFrame, got {type(frame).__name__}"
-        )
-    if levels := [name for name in frame.index.names if name and name not in frame.columns]:
-        frame = frame.reset_index(levels)
-    header = [str(name) for name in frame.columns]
-    cells = frame.astype(object).where(frame.notna(), "")
-    rows = [list(map(_convert_cell, header, row)) for row in cells.itertuples(index=False)]
-    return header, list(enumerate(rows, start=1))
-
-
-def _convert_cell(column: str, cell: object) -> object:
-    if isinstance(cell, timedelta):
-        return cell.total_seconds() / TIME_COLUMNS.get(column, 1.0)
-    return cell
-
-
-def _read_rows(
-    path: StrPath,
-) -> tuple[list[str], list[tuple[int, list[Any]]], list[str]]:
-    """Return the header, the numbered rows, and warnings about the file."""
-    warnings: list[str] = []
+    """Yield the rows of a file or a DataFrame."""
+    is_file = isinstance(source, str | os.PathLike)
+    path = os.fspath(source) if is_file else "the table of measured runs"
     try:
-        source = next(open_sources(Path(path)))
-        lines = list(numbered_rows(source, lambda *texts: warnings.append(": ".join(texts))))
+        sheet = _open_sheet(source, path, warnings)
+        columns = list(load_columns(sheet, parse_header(sheet.titles)).values())
+        rows = _convert_columns(columns, parameters, warnings, keeps_numbers=not is_file)
     except DataError as error:
         first = error.diagnostics[0]
-        raise make_run_error(path, f"cannot be read: {first.message}", first.help) from None
-    (_, header), *rows = lines or [(0, [])]
-    return header, rows, warnings
+        if first.code == "E0842":
+            raise
+        # A table of runs takes no options.
+        help = "edit the table so that it has one reading" if "--" in first.help else first.help
+        raise make_run_error("the measured runs", f"cannot be read: {first.message}", help) from None
+    for line, row in zip(columns[0].lines, rows, strict=True):
+        yield f"line {line} of {path}", row
+
+
+def _open_sheet(source: StrPath | DataFrame, path: str, warnings: list[str]) -> Sheet:
+    def report(what: str, example: str) -> None:
+        warnings.append(f"{what}: {example}")
+
+    if isinstance(source, str | os.PathLike):
+        file = next(open_sources(Path(path)))
+        reader = find_reader(file.head)
+        return ((reader and reader.open_sheet) or text.open_sheet)(file, {}, report)
+    if not hasattr(source, "columns"):
+        raise TypeError(
+            f"measured must be a text, a path, a mapping or a DataFrame, got {type(source).__name__}"
+        )
+    return frames.open_frame(source, path, {}, report)
+
+
+def _convert_columns(
+    columns: list[Series], parameters: Collection[str], warnings: list[str], keeps_numbers: bool
+) -> list[Row]:
+    """Return the rows, with the usual names of the columns."""
+    workers = _find_workers(columns)
+    rows: list[Row] = [{"workers": n} for n in _split_amounts(workers)[0]]
+    settings = {*parameters, "mechanism", "tensor", "sequence"} - {"workers"}
+    speeds = []
+    unused = []
+    for series in (s for s in columns if s is not workers):
+        name, unit = _name_setting(series.column, settings)
+        if name:
+            cells = _list_settings(series, unit, keeps_numbers)
+            _add_cells(rows, series, [{name: cell} if cell != "" else {} for cell in cells])
+        elif _is_speed(series):
+            speeds.append(series)
+        else:
+            unused.append(series.column)
+    # A median or a running mean need not agree with the step time.
+    speeds = [s for s in speeds if not parse_label(s.column.text).is_mean] or speeds[:1]
+    units = next((s.texts for s in columns if s.column.text.lower() in ("unit", "units")), None)
+    for series in speeds:
+        _add_cells(rows, series, _read_speeds(series, units, is_alone=len(speeds) == 1))
+    if not speeds:
+        raise _make_header_error(columns, "no column for the speed")
+    warnings += _describe_unused([c.text for c in unused if c.text.lower() != "unit"], parameters)
+    return rows
+
+
+def _make_header_error(columns: list[Series], problem: str) -> SpnError:
+    titles = ", ".join(series.column.text for series in columns)
+    help = (
+        "a table of runs needs a column such as workers or GPUs, and one such as step time (ms), it/s, "
+        "samples/s or tokens/s. A log counts as a run only if it states its size: otherwise write its "
+        "step time, as in 8=910ms"
+    )
+    return make_run_error(columns[0].sheet.path, f"has {problem} among: {titles:.200}", help)
+
+
+def _find_workers(columns: list[Series]) -> Series:
+    by_title = {series.column.text: series for series in columns}
+    names = find_worker_counts(by_title, has_loader=False)
+    # A column such as devices may also name their type.
+    names = [n for n in names if all(map(_AMOUNT.fullmatch, by_title[n].texts))] or names
+    if not (names and columns[0].texts) or len(by_title) < len(columns):
+        problem = "no column for the number of workers" if not names else "repeated columns"
+        raise _make_header_error(columns, problem if columns[0].texts else "no rows")
+    workers = by_title["workers" if "workers" in names else names[0]]
+    path, title = workers.sheet.path, workers.column.text
+    for name in names:
+        if title != "workers" and by_title[name].texts != workers.texts:
+            help = "name the column with the number of all devices workers"
+            raise make_run_error(path, f"has different numbers in {title} and {name}", help)
+    for series in columns:
+        if re.fullmatch(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)", series.column.text):
+            if title != "workers" and len(set(series.texts)) > 1 and len(set(workers.texts)) == 1:
+                problem = f"has the same {title} for different {series.column.text}"
+                raise make_run_error(path, problem, "name the column with the number of all devices workers")
+    return workers
+
+
+def _name_setting(column: Column, settings: Collection[str]) -> tuple[str, str]:
+    """Return the parameter that a heading such as "Bandwidth (Gbit/s)" names, and its unit."""
+    if column.text in settings:
+        return column.text, ""
+    title, _, unit = re.sub(r"\s*[\[(](.+)[\])]$", r"\n\1", column.text).partition("\n")
+    name = "_".join(title.lower().split())
+    # The time of a whole step is a measurement, also for a model with a parameter `step`.
+    return (name, unit) if name in settings and name != "step" else ("", "")
+
+
+def _list_settings(series: Series, unit: str, keeps_numbers: bool) -> list[Any]:
+    texts = ["" if cell in MISSING - {"None"} else cell for cell in series.texts]
+    if not all(cell == "" or NUMBER.fullmatch(cell) for cell in texts):
+        return [cell.lower() if cell.lower() in ("true", "false") else cell for cell in texts]
+    numbers = ["" if np.isnan(x) else int(x) if x % 1 == 0 else x for x in parse_numbers(series).tolist()]
+    if keeps_numbers and not unit:
+        return numbers
+    return [f"{number} {unit}".strip() if number != "" else "" for number in numbers]
+
+
+def _add_cells(rows: list[Row], series: Series, additions: list[Row]) -> None:
+    """Add a column. A name that a row already has is kept apart, since the two must agree."""
+    for row, cells in zip(rows, additions, strict=True):
+        for name, cell in cells.items():
+            row[f"{name}:{series.column.text}" if name in row else name] = cell
+
+
+def _is_step_time(title: str) -> bool:
+    """Check for a time that mentions steps. Any other may be the length of the run."""
+    label = parse_label(title)
+    return label.role is Role.TIME and label.is_per_step and label.is_whole
+
+
+def _is_speed(series: Series) -> bool:
+    title = series.column.text
+    words = " ".join(split_words(title))
+    if _name_rate(title) or _is_step_time(title):
+        return True
+    if parse_label(f"{title} time").is_per_step and _is_step_time(f"{title} time"):
+        return classify_column(series.texts) is Content.DURATION
+    has_rates = any(_PER_STEP.search(cell) or _name_rate(cell.lstrip("0123456789.,")) for cell in series.texts)
+    return has_rates or (bool(_UNKNOWN_RATE.search(words)) and not _SPEED_WORDS.sub("", words).strip())
+
+
+def _split_amounts(series: Series) -> tuple[list[float], list[str]]:
+    """Return the number and the unit of each cell, with NaN for a missing one."""
+    matches = [_AMOUNT.fullmatch(cell) for cell in series.texts]
+    texts = [m["number"] if m else cell for m, cell in zip(matches, series.texts, strict=True)]
+    numbers = parse_numbers(replace(series, texts=texts))
+    factors = [{"K": 1e3, "M": 1e6}.get((m["suffix"] or "").upper(), 1) if m else 1 for m in matches]
+    return (numbers * factors).tolist(), [m["unit"] if m else "" for m in matches]
+
+
+def _read_speeds(series: Series, units: Sequence[str] | None, *, is_alone: bool) -> list[Row]:
+    """Convert a column of speeds. The unit is that of the cell, the heading or the column `unit`."""
+    title = series.column.text
+    cells = [_PER_STEP.sub("", cell) for cell in series.texts]
+    if _is_step_time(title) or classify_column(cells) is Content.DURATION:
+        if not any(_name_rate(cell.lstrip("0123456789.,")) for cell in cells):
+            return _read_times(replace(series, texts=cells), units)
+    rows: list[Row] = []
+    for k, (number, unit) in enumerate(zip(*_split_amounts(series), strict=True)):
+        name = _name_rate(unit) if unit else _name_rate(title) or _name_rate(units[k] if units else "")
+        if name in SAMPLE_RATES and _EACH.search(" ".join(split_words(title))):
+            name += PER_WORKER
+        if np.isnan(number) or not (name or unit or is_alone):
+            rows.append({})
+        elif name:
+            rows.append(_convert_rate(name, number))
+        elif unit:  # A progress bar changes from it/s to s/it.
+            rows.append(_parse_speed(series.texts[k]))
+        else:
+            help = (
+                "name the column samples/s or tokens/s for the sum of all workers, samples/s per GPU "
+                "for one of them, or it/s for the rate of a progress bar"
+            )
+            raise make_run_error(f"the column {title!r} of {series.sheet.path}", "names no unit", help)
+    return rows
+
+
+def _read_times(series: Series, units: Sequence[str] | None) -> list[Row]:
+    column = series.column
+    unit = parse_label(column.text).unit
+    is_bare = split_words(column.text) == ["step", "time"]
+    scale = column.scale or UNITS.get(unit) or (UNITS["s"] if is_bare else None)
+    for line, cell in zip(series.lines, units or (), strict=False):
+        if UNITS.get(cell) not in (None, scale):
+            help = "remove that column, and name that of the times step_s or step_ms"
+            problem = f"has the unit {cell} for {column.text}"
+            raise make_run_error(f"line {line} of {series.sheet.path}", problem, help)
+    if scale and classify_column(series.texts) is Content.NUMBER:
+        with suppress(DataError):  # unless a later cell has a unit
+            seconds = parse_numbers(series) * (scale / 1e9)
+            return [{} if np.isnan(x) else {STEP_TIME: x} for x in seconds.tolist()]
+    times = parse_durations(series, scale).tolist()
+    return [{} if time == NO_TIME else {STEP_TIME: time / 1e9} for time in times]
 
 
 def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:

@@ -29,11 +29,12 @@ from spn.traces.files import open_sources
 from spn.traces.readers.folders import list_files
 from spn.traces.readers.registry import LOG, find_reader, read_each
 from spn.traces.records import Trace
+from spn.traces.tables.sheet import TABLE_OPTIONS
 
 JobSource = StrPath | Trace | Profile
 JobSources = JobSource | Iterable[JobSource]
 
-PARSER_OPTIONS = ("column", "unit", "pattern")
+PARSER_OPTIONS = (*TABLE_OPTIONS, "pattern")
 
 
 @immutable(kw_only=True, eq=False)
@@ -128,7 +129,7 @@ def read_run(path: Path) -> Records | None:
             return None
         with suppress(DataError):
             reader = find_reader(next(open_sources(path)).head)
-        if reader and reader is not LOG and "column" in reader.options:
+        if reader and reader.open_sheet:
             return None
     try:
         records = read_records([path], {})

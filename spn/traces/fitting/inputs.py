@@ -3,23 +3,36 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import field
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error, suggest
+from spn.core.files import FileVersion, read_version, track
 from spn.core.immutable import immutable
+from spn.traces.files import Options
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.readers.registry import read
-from spn.traces.readers.table_columns import parse_column
 from spn.traces.records import ENTRIES_PER_PART, ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
+from spn.traces.table import Table
 from spn.traces.table_steps import format_sum, read_table_steps
+from spn.traces.tables.checks import is_count_column
+from spn.traces.tables.columns import find_scale, match_columns, parse_column, parse_header
+from spn.traces.tables.frames import open_frame
+from spn.traces.tables.records import build_trace
+from spn.traces.tables.roles import names_instant
 
 # Seconds. A phase accumulates the nanosecond rounding of several records.
 RESOLUTION = 4e-9
+_FRAME = "the DataFrame"
+_MAX_OPERATIONS = 10  # More names, each with a row or two, label the rows.
 
 
 @immutable()
@@ -30,23 +43,62 @@ class Selection:
     source: str = ""
     resolution: float = 0.0
     warnings: tuple[str, ...] = ()
+    censored: Flags | None = None
+    hourly_rates: Mapping[int, float] = field(default_factory=dict)
 
 
-def select_durations(data: Any, name: str | None) -> Selection:
+def select_durations(data: Any, name: str | None, mark: str | None, options: Options) -> Selection:
     """Return the durations that the arguments of :func:`spn.fit` stand for."""
     if isinstance(data, str | os.PathLike):
-        data = read(Path(data))
-    if isinstance(data, Trace):
-        values, label = durations(data, name)
-        problems = tuple(data.warnings(ignore=[ZERO_DURATION]))
-        return Selection(values, f"{label} in {Path(data.origin.path).name}", RESOLUTION, problems)
-    if hasattr(data, "columns"):
-        return _select_column(data, name)
-    if name is not None:
-        message = f"name selects from a trace or a DataFrame, got {type(data).__name__}"
+        trace, name = read_named(Path(data), name, options)
+        return _select_records(trace, name, mark)
+    if mark is None and hasattr(data, "columns") and not isinstance(data, Trace):
+        return _select_from_frame(data, name, options)
+    if mark is None and hasattr(data, "to_frame") and data.dtype.kind == "M":
+        return _select_from_frame(data.to_frame(data.name or "arrivals"), name, options)
+    unused = [*options]
+    if not isinstance(data, Trace):
+        unused += [keyword for keyword, value in (("name", name), ("mark", mark)) if value]
+    if unused:
+        message = f"{unused[0]} selects from a file or a DataFrame, got {type(data).__name__}"
         raise make_error(DataError, "E0811", message, help="leave it out")
+    if isinstance(data, Trace):
+        return _select_records(data, name, mark)
     _check_series_name(data)
     return Selection(data)
+
+
+def read_named(path: Path, name: str | None, options: Options) -> tuple[Trace, str | None]:
+    """Read a file, and return it with the operation to select. The name may be that of a column."""
+    track(path)
+    version = read_version(path)
+    try:
+        trace = _read(path, version, tuple(sorted(options.items())))
+    except DataError as error:
+        if name and "column" not in options and error.diagnostics[0].code == "E0806":
+            with suppress(DataError):
+                return _read(path, version, (*sorted(options.items()), ("column", name))), None
+        raise
+    return trace, name
+
+
+@lru_cache(maxsize=4)
+def _read(path: Path, version: FileVersion, options: tuple[tuple[str, str], ...]) -> Trace:
+    return read(path, **dict(options))
+
+
+def _select_records(trace: Trace, name: str | None, mark: str | None) -> Selection:
+    values, label, entries = _find_durations(trace, name, mark)
+    censored = trace.about.get("censored")
+    if censored is not None:
+        if entries is None or len(trace.parts) > 1:
+            message = f"the censored rows of {trace.path} cannot be matched with {label}"
+            raise make_error(DataError, "E0813", message, help="fit one operation of one table")
+        censored = censored[entries]
+    source = label if trace.path == _FRAME else f"{label} in {Path(trace.origin.path).name}"
+    problems = tuple(trace.warnings(ignore=[ZERO_DURATION]))
+    rates = trace.about.get("hourly_rates", {})
+    return Selection(values, source, RESOLUTION, problems, censored, rates)
 
 
 def _check_series_name(data: Any) -> None:
@@ -64,23 +116,30 @@ def _check_series_name(data: Any) -> None:
         raise make_error(DataError, "E0811", message, help=help)
 
 
-def _select_column(frame: Any, name: str | None) -> Selection:
-    """Convert a column to seconds. As in a file, its heading may give another unit."""
-    headings = {str(heading): heading for heading in frame.columns}
-    if name is None:
-        if len(headings) != 1:
-            message = f"the DataFrame has {len(headings)} columns: {', '.join(headings)}"
-            raise make_error(DataError, "E0804", message, help="choose one with name=")
-        (name,) = headings
-    if name not in headings:
-        message = f"the DataFrame has no column {name!r}"
-        raise make_error(DataError, "E0804", message, help=suggest(str(name), headings))
-    column = np.asarray(frame[headings[name]])
-    values = validate_durations(column)
-    nanoseconds_per_unit = parse_column(0, name).scale
-    if nanoseconds_per_unit and column.dtype.kind != "m":
-        values = values * nanoseconds_per_unit / 1e9
-    return Selection(values, name)
+def _select_from_frame(frame: Any, name: str | None, options: Options) -> Selection:
+    """Read a DataFrame like a file, except that `name` is a column and numbers are seconds."""
+    header = parse_header([str(title) for title in frame.columns])
+    if name is not None and "column" not in options:
+        if not match_columns(header, name):
+            help = suggest(str(name), [column.text for column in header])
+            raise make_error(DataError, "E0804", f"{_FRAME} has no column {name!r}", help=help)
+        options, name = {**options, "column": name}, None
+    named = match_columns(header, options["column"]) if "column" in options else header
+    if len(named) == 1:
+        (column,) = named
+        values = np.asarray(frame[frame.columns[column.index]])
+        scale = find_scale(column, options, _FRAME)
+        # Such a column needs no interpretation, and keeps its precision.
+        is_plain = values.dtype.kind in "iufm" and not np.isnan(values).any()
+        has_doubt = names_instant(column) or any(map(is_count_column, header))
+        if is_plain and not (has_doubt or name or options.keys() - {"column", "unit"}):
+            factor = scale / 1e9 if scale and values.dtype.kind != "m" else 1
+            return Selection(validate_durations(values) * factor, column.text)
+        if scale is None and values.dtype.kind in "iuf":
+            options = {**options, "unit": "s"}
+    table = Table()
+    trace = build_trace(open_frame(frame, _FRAME, options, table.problem), table, "DataFrame", str)
+    return _select_records(trace, name, None)
 
 
 def require_durations(trace: Trace) -> None:
@@ -94,32 +153,40 @@ def require_durations(trace: Trace) -> None:
 def durations(trace: Trace, name: str | None = None, mark: str | None = None) -> tuple[Floats, str]:
     """Return the durations of an operation or phase in seconds, and a label for them.
 
-    Values are in recorded order and include zeros. See :func:`fit_file` for ``name`` and ``mark``.
+    Values are in recorded order and include zeros. See :func:`spn.fit` for ``name`` and ``mark``.
     """
+    return _find_durations(trace, name, mark)[:2]
+
+
+def _find_durations(
+    trace: Trace, name: str | None, mark: str | None
+) -> tuple[Floats, str, Ints | None]:
+    """Return the durations, their label, and their entries if each is a single record."""
     require_durations(trace)
-    is_sum = name is None or (name == "step" and name not in trace.operations)
-    if (
-        is_sum
-        and mark is None
-        and len(trace.operations) > 1
-        and (table := read_table_steps(trace, 0))
-    ):
+    operations = trace.operations
+    is_sum = name is None or (name == "step" and name not in operations)
+    if is_sum and mark is None and len(operations) > 1 and (table := read_table_steps(trace, 0)):
         times = np.concatenate([run.compute + run.update for run in table.runs])
-        return times / 1e9, format_sum(table.operations)
+        return times / 1e9, format_sum(table.operations), None
+    column = trace.about.get("matched", "")
     if name is None:
-        name = trace.operations[0] if len(trace.operations) == 1 else "step"
-    chosen = trace.select(name)
-    if chosen.any():
+        is_whole = len(operations) == 1 or (mark is None and has_one_duration(trace))
+    else:
+        is_whole = name not in operations and bool(match_columns(parse_header([column]), name))
+    if is_whole or trace.select(name or "step").any():
+        label = (operations[0] if len(operations) == 1 else column) if is_whole else name or "step"
         if mark is not None:
-            raise make_error(
-                DataError,
-                "E0804",
-                f"mark has no effect: {name} is an operation, not a phase of a step",
-                help="leave out mark",
-            )
+            message = f"mark has no effect: {label} is an operation, not a phase of a step"
+            raise make_error(DataError, "E0804", message, help="leave out mark")
+        is_pooled = is_whole and len(operations) > 1
+        chosen = trace.duration_ns > 0 if is_pooled else trace.select(label)
         positions = trace.part[chosen].astype(np.int64) * ENTRIES_PER_PART + trace.entry[chosen]
-        zeros = np.searchsorted(np.sort(positions), trace.zeros.get(name, []))
-        return np.insert(trace.duration_ns[chosen] / 1e9, zeros, 0.0), name
+        zeros = [z for own, z in trace.zeros.items() if is_pooled or own == label]
+        entries = np.sort(np.concatenate([positions[:0], *zeros]))
+        places = np.searchsorted(np.sort(positions), entries)
+        values = np.insert(trace.duration_ns[chosen] / 1e9, places, 0.0)
+        return values, label, np.insert(positions, places, entries)
+    name = name or "step"
     if name not in PHASES:
         raise unknown_operation(trace, name)
     complete_steps = steps(trace, mark)
@@ -131,7 +198,20 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
             f"no step of {trace.path} holds any {name}",
             help=repr(complete_steps),
         )
-    return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step"
+    return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step", None
+
+
+def has_one_duration(trace: Trace) -> bool:
+    """Return whether there is one operation, or the names in a table only label its rows.
+
+    They do if the user has named the column of durations, or if most names have a single row, as
+    those of customers do.
+    """
+    count = len(trace.operations)
+    if count == 1:
+        return True
+    are_labels = trace.about.get("is_named") or (count > _MAX_OPERATIONS and 2 * count > len(trace))
+    return bool(are_labels) and not len(trace.mark_number) and not read_table_steps(trace, 0)
 
 
 def _problems(trace: Trace) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, field
 from typing import Any
 
 from spn.core.display import ResultBlock, Tabular
@@ -14,6 +14,7 @@ from spn.core.formatting import count, number, percent, quantity, shorten
 from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.table import Align, Column, Table
+from spn.traces.arrivals import write_schedule
 from spn.traces.fitting.independence import Independence
 
 SHORT_DIGITS = 4
@@ -85,6 +86,9 @@ class Fit(Tabular):
         File and operation that supplied the sample.
     matches_mean : bool
         Whether the estimate was rescaled to the sample mean.
+    hourly_rates : mapping of int to float
+        Arrivals per hour for each hour of the day, if the durations are the times between
+        timestamps whose rate changes significantly over the day. Otherwise it is empty.
     """
 
     distribution: Distribution
@@ -112,6 +116,7 @@ class Fit(Tabular):
     censored: int = 0
     method: str = "likelihood"
     matches_mean: bool = False
+    hourly_rates: Mapping[int, float] = field(default_factory=dict)
 
     def describe(self) -> str:
         """Summarise the distribution and its sample in one line."""
@@ -122,6 +127,10 @@ class Fit(Tabular):
     def literal(self) -> str:
         """Return full-precision model text, such as ``lognormal(mean=0.18 s, cv=0.08)``."""
         return self.distribution.literal("s")
+
+    def schedule(self) -> str:
+        """Return model text for arrivals at the ``hourly_rates``, or "" if there are none."""
+        return "\n".join(write_schedule(self.hourly_rates)) if self.hourly_rates else ""
 
     def to_dict(self) -> dict[str, Any]:
         """Return JSON-compatible data, with non-finite numbers as "nan", "inf" and "-inf"."""
@@ -146,6 +155,7 @@ class Fit(Tabular):
             "reason": self.reason,
             "alternatives": [_row(a) for a in self.alternatives],
             "warnings": list(self.warnings),
+            "hourly_rates": {str(hour): rate for hour, rate in self.hourly_rates.items()},
             "source": self.source,
             "seed": self.seed,
         }
@@ -228,6 +238,8 @@ class Fit(Tabular):
         elif not math.isnan(self.ks):
             yield f"The Kolmogorov-Smirnov distance from the data is {number(self.ks, 2)}."
         yield from (f"warning: {warning}" for warning in self.warnings)
+        if self.hourly_rates:
+            yield "\n".join(("", "These lines of a model give the observed rates:", "", self.schedule()))
 
     def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks with all families."""

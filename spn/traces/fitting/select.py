@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 from collections.abc import Sequence
@@ -22,6 +23,7 @@ from spn.core.errors import DataError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import exact
 from spn.core.files import StrPath
 from spn.core.formatting import count
+from spn.core.keywords import check_keywords
 from spn.core.immutable import immutable
 from spn.traces.fitting.censored import (
     CENSORED,
@@ -61,6 +63,7 @@ from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
 from spn.traces.fitting.result import REQUESTED, Alternative, Fit
 from spn.traces.fitting.smooth import smooth
 from spn.traces.records import Trace
+from spn.traces.tables.sheet import TABLE_OPTIONS
 
 ALIASES = {
     "deterministic": "det",
@@ -138,14 +141,16 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     criterion: str = "aicc",
     *,
     name: str | None = None,
+    mark: str | None = None,
     method: str = "likelihood",
     zeros: str = "mass",
-    censored: Censoring = None,
+    censored: Censoring | str = None,
     every: bool = False,
     seed: int = 0,
     samples: int = SAMPLES,
     resolution: float = 0.0,
     source: str = "",
+    **reading: str,
 ) -> Fit:
     """Fit a distribution to durations.
 
@@ -154,7 +159,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     durations : array_like of shape (n,), DataFrame, Trace or path
         Non-negative durations in recorded order, as seconds or as time differences of Python,
         NumPy or pandas. Masked values are left out. In a DataFrame, as in a file, a heading such
-        as ``duration_ms`` gives another unit. The name of a Series does not.
+        as ``duration_ms`` gives another unit. The name of a Series does not. Timestamps give the
+        times between arrivals.
     family : str, optional
         "auto"; exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
         hyperexp (two branches), hyper_erlang, mix_lognormal;
@@ -166,13 +172,16 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     name : str, optional
         The column of a DataFrame with several, or the operation or phase of a trace, such as
         "compute". For a trace, the default is its only operation or else the whole step.
+    mark : str, optional
+        Operation that starts each step, for traces without step marks.
     method : {"likelihood", "moments"}, optional
         Estimation method. "moments" requires an explicit family.
     zeros : {"mass", "drop", "error"}, optional
         Model zeros as a point mass, drop them with a warning, or raise an error.
-    censored : array_like of bool, shape (n,), optional
-        Marks right-censored durations. Only exp, erlang, gamma, lognormal, weibull and hyperexp
-        support censoring. The KS distance then uses the Kaplan-Meier estimate and has no p-value.
+    censored : array_like of bool of shape (n,) or str, optional
+        Marks right-censored durations, or names the column of a table that does. Only exp, erlang,
+        gamma, lognormal, weibull and hyperexp support censoring.
+        The KS distance then uses the Kaplan-Meier estimate and has no p-value.
     every : bool, optional
         Compute p-values and the cross-validated log-likelihood for every candidate.
     seed : int, optional
@@ -184,6 +193,9 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         The sample counts as constant if its range is within this many seconds or 1e-9 of its mean.
     source : str, optional
         Description of the data for reports.
+    **reading : str
+        How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``counts``, ``dates``,
+        ``decimal``, ``sheet`` and ``pattern``, as for :func:`spn.read_trace`.
 
     Returns
     -------
@@ -218,10 +230,14 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     >>> round(result.distribution.mean(), 3)
     0.3
     """
+    check_keywords(reading, {*inspect.signature(fit).parameters, *TABLE_OPTIONS, "pattern"} - {"reading"}, "fit")
+    if isinstance(censored, str):
+        reading["censored"], censored = censored, None
     if censored is not None and isinstance(durations, Trace | str | os.PathLike):
         message = "censored cannot be matched with a trace, whose records are sorted by time"
-        raise make_error(DataError, "E0811", message, help="pass an array or a DataFrame")
-    selected = select_durations(durations, name)
+        help = "name the column of a table, or pass an array or a DataFrame"
+        raise make_error(DataError, "E0811", message, help=help)
+    selected = select_durations(durations, name, mark, reading)
     options = _FitOptions(
         kind=_family(family),
         criterion=_validate_choice("criterion", criterion, CRITERIA),
@@ -233,7 +249,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         source=source or selected.source,
     )
     _check_options(options, family)
-    return _fit_selected(selected, censored, zeros, options)
+    result = _fit_selected(selected, selected.censored if censored is None else censored, zeros, options)
+    return replace(result, hourly_rates=selected.hourly_rates)
 
 
 def _check_options(options: _FitOptions, family: str) -> None:

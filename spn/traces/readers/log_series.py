@@ -14,7 +14,7 @@ from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number
-from spn.traces.readers.table_columns import MAX_TIME_NS
+from spn.traces.tables.columns import MAX_TIME_NS
 from spn.traces.readers.timestamps import (
     CLOCK_WINS,
     CONTRADICTED,

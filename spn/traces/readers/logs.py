@@ -29,9 +29,9 @@ from spn.traces.readers.log_formats import (
 from spn.traces.readers.log_parts import PartLine, find_breakdown, read_parts
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.log_sizes import describe_run
-from spn.traces.readers.table_columns import parse_unit
-from spn.traces.readers.table_meaning import EXAMINED_ROWS
-from spn.traces.readers.table_roles import find_work_rates
+from spn.traces.tables.columns import parse_unit
+from spn.traces.tables.sheet import EXAMINED_ROWS
+from spn.traces.tables.roles import find_work_rates
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 

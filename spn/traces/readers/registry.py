@@ -10,20 +10,24 @@ from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.errors import make_content_error, make_meaning_error
-from spn.traces.files import Options, Source, open_sources
+from spn.traces.files import Options, Source, digest_of, is_workbook, open_sources
 from spn.traces.readers import (
-    csv_durations,
     execution_graphs,
     jsontable,
     jsontrace,
     logs,
     nsight,
-    parquet,
     stepstats,
     xplane,
 )
 from spn.traces.readers.folders import list_files
 from spn.traces.records import Trace
+from spn.traces.table import Table
+from spn.traces.tables import frames, text, workbook
+from spn.traces.tables.records import build_trace
+from spn.traces.tables.sheet import TABLE_OPTIONS, Report, Sheet
+
+SheetOpener = Callable[[Source, Options, Report], Sheet]
 
 
 @immutable(kw_only=True)
@@ -34,6 +38,28 @@ class Reader:
     recognises: Callable[[bytes], bool]
     read: Callable[[Source, Options], Trace | list[Trace]]
     options: frozenset[str] = frozenset()
+    open_sheet: SheetOpener | None = None  # for tables
+
+
+def _make_table_reader(
+    name: str, format_: str, recognises: Callable[[bytes], bool], open_sheet: SheetOpener
+) -> Reader:
+    def read_table(source: Source, options: Options) -> Trace:
+        def find_digest() -> str:
+            is_read_by_path = format_ == "Parquet" and source.uncompressed_path
+            return digest_of(Path(source.path)).hexdigest() if is_read_by_path else source.sha256
+
+        table = Table()
+        return build_trace(open_sheet(source, options, table.problem), table, format_, find_digest)
+
+    options = {*TABLE_OPTIONS, "censored"} - (set() if format_ == "workbook" else {"sheet"})
+    return Reader(
+        name=name,
+        recognises=recognises,
+        read=read_table,
+        options=frozenset(options),
+        open_sheet=open_sheet,
+    )
 
 
 LOG = Reader(
@@ -42,32 +68,17 @@ LOG = Reader(
     read=logs.read,
     options=frozenset({"column", "pattern", "unit"}),
 )
-_TABLE_OPTIONS = frozenset({"column", "unit"})
 READERS: tuple[Reader, ...] = (
-    Reader(
-        name="JSON table",
-        recognises=jsontable.recognises,
-        read=jsontable.read,
-        options=_TABLE_OPTIONS,
-    ),
+    _make_table_reader("JSON table", "JSON", jsontable.recognises, jsontable.open_sheet),
     Reader(name="trace in JSON", recognises=jsontrace.recognises, read=jsontrace.read),
     Reader(name="Nsight Systems database", recognises=nsight.recognises, read=nsight.read),
-    Reader(
-        name="Parquet of durations",
-        recognises=parquet.recognises,
-        read=parquet.read,
-        options=_TABLE_OPTIONS,
-    ),
+    _make_table_reader("Parquet table", "Parquet", frames.is_parquet, frames.open_parquet),
+    _make_table_reader("workbook", "workbook", is_workbook, workbook.open_sheet),
     Reader(name="TensorFlow RunMetadata", recognises=stepstats.recognises, read=stepstats.read),
     Reader(name="TensorFlow XSpace", recognises=xplane.recognises, read=xplane.read),
     Reader(name="Chakra trace", recognises=execution_graphs.recognises, read=execution_graphs.read),
     LOG,
-    Reader(
-        name="CSV of durations",
-        recognises=csv_durations.recognises,
-        read=csv_durations.read,
-        options=_TABLE_OPTIONS,
-    ),
+    _make_table_reader("CSV table", "CSV", text.recognises, text.open_sheet),
 )
 
 
@@ -87,8 +98,11 @@ def read(
         (since the start), ``{unit}``, ``{rate}`` (steps/s),
         ``{samples}`` (samples/s) and ``{step}``, as in ``"step {step} took {time}{unit}"``.
     **options : str
-        ``column`` names the duration column of a table, or the timer of a log. ``unit`` (ns, us,
-        ms, s, min or h) is that of durations for which a table or log states none.
+        ``column`` names the timer of a log, or the column of a table. For a table, it may also be
+        a difference such as ``"Closed - Opened"``, or ``"diff(elapsed_s)"`` for the differences
+        between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
+        Tables also take ``where`` (a condition such as ``"Agent=A1"``), ``counts`` (a column of
+        frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` ("." or ",") and ``sheet``.
 
     Returns
     -------
@@ -152,14 +166,19 @@ def sound(trace: Trace) -> Trace:
     return trace
 
 
-def _read(source: Source, options: Options) -> list[Trace]:
+def choose_reader(source: Source, options: Options) -> Reader:
+    """Return the reader of a file. Raise DataError if there is none, or it lacks an option."""
     reader = LOG if "pattern" in options else find_reader(source.head)
     if reader is None and b"\0" in source.head[:4096]:
         help = f"supported formats: {', '.join(r.name for r in READERS)}"
         raise make_content_error(f"{source.path} is a binary file of an unknown kind", help=help)
     reader = reader or LOG  # the first step may follow a long preamble
     _check_options(reader, options, source.path)
-    traces = reader.read(source, options)
+    return reader
+
+
+def _read(source: Source, options: Options) -> list[Trace]:
+    traces = choose_reader(source, options).read(source, options)
     return traces if isinstance(traces, list) else [traces]
 
 

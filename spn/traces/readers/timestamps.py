@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
-from spn.traces.readers.csv_rows import Report
+from spn.traces.tables.sheet import Report
 from spn.traces.statistics import CLOCK_TOLERANCE
 
 MIN_SPAN = 10  # seconds, over which timestamps in whole seconds are accurate to 10 %

@@ -11,7 +11,7 @@ import pytest
 
 from spn.core.errors import DataError
 from spn.traces import Trace, read
-from spn.traces.readers.csv_durations import recognises
+from spn.traces.tables.text import recognises
 
 
 def table(folder: Path, text: str) -> Path:
@@ -170,7 +170,6 @@ def test_many_rows_are_read_as_exactly_as_one(
     """By blocks where a file holds durations alone, row by row where it has another column: halves
     of a nanosecond, which doubles do not hold, go to the even one, and what is odd is counted.
     """
-    monkeypatch.setattr("spn.traces.readers.csv_durations.BLOCK", 100)
     draw = random.Random(1)
     texts = [f"{draw.expovariate(1):.{draw.choice((1, 9, 10, 18))}f}" for _ in range(1_000)]
     texts += [

@@ -1,0 +1,89 @@
+"""The arrival rate by hour of the day, and the test of whether it changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+import numpy as np
+
+from spn.core.arrays import Floats, Ints
+from spn.core.formatting import number
+from spn.traces.labels import UNITS
+
+HOUR = UNITS["h"]
+SIGNIFICANCE = 0.001
+MIN_VARIATION = 0.05  # coefficient of variation of the hourly rates, below which queues hardly differ
+MIN_PER_DAY = 10  # At this mean, a day without arrivals has a probability of 5e-5, so it was closed.
+MIN_EXPECTED = 2  # arrivals in each hour of the day, for the chi-squared approximation
+_PER_LINE = 12
+
+
+def find_hourly_rates(arrivals: Ints) -> dict[int, float]:
+    """Return the arrivals per hour for each observed hour of the day, if they differ significantly.
+
+    `arrivals` holds sorted local times in nanoseconds since a midnight. Otherwise, the result is
+    empty. Days without arrivals are left out, unless they can be so by chance.
+
+    Pearson's statistic is divided by the squared coefficient of variation of the gaps, measured in
+    expected arrivals. That is the variance of a renewal process's counts relative to a Poisson
+    process, so bursts alone raise no alarm.
+    """
+    if len(arrivals) < 2 or not (arrivals % (24 * HOUR)).any():
+        return {}  # Dates without a time of day show nothing.
+    day, hour = np.divmod(arrivals // HOUR, 24)
+    days = np.unique(day)
+    if len(arrivals) < MIN_PER_DAY * (day[-1] - day[0] + 1):
+        days = np.arange(day[0], day[-1] + 1)
+    within = arrivals % HOUR / HOUR
+    exposure = np.full(24, float(len(days)))
+    exposure -= np.clip(hour[0] + within[0] - np.arange(24), 0, 1)
+    exposure -= np.clip(np.arange(24) + 1 - hour[-1] - within[-1], 0, 1)
+    counts = np.bincount(hour[1:], minlength=24)
+    observed = exposure >= 0.25  # The rate in a few minutes is mostly noise.
+    if observed.sum() < 2 or counts.sum() < MIN_EXPECTED * observed.sum():
+        return {}
+    rates = counts / np.maximum(exposure, 1e-9)
+    expected = exposure[observed] * counts[observed].sum() / exposure[observed].sum()
+    statistic = float(((counts[observed] - expected) ** 2 / expected).sum())
+    clock = np.searchsorted(days, day) * rates.sum() + (np.cumsum(rates) - rates)[hour]
+    dispersion = _measure_dispersion(np.diff(clock + rates[hour] * within))
+    freedom = observed.sum() - 1
+    if statistic - freedom * dispersion < MIN_VARIATION**2 * counts.sum():
+        return {}
+    from scipy.special import chdtrc
+
+    if chdtrc(freedom, statistic / dispersion) > SIGNIFICANCE:
+        return {}
+    first = 0 if observed.all() else hour[0]
+    return {h: float(rates[h]) for h in np.roll(np.arange(24), -first).tolist() if observed[h]}
+
+
+def _measure_dispersion(gaps: Floats) -> float:
+    return max(1.0, float(gaps.var() / gaps.mean() ** 2)) if gaps.any() else 1.0
+
+
+def describe_change(rates: Mapping[int, float]) -> str:
+    """Say how the rate changes, and what follows from that."""
+    low, high = min(rates, key=rates.__getitem__), max(rates, key=rates.__getitem__)
+    return (
+        f"from {number(rates[low], 3)}/h at {low}:00 to {number(rates[high], 3)}/h at {high}:00, so "
+        "a single distribution understates the queues: use the schedule that `spn fit` prints"
+    )
+
+
+def write_schedule(rates: Mapping[int, float]) -> Iterator[str]:
+    """Yield the lines of a model with these arrivals, like those of the recipe Schedule."""
+    values = [number(rate, 3).replace(",", "") for rate in rates.values()]
+    last = len(values) - 1
+    yield f"param per_hour[h in 0..{last}] = [  # from {next(iter(rates))}:00"
+    for start in range(0, len(values), _PER_LINE):
+        is_last = start + _PER_LINE > last
+        yield f"  {', '.join(values[start : start + _PER_LINE])}{']' if is_last else ','}"
+    yield f"place hour[h in 0..{last}] = if(h == 0, 1, 0)"
+    yield "place waiting"
+    yield f"for k in 0..{last} {{"
+    yield f"  timed tick[k] : hour[k] -> hour[(k + 1) mod {last + 1}] ~ det(1 h)"
+    yield "  if per_hour[k] > 0 {"
+    yield "    timed arrive[k] : ?hour[k] -> waiting ~ exp(rate = per_hour[k] / 1 h)"
+    yield "  }"
+    yield "}"

@@ -1,0 +1,157 @@
+"""Signs that the rows of a table are not equal samples of one duration."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+
+import numpy as np
+
+from spn.core.arrays import Floats
+from spn.core.grouping import group_pairs
+from spn.core.shell import quote
+from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.labels import parse_label
+from spn.traces.readers.timestamps import check_timestamps, read_timestamp
+from spn.traces.records import CENSORING_IGNORED, POOLED_GROUPS
+from spn.traces.tables.columns import Column
+from spn.traces.tables.notation import Content
+from spn.traces.tables.roles import Roles, Sample
+from spn.traces.tables.sheet import Report
+
+# Groups of rows count as different if they have this size and their quartiles are this far apart.
+MIN_GROUP = 8
+GROUP_RATIO = 1.25
+TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
+_CENSORED = re.compile(
+    r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
+)
+_SUMMARY = re.compile(r"(?i)\d[ _]?(steps|iters)|(?<![a-z])(epoch|mean|avg|median)(?![a-z])")
+_COUNT = re.compile(
+    r"(?i)((#|no\.?|number) of |num[ _]|n_?)?(counts?|calls|instances|occurrences|freq(uency)?|"
+    r"requests|tickets|customers|jobs|cases|observations)|n"
+)
+_WEIGHT = re.compile(
+    r"(?i)cum(ulative)?[ _]?(counts?|freq(uency)?|prob(ability)?)|weight|prob(ability)?|"
+    r"percent(ile)?|quantile|(n|num)_(steps|iters)"
+)
+
+
+def check_counts(sample: Sample, times: tuple[Column, ...], roles: Roles | None) -> None:
+    """Ask whether a column such as count says how often each duration occurred."""
+    sheet = sample.sheet
+    if "counts" in sheet.options or (roles and (roles.start or roles.bytes or roles.step)):
+        return
+    for column in sample.header:
+        if column in times or not is_count_column(column):
+            continue
+        numbers = sample.read_numbers(column)
+        is_index = len(numbers) > 2 and (np.diff(numbers) == 1).all()
+        if sample.contents[column] is Content.NUMBER and (numbers != 1).any() and not is_index:
+            raise make_meaning_error(
+                f"{sheet.path} may be a summary: it has the column {column.text!r}",
+                help=f"give {advise_option('counts', column.text)} if that says how often each "
+                "duration occurred, or --counts 1 to read each row once",
+            )
+
+
+def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) -> None:
+    """Report unequal or censored rows, given the seconds in each row of the sample.
+
+    Raises DataError (E0806) if a row may stand for several steps, unless the user named the column.
+    """
+    sheet = sample.sheet
+    labels = {c: texts for c, texts in sample.texts.items() if c != duration}
+    for column, texts in list(labels.items()):
+        if column.text.casefold() == sheet.options.get("censored", "").casefold() != "":
+            del labels[column]  # Censored durations are expected to differ from the others.
+        elif _CENSORED.fullmatch(column.text) and any(map(TRUE.fullmatch, texts)):
+            sheet.report(CENSORING_IGNORED, f"{advise_option('censored', column.text)} uses it")
+            del labels[column]
+    doubt = _find_summary(sample, duration, roles)
+    operations = set(sample.texts[roles.operation]) if roles.operation else set()
+    if not (doubt or len(seconds) < 2 or roles.bytes or len(operations) > 1):
+        report_groups(labels, seconds, roles.rank, sheet.report)
+        doubt = _check_steps(sample, duration, roles.step, seconds) if roles.step else ""
+    if doubt and "column" not in sheet.options:
+        message = f"a row of {sheet.path} may not be one duration: {doubt}"
+        help = f"give one duration per row, or confirm that with --column {quote(duration.text)}"
+        raise make_meaning_error(message, help=help)
+    if doubt:
+        sheet.report("each row is read as one duration", doubt)
+
+
+def _find_summary(sample: Sample, duration: Column, roles: Roles) -> str:
+    if _SUMMARY.search(duration.text):
+        return f"the name {duration.text!r} suggests a summary"
+    if roles.start or roles.bytes or roles.step or "counts" in sample.sheet.options:
+        return ""
+    is_per_step = parse_label(duration.text).is_per_step
+    for column, texts in sample.texts.items():
+        counts_epochs = column.text.lower() == "epoch" and len(set(texts)) == len(texts)
+        if is_weight(column) or (counts_epochs and not is_per_step):
+            return f"the column {column.text!r} suggests a summary"
+    return ""
+
+
+def is_count_column(column: Column) -> bool:
+    """Return whether a heading such as frequency may say how often each row occurred."""
+    return _COUNT.fullmatch(column.text) is not None
+
+
+def is_weight(column: Column) -> bool:
+    """Return whether a heading such as probability or percentile makes the rows unequal."""
+    return _WEIGHT.fullmatch(column.text) is not None
+
+
+def _check_steps(sample: Sample, duration: Column, step: Column, seconds: Floats) -> str:
+    """Compare the durations with the step numbers. Return why a row may be several steps, or ""."""
+    report = sample.sheet.report
+    own = np.isfinite(seconds) & sample.first_rank
+    if own.sum() <= MIN_GROUP:
+        return ""
+    gaps = np.diff(sample.read_numbers(step)[own], prepend=math.nan)
+    is_confirmed = check_timestamps(seconds[own], gaps, _read_clock(sample)[own], report)
+    if 3 * (gaps == 0).sum() > len(gaps):
+        report("several rows per step", "name them in a column op or rank")
+    elif (gap := np.median(gaps[1:])) > 1:
+        spacing = f"rows are {gap:g} steps apart"
+        if not (is_confirmed or parse_label(duration.text).is_per_step):
+            return spacing
+        report("step time logged only every few steps", spacing)
+    return ""
+
+
+def _read_clock(sample: Sample) -> Floats:
+    """Return the time of each row in seconds, from any column that has it, or else NaN."""
+    for column, texts in sample.texts.items():
+        if column.scale and sample.is_clock(column):
+            return sample.read_numbers(column) * column.scale / 1e9
+        is_clock = sample.contents[column] is not Content.CLOCK or sample.is_rising(column)
+        if is_clock and re.search("(?i)time|date|clock", column.text) and read_timestamp(texts[0]) >= 0:
+            return np.array([read_timestamp(text) for text in texts])
+    return np.full(len(sample.sheet.sample), math.nan)
+
+
+def report_groups(
+    cells: Mapping[Column, list[str]], values: Floats, rank: Column | None, report: Report
+) -> None:
+    """Report a column, such as a batch size, that splits the durations into distinct groups."""
+    valid = values > 0
+    for column in (c for c in cells if c.scale is None):
+        labels = np.array(cells[column], dtype=object)[valid]
+        groups = group_pairs(zip(labels.tolist(), values[valid].tolist(), strict=True))
+        quartiles = {
+            label: np.quantile(group, [0.25, 0.5, 0.75])
+            for label, group in groups.items()
+            if len(group) >= MIN_GROUP
+        }
+        order = sorted(quartiles, key=lambda label: quartiles[label][1])
+        if order and quartiles[order[-1]][0] > GROUP_RATIO * quartiles[order[0]][2]:
+            ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
+            report(
+                "ranks that differ" if column == rank else POOLED_GROUPS,
+                f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
+                column=column.text,
+            )

@@ -1,0 +1,226 @@
+"""Conversion of a table of durations or events to a trace."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import numpy as np
+
+from spn.core.arrays import Flags, Ints
+from spn.core.errors import DataError, make_error
+from spn.core.formatting import list_first
+from spn.core.grouping import index_items
+from spn.traces.arrivals import describe_change, find_hourly_rates
+from spn.traces.classify import by_name, find_pattern
+from spn.traces.errors import make_meaning_error
+from spn.traces.ranks import Position
+from spn.traces.records import CHANGING_RATE, NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
+from spn.traces.table import Table
+from spn.traces.tables.cells import Series, parse_integers, parse_numbers
+from spn.traces.tables.checks import TRUE, check_counts, check_rows
+from spn.traces.tables.columns import Column, find_column
+from spn.traces.tables.meaning import Meaning, Reading, find_meaning
+from spn.traces.tables.notation import MISSING, is_number
+from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
+from spn.traces.tables.selection import load_columns, select_rows
+from spn.traces.tables.sheet import Sheet
+from spn.traces.tables.steps import with_ranks_and_steps
+from spn.traces.tables.times import Loaded, Times, read_times
+
+MAX_COUNTED = 20_000_000  # durations in a table of frequencies
+_FALSE = ("0", "0.0", "f", "false", "n", "no")
+
+
+def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], str]) -> Trace:
+    """Build the trace of a sheet that reports its defects to `table`.
+
+    Raises DataError if the table can be read in several ways (E0806) or a cell is invalid (E0807).
+    """
+    sample = Sample(select_rows(sheet))
+    meaning = find_meaning(sample)
+    roles = find_roles(sample, meaning.columns)
+    counts, censored = (_find_option(sample, name) for name in ("counts", "censored"))
+    if meaning.reading is Reading.CELLS:
+        check_counts(sample, meaning.columns, roles)
+    used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
+    loaded = load_columns(sample.sheet, used)
+    times = read_times(sample, meaning, roles, loaded)
+    about = _describe(sample, meaning, roles, times)
+    if counts:
+        times = _repeat_rows(times, meaning, loaded[counts])
+    rows = np.repeat(times.rows, times.durations.shape[1])
+    if censored:
+        about["censored"] = _parse_flags(loaded[censored])[rows]
+    ranks, about["positions"] = _read_ranks(roles, loaded, len(loaded[used[0]].texts))
+    _add_records(table, sample, meaning, roles, loaded, times)
+    step = roles.step if meaning.reading is not Reading.ARRIVALS else None
+    steps = parse_integers(loaded[step].texts)[rows] if step else np.full(len(rows), -1)
+    origin = Origin(path=sheet.path, format=format_, events=len(rows), sha256=digest(), about=about)
+    return with_ranks_and_steps(table, np.column_stack([ranks[rows], steps]), origin)
+
+
+def _find_option(sample: Sample, option: str) -> Column | None:
+    name = sample.sheet.options.get(option)
+    if name is None or (option, name) == ("counts", "1"):
+        return None
+    return find_column(sample.header, name, sample.sheet.path)
+
+
+def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> dict[str, Any]:
+    """Check the rows, and return the metadata of the trace."""
+    report = sample.sheet.report
+    if meaning.reading in (Reading.CELLS, Reading.DIFFERENCE):
+        first = times.durations[: len(sample.sheet.sample)]
+        seconds = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
+        check_rows(sample, meaning.columns[0], roles, seconds)
+    workers = sample.count_workers()
+    about = {
+        "workers": workers or 1,
+        "states_size": workers is not None,
+        "matched": str(meaning),
+        "is_named": "column" in sample.sheet.options,
+        "rates": find_work_rates({column.text: texts for column, texts in sample.texts.items()}),
+    }
+    if meaning.reading is Reading.ARRIVALS and (column := sample.find_named("event", "action")):
+        if len(kinds := list(dict.fromkeys(sample.texts[column]))) > 1:
+            example = f"{column.text} is {list_first(kinds, 3)}; select one with --where"
+            report("events of several kinds, all read as arrivals", example)
+    if times.arrivals is not None and (rates := find_hourly_rates(times.arrivals)):
+        about["hourly_rates"] = rates
+        report(CHANGING_RATE, describe_change(rates))
+    return about
+
+
+def _repeat_rows(times: Times, meaning: Meaning, series: Series) -> Times:
+    """Repeat each duration as often as a column says."""
+    if meaning.reading in (Reading.ARRIVALS, Reading.TOTAL):
+        message = f"{meaning} of {series.sheet.path} gives the times between rows, which have no counts"
+        raise make_meaning_error(message, help="give one row for each arrival")
+    if meaning.columns[0].base.lower() == "le":
+        message = f"{series.sheet.path} is a cumulative histogram, with the upper limits in le"
+        raise make_meaning_error(message, help="give the middle of each bucket, with its own count")
+    rows = shuffle_counted(series)
+    return Times(rows, times.durations[rows])
+
+
+def shuffle_counted(series: Series) -> Ints:
+    """Return each row as often as a column of counts says. Their order has no meaning."""
+    counts = np.nan_to_num(parse_numbers(series), posinf=-1)
+    if len(invalid := np.flatnonzero((counts < 0) | (counts % 1 > 0))):
+        help = "give how often each duration occurred, not its share"
+        raise series.make_error(invalid[0], "is not a count", help)
+    if counts.sum() > MAX_COUNTED:
+        message = f"the counts of {series.sheet.path} add up to more than {MAX_COUNTED:,}"
+        raise make_error(DataError, "E0802", message, help="divide them all by 1,000, and round")
+    # Sorted durations would be reported as dependent.
+    rows = np.repeat(np.arange(len(counts)), counts.astype(np.int64))
+    return np.random.default_rng(0).permutation(rows)
+
+
+def _parse_flags(series: Series) -> Flags:
+    flags = {text: bool(TRUE.fullmatch(text)) for text in set(series.texts)}
+    for row, text in enumerate(series.texts):
+        if not (flags[text] or text.lower() in _FALSE):
+            help = "1, true or yes: cut short; 0, false or no: complete"
+            raise series.make_error(row, "is neither 0 nor 1", help)
+    return np.array([flags[text] for text in series.texts], dtype=bool)
+
+
+def _read_ranks(roles: Roles, loaded: Loaded, count: int) -> tuple[Ints, dict[int, Position]]:
+    """Return the rank of each row, and the position of each rank. Names are numbered."""
+    if not (roles.rank or roles.position):
+        return np.full(count, -1), {}
+    texts = loaded[roles.rank].texts if roles.rank else [""] * count
+    keys = list(zip(texts, *(loaded[c].texts for c in roles.position.values()), strict=True))
+    hosts: dict[str, int] = {}
+    ranks = {}
+    positions = {}
+    for key in dict.fromkeys(keys):
+        rank, *indices = parse_integers(key).tolist()
+        position = dict(zip(roles.position, indices, strict=True))
+        if rank < 0 and not is_number(host := key[0] or str(position or 0)):
+            rank = hosts.setdefault(host, len(hosts))
+        ranks[key] = rank
+        if position:
+            positions[rank] = position
+    if hosts and roles.rank and (numbered := parse_integers(texts) >= 0).any():
+        series = loaded[roles.rank]
+        message = f"the ranks in {series.sheet.path} mix names ({min(hosts)!r}) and numbers"
+        notes = [f"line {series.lines[numbered.argmax()]} has a number"]
+        raise make_error(DataError, "E0806", message, notes=notes, help="use one of the two")
+    return np.array([ranks[key] for key in keys], dtype=np.int64), positions
+
+
+def _encode(texts: Sequence[str]) -> tuple[list[str], Ints]:
+    """Return the distinct texts, and the position of each text among them."""
+    positions = index_items(dict.fromkeys(texts))
+    return list(positions), np.array([positions[text] for text in texts], dtype=np.int64)
+
+
+def _name_operations(
+    sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded, rows: Ints
+) -> tuple[list[str], Ints]:
+    """Return the operations, and the position of each record's among them."""
+    first = meaning.columns[0]
+    default = first.base
+    if meaning.reading is Reading.CELLS and len(meaning.columns) > 1:
+        return [c.base for c in meaning.columns], np.tile(np.arange(len(meaning.columns)), len(rows))
+    if meaning.reading is Reading.ARRIVALS:
+        return [f"time between {first.base}"], np.zeros(len(rows), dtype=np.int64)
+    if meaning.reading is Reading.DIFFERENCE:
+        default = str(meaning) if "column" in sample.sheet.options else "duration"
+    elif meaning.reading is Reading.TOTAL and not first.scale and sample.has_timestamps(first):
+        default = "step"
+    if roles.operation is None:
+        return [default], np.zeros(len(rows), dtype=np.int64)
+    names, codes = _encode([text or default for text in loaded[roles.operation].texts])
+    return names, codes[rows]
+
+
+def _add_records(
+    table: Table, sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded, times: Times
+) -> None:
+    """Add the positive durations to the table, and report the others."""
+    names, operations = _name_operations(sample, meaning, roles, loaded, times.rows)
+    rows = np.repeat(times.rows, times.durations.shape[1])
+    durations = times.durations.ravel()
+    series = [loaded[column] for column in meaning.columns]
+    for entry in np.flatnonzero(durations <= 0).tolist():
+        name, row = names[operations[entry]], rows[entry]
+        problem = "negative duration"
+        if durations[entry] == 0:
+            problem = ZERO_DURATION
+            table.zeros[name].append(entry)
+        elif durations[entry] == NO_TIME:
+            is_empty = any(s.texts[row] in MISSING - {"nan"} for s in series)
+            problem = "empty cell, left out" if is_empty else "duration that is not finite"
+        table.problem(problem, f"{name} in line {series[0].lines[row]}")
+    entries = np.flatnonzero(durations > 0)
+    rows = rows[entries]
+    labels = np.array([_add_label(table, name, bool(roles.device)) for name in names], dtype=int)
+    devices, threads = _encode(loaded[roles.device].texts) if roles.device else ([""], None)
+    for device in devices:
+        table.thread(device, "")
+    sizes, groups = (
+        parse_integers(loaded[column].texts)[rows] if column else -1
+        for column in (roles.bytes, roles.group)
+    )
+    table.extend(
+        len(entries),
+        label=labels[operations[entries]],
+        thread=0 if threads is None else threads[rows],
+        start_ns=NO_TIME if times.starts is None else times.starts[entries],
+        duration_ns=durations[entries],
+        bytes=sizes,
+        group=np.minimum(groups, 2**31 - 1),
+        key=entries,
+        entry=entries,
+    )
+
+
+def _add_label(table: Table, name: str, is_on_device: bool) -> int:
+    kind = by_name(name)
+    if is_on_device and kind is Kind.OTHER:
+        kind = Kind.COMPUTE
+    return table.label(name, kind, Layer.RANGE, find_pattern(name, kind))

@@ -1,0 +1,210 @@
+"""The headings and the rows of data of a table, without its title, notes and totals."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, islice, takewhile
+
+from spn.core.errors import DataError, SpnError, make_error
+from spn.traces.errors import make_meaning_error
+from spn.traces.files import Options
+from spn.traces.labels import CELL_UNITS, is_index
+from spn.traces.tables.columns import OPERATION_COLUMNS, is_known_column
+from spn.traces.tables.notation import MISSING, is_number, is_value
+
+Row = tuple[int, list[str]]  # line number and cells
+Report = Callable[..., object]  # takes the arguments of `Table.problem`
+
+TOP_ROWS = 100  # in which the header is looked for
+EXAMINED_ROWS = 20_000  # from which the meaning of the columns is inferred
+TABLE_OPTIONS = ("column", "unit", "where", "counts", "dates", "decimal", "sheet")
+_CHOICES = {"dates": ("dmy", "mdy", "ymd"), "decimal": (".", ",")}
+_CLEAR_RUN = 3  # rows of data that show that the row above them is a header
+_SUMMARY = re.compile(
+    r"(?i)((grand |sub)?totals?|sum|overall|mean|average|avg|median|min(imum)?|max(imum)?|"
+    r"st\.?d\.? ?(d?ev)?|count|\d\d%|p\d\d)( time| duration)?:?"
+)
+_UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
+_OTHER_UNIT = re.compile(r"(?i)-?|[#%]|count|[a-z]+/[a-z]+|[kmgt]?i?b|bytes|h*:?m+(:s+)?")
+
+
+@dataclass(slots=True, kw_only=True)
+class Sheet:
+    """A table in any format, whose rows can be read once.
+
+    Attributes
+    ----------
+    titles : list of str
+        The headings. The list is empty for a single column without one.
+    rows : iterator of (int, list of str)
+        The line number and the cells of each row, as many as there are headings.
+    options : mapping
+        What the user says about the table; see ``TABLE_OPTIONS``.
+    report : callable
+        Receives the rows that are left out, and other defects.
+    separator : str
+        What separates the cells of a text file.
+    is_typed : bool
+        Whether the file stores numbers as such, so that their notation is Python's.
+    sample : list of (int, list of str)
+        The first rows, which `rows` yields too.
+    """
+
+    path: str
+    titles: list[str]
+    rows: Iterator[Row]
+    options: Options
+    report: Report
+    separator: str = ""
+    is_typed: bool = False
+    sample: list[Row] = field(init=False)
+
+    def __post_init__(self) -> None:
+        for name, choices in _CHOICES.items():
+            if self.options.get(name, choices[0]) not in choices:
+                message = f"{name} must be {' or '.join(map(repr, choices))}"
+                raise make_meaning_error(f"{message}, got {self.options[name]!r}")
+        self.sample = list(islice(self.rows, EXAMINED_ROWS))
+        self.rows = chain(self.sample, self.rows)
+
+
+def find_header(rows: Sequence[Sequence[str]]) -> int | None:
+    """Return the position of the header among the first rows, or None if they have none.
+
+    The header has words where most later rows have values. Of several such rows, the others are
+    titles, or rows with a faulty cell.
+    """
+    body = rows[len(rows) // 2 :]
+    filled = [sum(map(bool, cells)) for cells in rows]
+    columns = [
+        i
+        for i in range(max(map(len, body)))
+        if 2 * sum(is_value(t) for t in _list_present(body, i)) > len(_list_present(body, i))
+    ]
+    if not columns:
+        return filled.index(max(filled))
+    if all(map(is_value, rows[0])) and len(rows[0]) > max(columns):
+        return None
+    values = [[cells[i] for i in columns if i < len(cells)] for cells in rows]
+    is_data = [any(map(is_value, texts)) for texts in values]
+    # An index column may lack its heading.
+    usual = sorted(filled[len(rows) // 2 :])[len(body) // 2]
+    ranks = {}
+    for k, cells in enumerate(rows):
+        if is_data[k] or MISSING.issuperset(values[k]) or (k and _is_unit_row(cells)):
+            continue
+        start = k + 1 + (k + 1 < len(rows) and _is_unit_row(rows[k + 1]))
+        run = sum(takewhile(bool, is_data[start : start + _CLEAR_RUN]))
+        width = min(filled[k] + (not cells[0]), usual)
+        ranks[k] = width, any(map(is_known_column, cells)), run
+    return max(ranks, key=ranks.__getitem__, default=None)
+
+
+def _list_present(rows: Iterable[Sequence[str]], index: int) -> list[str]:
+    return [cells[index] for cells in rows if index < len(cells) and cells[index] not in MISSING]
+
+
+def _parse_unit_cell(text: str) -> str:
+    match = _UNIT_CELL.fullmatch(text)
+    return match[1] if match else text
+
+
+def _is_unit_row(cells: Sequence[str]) -> bool:
+    """Check whether a row has only units, such as ``[ms]``, apart from a label ``Unit``."""
+    units = [_parse_unit_cell(text).lower() for text in cells if not text.lower().startswith("unit")]
+    return any(len(unit) > 1 or unit in CELL_UNITS for unit in units) and all(
+        unit in CELL_UNITS or _OTHER_UNIT.fullmatch(unit) for unit in units
+    )
+
+
+def separate_header(
+    rows: Iterator[Row], path: str, report: Report
+) -> tuple[list[str], Iterator[Row]]:
+    """Return the headings of a table as people lay it out, and its rows of data.
+
+    A row of units becomes part of the headings. Raises DataError if the table is empty (E0803) or
+    has several columns and no header (E0806).
+    """
+    top = list(islice(rows, TOP_ROWS))
+    if not top:
+        raise make_error(DataError, "E0803", f"{path} holds nothing but comments")
+    position = find_header([cells for _, cells in top])
+    if position is None:
+        if (width := max(sum(map(bool, cells)) for _, cells in top)) > 1:
+            message = f"{path} has {width} columns and no header"
+            raise make_meaning_error(message, help="add a header line that names them")
+        return [], ((line, [max(cells)]) for line, cells in chain(top, rows))
+    header = top[position]
+    titles = [" ".join(title.split()) for title in header[1]]
+    for line, cells in top[:position]:
+        if len(cells) == len(titles) and all(map(is_number, cells)):
+            report("row above the header, left out", f"line {line}")
+    body = top[position + 1 :]
+    if body and _is_unit_row(body[0][1]):
+        for i, unit in enumerate(map(_parse_unit_cell, body.pop(0)[1][: len(titles)])):
+            if unit.lower() in CELL_UNITS or "/" in unit or ":" in unit:
+                titles[i] = f"{titles[i]} ({unit})"
+    above = [cells for _, cells in top[: len(top) - len(body)]]
+    cleaner = _RowCleaner(path, header, above, [cells for _, cells in body], report)
+    # A table in a spreadsheet may begin in any column.
+    margin = min(next(i for i, t in enumerate(cells) if t) for _, cells in top[position:])
+    data = cleaner.clean(chain(body, rows), margin)
+    return titles[margin:], data
+
+
+class _RowCleaner:
+    """Filter for the rows below a header that hold no data."""
+
+    def __init__(
+        self, path: str, header: Row, above: list[list[str]], body: list[list[str]], report: Report
+    ) -> None:
+        self.path = path
+        self.header_line, self.titles = header
+        self.above = above  # These rows recur if files were joined, or printed in pages.
+        self.report = report
+        self.width = len(self.titles)
+        self.least = min([self.width, *map(len, body[: len(body) // 2 + 1])])
+        names = {title.lower() for title in self.titles}
+        self.has_labels = self.width > 1 and self.titles[0].lower() not in OPERATION_COLUMNS
+        # Among numbered steps, a label in any language marks a summary.
+        self.is_numbered = (
+            (is_index(self.titles[0]) or "".join(cells[0] for cells in body[:3]) in ("012", "123"))
+            and names.isdisjoint(OPERATION_COLUMNS)
+            and 2 * sum(cells[0].isdigit() for cells in body) > len(body)
+        )
+
+    def clean(self, rows: Iterable[Row], margin: int) -> Iterator[Row]:
+        width = self.width
+        for line, cells in rows:
+            is_usual = len(cells) == width and cells[0][:1].isdigit() and cells[0] != self.titles[0]
+            if is_usual or self._keeps(line, cells, margin):
+                yield line, cells if is_usual else (cells + [""] * width)[margin:width]
+
+    def _keeps(self, line: int, cells: list[str], margin: int) -> bool:
+        if cells in self.above:
+            return False
+        label = cells[margin] if margin < len(cells) else ""
+        others = [text for text in cells[margin + 1 :] if text]
+        if label == self.titles[margin] and others and not any(map(is_value, others)):
+            problem = f"the header differs from that in line {self.header_line}"
+            raise self._make_error(line, problem, "put each table in its own file")
+        is_word = label not in MISSING and not label[0].isdigit()
+        if self.width - margin > 1 and is_word and " " in label and not others:
+            problem = "line of text, left out"
+        elif any(cells[self.width :]):
+            problem = f"{len(cells)} cells, but the header in line {self.header_line} has {self.width}"
+            help = "name every column, and put a cell that contains the separator in double quotes"
+            raise self._make_error(line, problem, help)
+        elif self.has_labels and is_word and (self.is_numbered or _SUMMARY.fullmatch(label)):
+            problem = "summary row, left out"
+        elif len(cells) < self.least:
+            problem = "incomplete row, left out"
+        else:
+            return True
+        self.report(problem, f"line {line}: {', '.join(filter(None, cells))[:60]}")
+        return False
+
+    def _make_error(self, line: int, problem: str, help: str) -> SpnError:
+        return make_error(DataError, "E0807", f"{self.path}, line {line}: {problem}", help=help)

@@ -1,0 +1,186 @@
+"""Tables in text files: CSV with any usual separator, Markdown, and aligned columns."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, islice
+
+from spn.core.errors import DataError, SpnError, make_error
+from spn.core.escapes import unescape_cell
+from spn.traces.files import HEAD, Options, Source, decode_head
+from spn.traces.tables.columns import is_known_column
+from spn.traces.tables.notation import is_number, is_value
+from spn.traces.tables.sheet import TOP_ROWS, Report, Row, Sheet, find_header, separate_header
+
+_SEPARATORS = "\t;|,"  # The earlier ones are less likely to be part of a cell.
+_BLANKS = " "  # as a separator, any run of them
+_WHOLE_LINE = "\n"
+_RULE = re.compile(r"[-=:+| \t]*(?:--|==|\|)[-=:+| \t]*|\s*```\w*")
+_LONGEST_NAME = 60  # characters, and words
+_MAX_WORDS = 4
+
+
+def recognises(head: bytes) -> bool:
+    """Detect a table by numbers alone, a known column name, or names above values."""
+    text = decode_head(head[: HEAD + 1] if len(head) > HEAD else head)
+    lines = text.splitlines()[: 2 * TOP_ROWS]
+    if not lines or text.lstrip()[:1] in ("{", "[", "<"):
+        return False
+    splitter = _Splitter(lines, "", lambda *_: None)
+    rows = splitter.preview()
+    if not rows:
+        return True  # only comments, or an open quote: reading reports this
+    position = find_header(rows)
+    if position is None:
+        return 2 * sum(map(is_value, rows[0])) >= len(rows[0]) and all(map(_is_name, rows[0]))
+    titles, *body = rows[position:]
+    regular = sum(len(cells) == len(titles) and any(map(is_value, cells)) for cells in body)
+    is_known = any(is_known_column(title) and _is_name(title) for title in titles)
+    if position == 0 and is_known and all(map(_is_name, titles)):
+        return True
+    return 2 * regular > len(body) and (is_known or all(map(_is_name, titles)) or regular >= 10)
+
+
+def _is_name(text: str) -> bool:
+    return len(text) <= _LONGEST_NAME and len(text.split()) <= _MAX_WORDS and text.isprintable()
+
+
+def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
+    """Split a text file into headings and rows."""
+    lines = source.lines()
+    top = list(islice(lines, 2 * TOP_ROWS))
+    splitter = _Splitter(top, source.path, report)
+    titles, rows = separate_header(splitter.split(chain(top, lines)), source.path, report)
+    return Sheet(
+        path=source.path,
+        titles=titles,
+        rows=rows,
+        options=options,
+        report=report,
+        separator=splitter.separator,
+    )
+
+
+class _Splitter:
+    """The notation of a file, as its first lines show it."""
+
+    def __init__(self, top: Sequence[str], path: str, report: Report) -> None:
+        self.top = top
+        self.path = path
+        self.report = report
+        # A label such as #1001 looks like a comment.
+        labels = sum(re.match(r"#\w", line) is not None for line in top)
+        self.comment = re.compile(r"#(?!\w)" if 2 * labels >= len(top) else r"#(?!N/A)")
+        self.header_line = 0  # of a header that looks like a comment
+        self.separator = _WHOLE_LINE
+        self._choose_separator()
+        rows = self.preview()
+        if rows and find_header(rows) is None:
+            self._find_commented_header(len(rows[0]))
+
+    def preview(self) -> list[list[str]]:
+        """Return the cells of the first rows, as far as they are valid."""
+        rows = []
+        with suppress(SpnError):
+            for _, cells in islice(self.split(self.top, is_preview=True), TOP_ROWS):
+                rows.append(cells)
+        return rows
+
+    def _choose_separator(self) -> None:
+        """Take the separator that yields the most values, and else the most cells."""
+        text = "".join(self.top)
+        previews = {}
+        for self.separator in (*(s for s in _SEPARATORS if s in text), _WHOLE_LINE):
+            previews[self.separator] = self.preview()
+        values = {s: sum(map(is_value, chain(*rows))) for s, rows in previews.items()}
+        whole = [cells[0] for cells in previews[_WHOLE_LINE]]
+        best = max(
+            values, key=lambda s: (values[s], 0 if any(values.values()) else _count(previews[s]))
+        )
+        if best == "," and _is_one_column(whole):
+            best = _WHOLE_LINE
+        self.separator = best
+        if 2 * values[best] < len(whole):
+            self.separator = _BLANKS
+            rows = self.preview()
+            position = find_header(rows) or 0
+            is_regular = len({len(cells) for cells in rows[position:][:-1]}) == 1
+            if not (is_regular and 2 * sum(map(is_value, chain(*rows))) >= len(whole)):
+                self.separator = best
+
+    def _find_commented_header(self, width: int) -> None:
+        """Accept a header such as "#,latency", or "# step,time_ms" as NumPy writes it."""
+        for number, line in enumerate(self.top, 1):
+            if line.strip() and not self.comment.match(line.lstrip()):
+                return
+            self.header_line, previous = number, self.header_line
+            titles = next(iter(self.preview()))
+            is_header = len(titles) == width and (width > 1 or is_known_column(titles[0]))
+            if not (is_header and line.strip() and all(map(_is_name, titles))):
+                self.header_line = previous
+
+    def split(self, lines: Iterable[str], is_preview: bool = False) -> Iterator[Row]:
+        """Yield the rows that are not empty, each with the number of its first line."""
+        separator = self.separator
+        numbered = enumerate(lines, 1)
+        commas = 0  # in the latest row
+        for number, raw in numbered:
+            line = raw
+            if not raw[:1].isalnum() or raw.startswith("sep="):
+                line = raw.lstrip("\ufeff")  # Each of several joined files may have this mark.
+                if number == self.header_line:
+                    line = re.sub(r"^\s*#\s+(?!of )", "", line)
+                elif self.comment.match(line.lstrip()):
+                    if not is_preview and commas == line.count(separator) > 0 and line[1] != " ":
+                        self.report("row that starts with #, left out as a comment", f"line {number}")
+                    continue
+                elif _RULE.fullmatch(line) or line.startswith("sep="):
+                    continue
+            if separator == _BLANKS:
+                cells = re.split(r"(?<!\d-\d\d)\s+|\s+(?!\d\d?:\d\d)", line.strip())
+            elif '"' in line:
+                cells = self._split_quoted(line, number, (rest for _, rest in numbered))
+            else:
+                cells = line.split(separator)
+            if separator == "|":  # Markdown has borders and emphasis.
+                cells = [cell.strip().strip("*`") for cell in cells[line.lstrip()[:1] == "|" :]]
+                del cells[len(cells) - (line.rstrip()[-1:] == "|" == line.lstrip()[:1]) :]
+            if "'" in line:
+                cells = list(map(unescape_cell, cells))
+            if any(cells := list(map(str.strip, cells))):
+                commas = len(cells) - 1
+                yield number, cells
+
+    def _split_quoted(self, line: str, number: int, rest: Iterator[str]) -> list[str]:
+        def feed() -> Iterator[str]:
+            yield f"{line}\n"
+            for following in rest:  # only while a quote is open
+                yield f"{following}\n"
+            raise csv.Error("the file ends")
+
+        delimiter = "\x1f" if self.separator == _WHOLE_LINE else self.separator
+        try:
+            return next(csv.reader(feed(), delimiter=delimiter, skipinitialspace=True))
+        except csv.Error:
+            message = f"{self.path}, line {number}: a double quote is not closed"
+            help = 'close it, or write a quote within a quoted cell as ""'
+            raise make_error(DataError, "E0807", message, help=help) from None
+
+
+def _count(rows: Sequence[Sequence[str]]) -> int:
+    return sum(map(len, rows))
+
+
+def _is_one_column(lines: Sequence[str]) -> bool:
+    """Check whether the commas are part of the values, as in 1,52 below a single heading."""
+    first = next((k for k, line in enumerate(lines) if is_value(line)), 0)
+    if not first or "," in lines[first - 1] or not all(map(is_value, lines[first:][:-1])):
+        return False
+    # R writes no heading above the numbers of the rows.
+    labels = [line.partition(",")[0] for line in lines[first:]]
+    return len(labels) < 3 or not (
+        all(map(is_number, labels)) and labels == [str(k + 1) for k in range(len(labels))]
+    )
